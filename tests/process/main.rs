@@ -70,6 +70,7 @@ mod rolling_upgrade;
 mod scene;
 mod shared;
 mod shared_failover;
+mod shared_strategy;
 mod slow_disks;
 mod smoke;
 mod sockets;

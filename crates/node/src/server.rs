@@ -181,7 +181,7 @@ impl Server {
         } = prepared;
         let node = NodeId(config.node.id);
         let access = AccessPolicy::load(&config.auth, &config.acl)?;
-        let dispatch = Arc::new(Dispatch::new(node, config.cluster.shards, access));
+        let dispatch = Arc::new(Dispatch::new(node, &config, access));
         let on_applied: OnApplied = {
             let dispatch = Arc::clone(&dispatch);
             Arc::new(move |shard, index, applied| dispatch.on_applied(shard, index, applied))

@@ -99,6 +99,8 @@ pub struct Machine {
     /// Empty until a node is added or removed.
     members: Arc<MemberTable>,
     settings: Arc<Settings>,
+    /// How shared subscriptions are served. Derived from `settings`.
+    strategies: router::Strategies,
     nodes: BTreeMap<NodeId, NodeRecord>,
     taken: BTreeMap<ShardId, TakenFrom>,
     sessions: BTreeMap<ClientId, SessionRecord>,
@@ -188,6 +190,7 @@ impl Machine {
             replicas: BTreeMap::new(),
             members: Arc::default(),
             settings: Arc::default(),
+            strategies: router::Strategies::default(),
             nodes: BTreeMap::new(),
             taken: BTreeMap::new(),
             sessions: BTreeMap::new(),

@@ -41,7 +41,7 @@
 //!
 //! # Determinism
 //! Equal calls give equal results, in an order that is stated at each method: replicas route alike.
-//! No clock, no thread, no hashing.
+//! No clock, no thread, no hash order.
 
 mod compact_map;
 mod overlap;
@@ -49,6 +49,7 @@ mod retained;
 mod route_table;
 mod router;
 mod shared;
+mod strategy;
 mod trie;
 
 pub use overlap::Match;
@@ -56,3 +57,4 @@ pub use retained::{Page, RetainedTree};
 pub use route_table::RouteTable;
 pub use router::{Router, Subscription};
 pub use shared::{Members, SharedTable, choose};
+pub use strategy::{Affinity, Strategies, Strategy};

@@ -244,7 +244,7 @@ pub fn choose(count: usize, turn: u64) -> Option<usize> {
 }
 
 /// A one-to-one scrambling of 64 bits (the finaliser of SplitMix64).
-const fn mix(turn: u64) -> u64 {
+pub(crate) const fn mix(turn: u64) -> u64 {
     let spread = turn.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let once = (spread ^ (spread >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let twice = (once ^ (once >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

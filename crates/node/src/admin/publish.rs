@@ -240,7 +240,7 @@ struct Sending<'a> {
 
 impl Sending<'_> {
     fn send(&mut self, message: &Message, retained_version: Option<u64>) {
-        let routes = self.local.routes.route(&message.topic, message.qos);
+        let routes = self.local.routes.route(&self.publisher, message);
         for shard in routes.shards {
             let command = Command::Publish(command::Publish {
                 client_id: self.publisher.clone(),

@@ -250,7 +250,7 @@ fn hand_on(
     message: &Message,
     version: u64,
 ) {
-    let routes = local.routes.route(&message.topic, message.qos);
+    let routes = local.routes.route(publisher, message);
     for node in routes.nodes {
         if node == broker.node {
             let live_message = LiveMessage {

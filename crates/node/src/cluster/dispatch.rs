@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::access::AccessPolicy;
 use crate::base::clock;
 use crate::cluster::fences::{ExpiredFence, ExpiredFences};
+use crate::config::Config;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, waking_at_the_end};
 use crate::delivery::registry::LiveMessage;
@@ -65,11 +66,12 @@ pub(crate) struct Dispatch {
 
 impl Dispatch {
     /// `access`: what decides who is let in, as far as this node's files say it.
-    pub(crate) fn new(node: NodeId, shards: u16, access: AccessPolicy) -> Self {
+    pub(crate) fn new(node: NodeId, config: &Config, access: AccessPolicy) -> Self {
+        let shards = config.cluster.shards;
         Self {
             node,
             access: watch::Sender::new(Arc::new(access)),
-            routes: Arc::new(RouteMap::new(shards)),
+            routes: Arc::new(RouteMap::new(shards, config.mqtt.shared_strategies.clone())),
             shards: OnceLock::new(),
             local: RwLock::new(None),
             members: watch::Sender::default(),
@@ -265,7 +267,9 @@ impl Dispatch {
             // The route table took them already.
             Effect::RouteAdded { .. } | Effect::RouteRemoved { .. } => {}
             Effect::Members(members) => self.set_members(members),
-            Effect::Settings(settings) => self.set_settings(&settings),
+            Effect::Settings(settings) if shard == ShardId::ZERO => self.set_settings(&settings),
+            // Other shards keep no users or rules.
+            Effect::Settings(_) => {}
             Effect::NodeUp { node, incarnation } => {
                 self.node_up(shard, local, node, incarnation);
             }

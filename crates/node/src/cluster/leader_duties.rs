@@ -1,11 +1,11 @@
 //! What a node does for the shards that it leads, several times a second: failure detection,
-//! session expiry, shard time, the cluster version, the end of fences.
+//! session expiry, shard time, the cluster version, the end of fences, how shared groups are served.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{Answers, BATCH_FORMAT, Command, Machine, ShardId};
+use raft_store::{Answers, BATCH_FORMAT, Command, Machine, Response, ShardId};
 
 use crate::base::clock;
 use crate::base::ticks;
@@ -53,6 +53,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 copy_declarations(&broker, shard).await;
                 expire_sessions(&broker, shard).await;
                 log_time(&broker, shard).await;
+                log_strategies(&broker, shard).await;
             }
         }
     }
@@ -99,6 +100,24 @@ async fn log_time(broker: &Broker, shard: ShardId) {
     });
     if is_due && broker.serving().is_some() {
         propose_as_leader(broker, shard, &[Command::Barrier]).await;
+    }
+}
+
+/// Replicas must pick the same member of a shared subscription whatever their nodes' configurations
+/// say. So a shard goes by its log, and its leader writes its own `mqtt.shared_strategy` there.
+async fn log_strategies(broker: &Broker, shard: ShardId) {
+    let Some(replica) = broker.shards.shard(shard) else {
+        return;
+    };
+    let wanted = &broker.config.mqtt.shared_strategies;
+    let change = replica.with_machine(|machine| {
+        let is_readable = machine.cluster_version() >= BATCH_FORMAT;
+        machine.change_strategies(wanted).filter(|_| is_readable)
+    });
+    if let Some(change) = change.filter(|_| broker.serving().is_some())
+        && propose_as_leader(broker, shard, &[change]).await.first() == Some(&Response::Done)
+    {
+        tracing::info!(%shard, strategy = %wanted, "shared subscriptions have a new strategy");
     }
 }
 

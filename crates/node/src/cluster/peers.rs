@@ -408,12 +408,9 @@ impl LiveReceiver {
         let message = decode_message(shared.message)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let filter = Arc::new(filter(&shared.filter)?);
-        let from = IncarnationId {
-            node: self.peer,
-            incarnation: self.from,
-        };
+        let (node, incarnation) = (self.peer, self.from);
         let origin = (shared.number > 0).then_some(SharedOrigin {
-            holder: from,
+            holder: IncarnationId { node, incarnation },
             number: shared.number,
         });
         let registry = &self.local.registry;
@@ -427,7 +424,9 @@ impl LiveReceiver {
                 retained_version: None,
                 since: None,
             };
-            match registry.deliver_shared(&filter, &live_message, origin) {
+            let strategies = &self.local.routes.strategies;
+            let affinity = strategies.affinity(&filter, &client_id, &message.topic);
+            match registry.deliver_shared(&filter, &live_message, origin, affinity) {
                 SharedTaken::Placed => SharedOutcomeKind::Placed,
                 SharedTaken::NoMember => SharedOutcomeKind::NoMember,
                 SharedTaken::Full => SharedOutcomeKind::Full,

@@ -154,7 +154,7 @@ fn publish_will(
     retained_version: Option<u64>,
 ) -> Command {
     let qos = will.message.qos;
-    let routes = local.routes.route(&will.message.topic, qos);
+    let routes = local.routes.route(&will.client_id, &will.message);
     Command::PublishWill(command::PublishWill {
         epoch: will.epoch,
         retained_version,
@@ -212,7 +212,7 @@ fn outbox_target(
             }
         }
         tried.push(place);
-        next = local.routes.shared_place(filter, qos, &tried);
+        next = local.routes.shared_place(filter, qos, &tried, None);
     }
     OutboxTarget::Unplaced
 }
@@ -223,7 +223,7 @@ pub(crate) fn place_of_item(
     filter: &TopicFilter,
     qos: Qos,
 ) -> Option<OutboxTarget> {
-    let place = local.routes.shared_place(filter, qos, &[])?;
+    let place = local.routes.shared_place(filter, qos, &[], None)?;
     Some(outbox_target(local, filter, qos, place))
 }
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use codec::{Limits, Qos, TopicName, Utf8};
+use router::{Strategies, Strategy};
 
-use super::reader::Reader;
+use super::reader::{Reader, Section};
 use super::value::Table;
 
 /// `[mqtt]`: what the broker grants to clients of the protocol.
@@ -32,6 +33,9 @@ pub(crate) struct MqttConfig {
     pub(crate) retain_available: bool,
     /// `shared_subscriptions`. Default true; false: `$share/…` is refused (0x9E).
     pub(crate) shared_subscriptions: bool,
+    /// `shared_strategy`, and its exceptions in `shared_strategy_by_group`: which member of a shared
+    /// subscription gets a message. Default `turns`: it spreads the load whatever is published.
+    pub(crate) shared_strategies: Strategies,
     /// `wildcard_subscriptions`. Default true; false: filters with `+` or `#` are refused (0xA2).
     pub(crate) wildcard_subscriptions: bool,
     /// `validate_payload_format`: whether a payload that is said to be UTF-8 is looked at; if it is
@@ -99,6 +103,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
     );
     let retain_available = section.boolean("retain_available", true);
     let shared_subscriptions = section.boolean("shared_subscriptions", true);
+    let shared_strategies = shared_strategies(&mut section);
     let topic_levels_max = section.integer("max_topic_levels", 64, 1..=65_536);
     let topic_length_max = section.integer("max_topic_length", u16::MAX, 1..=u16::MAX);
     let subscriptions_max = section.integer("subscriptions_max", 10_000, 1..=1_000_000);
@@ -141,6 +146,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
             .filter(|seconds| *seconds > 0),
         retain_available,
         shared_subscriptions,
+        shared_strategies,
         wildcard_subscriptions,
         validate_payload_format,
         response_information,
@@ -149,4 +155,19 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
         subscriptions_max,
         connect_timeout,
     }
+}
+
+fn shared_strategies(section: &mut Section<'_>) -> Strategies {
+    const NAMES: &str = "turns, publisher or topic";
+    let turns = (Strategy::Turns, Strategy::Turns.name());
+    let default = section.parsed("shared_strategy", turns, NAMES, Strategy::named);
+    let by_name = section.list("shared_strategy_by_group", (Vec::new(), &[]), |text| {
+        Strategies::parse_exception(text.trim()).ok_or_else(|| {
+            format!(
+                "expected a group's name without $share/, then {NAMES}, such as \"orders topic\""
+            )
+        })
+    });
+    let by_name = by_name.into_iter().collect();
+    Strategies { default, by_name }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use dashmap::DashMap;
 use raft_store::{ConnectionId, Epoch};
-use router::{Match, Router, SharedTable};
+use router::{Affinity, Match, Router, SharedTable};
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
@@ -353,11 +353,16 @@ impl Registry {
         filter: &Arc<TopicFilter>,
         live_message: &LiveMessage<'_>,
         origin: Option<SharedOrigin>,
+        affinity: Option<Affinity>,
     ) -> SharedTaken {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
         let members = live.shared.members(filter);
-        let Some(first) = router::choose(members.len(), turn) else {
+        let first = match affinity {
+            Some(affinity) => affinity.choose(members.iter().map(|(id, _)| id.0.to_be_bytes())),
+            None => router::choose(members.len(), turn),
+        };
+        let Some(first) = first else {
             return SharedTaken::NoMember;
         };
         let mut body = None;

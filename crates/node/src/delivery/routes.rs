@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 
-use codec::{Qos, TopicFilter, TopicName};
+use codec::{ClientId, Message, Qos, TopicFilter};
 use raft_store::{Effect, Incarnation, NodeId, RouteTarget, ShardId};
-use router::RouteTable;
+use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
 
 use crate::delivery::seen::Seen;
@@ -89,6 +89,8 @@ impl Tables {
 #[derive(Debug)]
 pub(crate) struct RouteMap {
     tables: RwLock<Tables>,
+    /// How shared subscriptions are served, by this node's configuration.
+    pub(crate) strategies: Strategies,
     announced: Mutex<BTreeMap<NodeId, Announced>>,
     /// Index of the newest entry applied, per shard.
     applied: Vec<AtomicU64>,
@@ -99,7 +101,7 @@ pub(crate) struct RouteMap {
 
 impl RouteMap {
     /// Knows nothing yet of `shards` shards.
-    pub(crate) fn new(shards: u16) -> Self {
+    pub(crate) fn new(shards: u16, strategies: Strategies) -> Self {
         let subscription_index = (0..shards).map(|shard| (ShardId(shard), 0)).collect();
         let seen = Seen {
             subscription_index,
@@ -107,6 +109,7 @@ impl RouteMap {
         };
         Self {
             tables: RwLock::default(),
+            strategies,
             announced: Mutex::new(BTreeMap::new()),
             applied: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             seen: watch::Sender::new(seen),
@@ -114,14 +117,16 @@ impl RouteMap {
         }
     }
 
-    /// Whom to ask about a message published at `qos`.
-    pub(crate) fn route(&self, topic: &TopicName, qos: Qos) -> Routes {
+    /// Whom to ask about a message of this client.
+    pub(crate) fn route(&self, publisher: &ClientId, message: &Message) -> Routes {
+        let (topic, qos) = (&message.topic, message.qos);
+        let affinity = |group: &TopicFilter| self.strategies.affinity(group, publisher, topic);
         let mut targets = TARGETS.take();
         let mut routes = Routes::default();
         {
             let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
             tables.routes.route(topic, &mut targets);
-            routes.shared = tables.shared.route(topic, qos);
+            routes.shared = tables.shared.route(topic, qos, affinity);
         }
         for target in targets.drain(..) {
             match target {
@@ -151,9 +156,10 @@ impl RouteMap {
         filter: &TopicFilter,
         qos: Qos,
         tried: &[Place],
+        affinity: Option<Affinity>,
     ) -> Option<Place> {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
-        tables.shared.place(filter, qos, tried)
+        tables.shared.place(filter, qos, tried, affinity)
     }
 
     /// Takes the route changes of one applied entry; true if it has any.

@@ -14,6 +14,7 @@ use raft_store::{
     Command, Epoch, Incarnation, NodeId, OutboxTarget, Refusal, Response, ShardId, command,
     encode_message,
 };
+use router::Affinity;
 
 use crate::base::clock;
 use crate::base::proto::live_item::Kind as ItemKind;
@@ -184,9 +185,19 @@ impl LocalIncarnation {
             };
             let Some(back) = back else { return };
             shared = back;
-            let qos = shared.message.qos;
-            place = self.routes.shared_place(&shared.filter, qos, &shared.tried);
+            place = self.next_place(&shared);
         }
+    }
+
+    fn next_place(&self, shared: &SharedMessage) -> Option<Place> {
+        let (qos, affinity) = (shared.message.qos, self.affinity_of(shared));
+        self.routes
+            .shared_place(&shared.filter, qos, &shared.tried, affinity)
+    }
+
+    fn affinity_of(&self, shared: &SharedMessage) -> Option<Affinity> {
+        let strategies = &self.routes.strategies;
+        strategies.affinity(&shared.filter, &shared.publisher, &shared.message.topic)
     }
 
     fn offer_to_shard(self: &Arc<Self>, shard: ShardId, shared: SharedMessage) {
@@ -215,7 +226,7 @@ impl LocalIncarnation {
             shared.finish(ShareResult::Refused(Refusal::StaleEpoch));
             return None;
         }
-        let filter = Arc::clone(&shared.filter);
+        let (filter, affinity) = (Arc::clone(&shared.filter), self.affinity_of(&shared));
         let (message, expires_at) = (shared.message.clone(), shared.expires_at);
         let live_message = LiveMessage {
             message: &message,
@@ -224,7 +235,9 @@ impl LocalIncarnation {
             since: None,
         };
         if message.qos == Qos::AtMostOnce {
-            let taken = self.registry.deliver_shared(&filter, &live_message, None);
+            let taken = self
+                .registry
+                .deliver_shared(&filter, &live_message, None, affinity);
             return (taken != SharedTaken::Placed).then_some(shared);
         }
         let number = {
@@ -242,7 +255,7 @@ impl LocalIncarnation {
         };
         let taken = self
             .registry
-            .deliver_shared(&filter, &live_message, Some(origin));
+            .deliver_shared(&filter, &live_message, Some(origin), affinity);
         match taken {
             SharedTaken::Placed => {
                 self.note_placed(number, self.id);
@@ -349,8 +362,7 @@ impl LocalIncarnation {
     }
 
     fn share_again(self: &Arc<Self>, shared: SharedMessage) {
-        let qos = shared.message.qos;
-        let place = self.routes.shared_place(&shared.filter, qos, &shared.tried);
+        let place = self.next_place(&shared);
         self.share(shared, place);
     }
 

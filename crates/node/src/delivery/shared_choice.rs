@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use codec::{Qos, TopicFilter, TopicName};
 use raft_store::{NodeId, RouteTarget, ShardId};
-use router::{Members, SharedTable, choose};
+use router::{Affinity, Members, SharedTable, choose};
 
 /// Who can be handed a message for one of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +27,13 @@ pub(crate) struct SharedRoute {
     pub(crate) filter: Arc<TopicFilter>,
     /// The place picked; `None`: there is none for this QoS.
     pub(crate) place: Option<Place>,
+}
+
+/// What decides between the places that could take a message.
+#[derive(Clone, Copy)]
+enum Choice {
+    Turn(u64),
+    Sticky(Affinity),
 }
 
 /// The groups, and per place how many members it has.
@@ -56,26 +63,38 @@ impl SharedRoutes {
         }
     }
 
-    /// The groups that a message is for, each with the place of its turn.
-    pub(crate) fn route(&self, topic: &TopicName, qos: Qos) -> Vec<SharedRoute> {
+    /// The groups that a message is for, each with its place. `affinity` is asked for each group.
+    pub(crate) fn route(
+        &self,
+        topic: &TopicName,
+        qos: Qos,
+        affinity: impl Fn(&TopicFilter) -> Option<Affinity>,
+    ) -> Vec<SharedRoute> {
         let mut routes = Vec::new();
         self.table.for_each_group(topic, |filter, members| {
             routes.push(SharedRoute {
                 filter: Arc::clone(filter),
-                place: pick(&counted(members), qos, &[], self.next_turn()),
+                place: pick(&counted(members), qos, &[], self.choice(affinity(filter))),
             });
         });
         routes
     }
 
     /// Another place of a group, none of those tried.
-    pub(crate) fn place(&self, filter: &TopicFilter, qos: Qos, tried: &[Place]) -> Option<Place> {
+    pub(crate) fn place(
+        &self,
+        filter: &TopicFilter,
+        qos: Qos,
+        tried: &[Place],
+        affinity: Option<Affinity>,
+    ) -> Option<Place> {
         let members = counted(self.table.members(filter));
-        pick(&members, qos, tried, self.next_turn())
+        pick(&members, qos, tried, self.choice(affinity))
     }
 
-    fn next_turn(&self) -> u64 {
-        self.turn.fetch_add(1, Ordering::Relaxed)
+    fn choice(&self, affinity: Option<Affinity>) -> Choice {
+        let next_turn = || Choice::Turn(self.turn.fetch_add(1, Ordering::Relaxed));
+        affinity.map_or_else(next_turn, Choice::Sticky)
     }
 }
 
@@ -86,10 +105,15 @@ fn counted(members: Members<'_, RouteTarget, u32>) -> Vec<(RouteTarget, u32)> {
         .collect()
 }
 
-/// The place of this turn. At QoS 0 only connected members count. Above, connected ones come first,
+/// The place of a message. At QoS 0 only connected members count. Above, connected ones come first,
 /// each with the same chance; persistent sessions that are offline are asked last (DESIGN section
 /// 6).
-fn pick(members: &[(RouteTarget, u32)], qos: Qos, tried: &[Place], turn: u64) -> Option<Place> {
+fn pick(
+    members: &[(RouteTarget, u32)],
+    qos: Qos,
+    tried: &[Place],
+    choice: Choice,
+) -> Option<Place> {
     let connected = |target: RouteTarget| match target {
         RouteTarget::Node(node) => Some(Place::Node(node)),
         RouteTarget::NodeAtMostOnce(node) if qos == Qos::AtMostOnce => Some(Place::Node(node)),
@@ -105,22 +129,24 @@ fn pick(members: &[(RouteTarget, u32)], qos: Qos, tried: &[Place], turn: u64) ->
         | RouteTarget::NodeAtMostOnce(_)
         | RouteTarget::ConnectedShard(_) => None,
     };
-    pick_weighted(members, connected, tried, turn)
-        .or_else(|| pick_weighted(members, persistent, tried, turn))
+    pick_weighted(members, connected, tried, choice)
+        .or_else(|| pick_weighted(members, persistent, tried, choice))
 }
 
 fn pick_weighted(
     members: &[(RouteTarget, u32)],
     place_of: impl Fn(RouteTarget) -> Option<Place>,
     tried: &[Place],
-    turn: u64,
+    choice: Choice,
 ) -> Option<Place> {
     let candidates = members.iter().filter_map(|(target, count)| {
         let place = place_of(*target).filter(|place| !tried.contains(place))?;
         Some((place, usize::try_from(*count).unwrap_or(usize::MAX)))
     });
-    let total = candidates.clone().map(|(_, count)| count).sum();
-    let mut left = choose(total, turn)?;
+    let mut left = match choice {
+        Choice::Turn(turn) => choose(candidates.clone().map(|(_, count)| count).sum(), turn),
+        Choice::Sticky(affinity) => affinity.choose(candidates.clone().flat_map(seats)),
+    }?;
     for (place, count) in candidates {
         if left < count {
             return Some(place);
@@ -128,6 +154,15 @@ fn pick_weighted(
         left = left.saturating_sub(count);
     }
     None
+}
+
+/// One name for each member of a place: this node knows only how many they are.
+fn seats((place, members): (Place, usize)) -> impl Iterator<Item = [u8; 8]> {
+    let first = match place {
+        Place::Shard(shard) => 1 << 48 | u64::from(shard.0) << 32,
+        Place::Node(node) => 2 << 48 | u64::from(node.0) << 32,
+    };
+    (first..).take(members).map(u64::to_be_bytes)
 }
 
 #[cfg(test)]
@@ -145,7 +180,7 @@ mod tests {
     fn picked(members: &[(RouteTarget, u32)], qos: Qos, tried: &[Place]) -> BTreeMap<Place, u32> {
         let mut counts = BTreeMap::new();
         for turn in 0..1200 {
-            if let Some(place) = pick(members, qos, tried, turn) {
+            if let Some(place) = pick(members, qos, tried, Choice::Turn(turn)) {
                 *counts.entry(place).or_insert(0) += 1;
             }
         }
@@ -183,7 +218,7 @@ mod tests {
         let filter = TopicFilter::try_from("$share/g/a/+").unwrap();
         let topic = TopicName::try_from("a/b").unwrap();
         let mut routes = SharedRoutes::default();
-        assert!(routes.route(&topic, Qos::AtMostOnce).is_empty());
+        assert!(routes.route(&topic, Qos::AtMostOnce, |_| None).is_empty());
         routes.add(&filter, NODE, 2);
         routes.remove(&filter, NODE, 1);
         let place = Some(Place::Node(NodeId(1)));
@@ -191,11 +226,11 @@ mod tests {
             filter: Arc::new(filter.clone()),
             place,
         };
-        assert_eq!(routes.route(&topic, Qos::ExactlyOnce), [route]);
-        assert_eq!(routes.place(&filter, Qos::AtMostOnce, &[]), place);
+        assert_eq!(routes.route(&topic, Qos::ExactlyOnce, |_| None), [route]);
+        assert_eq!(routes.place(&filter, Qos::AtMostOnce, &[], None), place);
         routes.remove(&filter, NODE, 1);
         routes.remove(&filter, NODE, 1);
-        assert!(routes.route(&topic, Qos::AtMostOnce).is_empty());
-        assert_eq!(routes.place(&filter, Qos::AtMostOnce, &[]), None);
+        assert!(routes.route(&topic, Qos::AtMostOnce, |_| None).is_empty());
+        assert_eq!(routes.place(&filter, Qos::AtMostOnce, &[], None), None);
     }
 }

@@ -153,11 +153,13 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let share = Arc::new(filter);
+        let topic = &body.stored.message.topic;
         let copy = SharedCopy {
             share: &share,
             body: body.reference,
             qos: body.stored.message.qos,
             retain: body.stored.message.retain,
+            affinity: self.strategies.affinity(&share, publisher, topic),
         };
         let place = match target {
             OutboxTarget::Shard(shard) if shard == self.shard => {
@@ -298,6 +300,9 @@ impl Machine {
             body: body.reference,
             qos: message.qos,
             retain: message.retain,
+            affinity: self
+                .strategies
+                .affinity(&share, &item.publisher, &message.topic),
         };
         let taken = self.deliver_shared_or_drop(&copy, effects);
         self.finish_body(&body);
@@ -407,6 +412,8 @@ impl Machine {
             body: body.reference(item.body),
             qos: body.qos,
             retain: body.retain,
+            // Its topic may be on disk only, and not on every replica alike.
+            affinity: None,
         };
         self.deliver_shared_or_drop(&copy, effects)
     }

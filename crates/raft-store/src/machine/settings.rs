@@ -1,15 +1,19 @@
-//! PURE. What operators set while the cluster runs, in shard 0: names with values that mean something
-//! to the nodes only.
+//! PURE. What operators set while the cluster runs, as names with values. Those of shard 0 mean
+//! something to the nodes. Each shard reads one itself: the strategies of shared subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::Utf8;
+use router::Strategies;
 
 use super::Machine;
-use crate::command::{Effect, Refusal, Response, SettingChange};
+use crate::command::{Command, Effect, Refusal, Response, SettingChange};
 use crate::state::{StateKey, StateRecord};
+
+/// Name of the setting that says how shared subscriptions are served.
+const STRATEGIES: &str = "shared_strategy";
 
 /// A value that an operator has set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +34,20 @@ impl Machine {
         &self.settings
     }
 
+    /// The command that makes this shard serve shared subscriptions as `wanted`; `None`: it does.
+    #[must_use]
+    pub fn change_strategies(&self, wanted: &Strategies) -> Option<Command> {
+        if self.strategies == *wanted {
+            return None;
+        }
+        let name = Utf8::try_from(STRATEGIES).ok()?;
+        Some(Command::SetSettings(vec![SettingChange {
+            replaces: self.settings.get(&name).map_or(0, |known| known.version),
+            name,
+            value: Some(Bytes::from(wanted.to_string())),
+        }]))
+    }
+
     /// Sets and removes all of these, or nothing.
     pub(super) fn set_settings(
         &mut self,
@@ -47,6 +65,9 @@ impl Machine {
         // Copies the table unless nobody looks at it any more: a bulk change is one command.
         let settings = Arc::make_mut(&mut self.settings);
         for SettingChange { name, value, .. } in changes {
+            if name.as_str() == STRATEGIES {
+                self.strategies = strategies_in(value.as_deref().unwrap_or_default());
+            }
             match value {
                 Some(value) => {
                     // The command's bytes are not to stay for it.
@@ -74,6 +95,15 @@ impl Machine {
     }
 
     pub(super) fn restore_setting(&mut self, name: Utf8, setting: Setting) {
+        if name.as_str() == STRATEGIES {
+            self.strategies = strategies_in(&setting.value);
+        }
         Arc::make_mut(&mut self.settings).insert(name, setting);
     }
+}
+
+/// A value that makes no sense means turns, on every replica alike.
+fn strategies_in(value: &[u8]) -> Strategies {
+    let text = str::from_utf8(value).ok();
+    text.and_then(Strategies::parse).unwrap_or_default()
 }

@@ -2,13 +2,15 @@
 //! message (section 4.8.2).
 //!
 //! The publishing node picks the place; this picks the member: a connected one before an offline
-//! one, by turns, and the next one if a queue is full. The turn is replicated, so every replica
-//! picks the same member. Members granted QoS 0 are not listed: they take part on the live plane.
+//! one, by the group's strategy, and the next one if a queue is full. Turn and strategy are
+//! replicated, so every replica picks the same member.
+//! Members granted QoS 0 are not listed: they take part on the live plane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use codec::{ClientId, Qos, TopicFilter};
+use router::Affinity;
 use session::{Body, BodyRef, Delivery, DropCause, effective_qos};
 
 use super::Machine;
@@ -39,6 +41,8 @@ pub(super) struct SharedCopy<'a> {
     pub(super) qos: Qos,
     /// The RETAIN flag it was published with.
     pub(super) retain: bool,
+    /// Ties the message to one member; `None`: members take turns.
+    pub(super) affinity: Option<Affinity>,
 }
 
 /// What became of a shared message.
@@ -107,8 +111,8 @@ impl SharedMembers {
     }
 
     /// Whom to ask at this turn after so many others.
-    fn candidate(&self, filter: &TopicFilter, turn: u64, asked: usize) -> Option<&ClientId> {
-        let group = self.groups.get(filter)?;
+    fn candidate(&self, copy: &SharedCopy<'_>, turn: u64, asked: usize) -> Option<&ClientId> {
+        let group = self.groups.get(&**copy.share)?;
         let (list, place) = match asked.checked_sub(group.connected.len()) {
             None => (&group.connected, asked),
             Some(place) => (&group.offline, place),
@@ -116,21 +120,13 @@ impl SharedMembers {
         if place >= list.len() {
             return None;
         }
-        let at = start(list.len(), turn).saturating_add(place);
+        let first = match copy.affinity {
+            Some(affinity) => affinity.choose(list.iter().map(ClientId::as_str)),
+            None => router::choose(list.len(), turn),
+        };
+        let at = first?.saturating_add(place);
         list.get(at.checked_rem(list.len())?)
     }
-}
-
-/// Where to begin in a list of `count`. The turn is scattered: one counter serves all groups, and
-/// two groups that get messages alternately must not always begin at the same member.
-fn start(count: usize, turn: u64) -> usize {
-    let mut scattered = turn.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    scattered = (scattered ^ (scattered >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    scattered = (scattered ^ (scattered >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    scattered ^= scattered >> 31;
-    let count = u64::try_from(count).unwrap_or(u64::MAX);
-    let start = scattered.checked_rem(count).unwrap_or(0);
-    usize::try_from(start).unwrap_or(0)
 }
 
 impl Machine {
@@ -164,6 +160,7 @@ impl Machine {
         };
         let body = self.begin_body(message, expires_at, None);
         let copy = SharedCopy {
+            affinity: self.strategies.affinity(&filter, client_id, &message.topic),
             share: &Arc::new(filter),
             body: body.reference,
             qos: message.qos,
@@ -208,7 +205,7 @@ impl Machine {
         let mut reach = SharedReach::NoMember;
         let mut last_full = None;
         for asked in 0..ASKED_MAX {
-            let Some(member) = self.shared.candidate(copy.share, turn, asked) else {
+            let Some(member) = self.shared.candidate(copy, turn, asked) else {
                 break;
             };
             let member = member.clone();

@@ -12,6 +12,7 @@ mod members;
 mod owners;
 mod recover;
 mod retained;
+mod settings;
 mod shared;
 mod storage;
 mod time;

@@ -1,5 +1,9 @@
 //! What operators set.
 
+use std::sync::Arc;
+
+use codec::Utf8;
+
 use super::*;
 use crate::command::{Refusal, SettingChange};
 

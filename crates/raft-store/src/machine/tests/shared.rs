@@ -430,3 +430,28 @@ fn a_connected_member_is_shown_as_one() {
     let effects = tested.disconnect("m", epoch, Ending::Abnormal);
     assert_eq!(effects, [gone(live), gone(shard)]);
 }
+
+#[test]
+fn a_sticky_group_keeps_a_publisher_with_one_member_also_after_a_restart() {
+    let mut tested = Tested::new();
+    let members = ["a", "b", "c"];
+    for member in members {
+        let epoch = tested.connect(member);
+        tested.subscribe(member, epoch, SHARE, Qos::ExactlyOnce);
+    }
+    let wanted = router::Strategies::parse("publisher").unwrap();
+    let change = tested.machine.change_strategies(&wanted).unwrap();
+    assert_eq!(tested.answer(&change), Response::Done);
+    let publisher = tested.connect("p");
+    for packet_id in 1..=10 {
+        receive(
+            &mut tested,
+            publisher,
+            packet_id,
+            OutboxTarget::Shard(SHARD),
+        );
+        tested.machine = tested.reload();
+    }
+    assert_eq!(tested.machine.change_strategies(&wanted), None);
+    assert!(shares(&tested.machine, &members).contains(&10));
+}
