@@ -1,78 +1,21 @@
 //! `[[bridge]]`: topics go to another broker and come from there, whatever ends meanwhile.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos};
-use testkit::ports::Port;
-use testkit::process::{Process, ProcessOptions};
 use testkit::{
     Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Receiver, http, oracle, skip,
     wait_until,
 };
 
+use crate::commands::ask;
+use crate::mosquitto::Mosquitto;
 use crate::scene::{options, payloads, publish_all, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const IN_TIME: Duration = Duration::from_secs(60);
 const MESSAGES: u64 = 200;
-
-/// mosquitto, which keeps its sessions on disk.
-struct Mosquitto {
-    folder: tempfile::TempDir,
-    binary: PathBuf,
-    port: Port,
-    process: Option<Process>,
-}
-
-impl Mosquitto {
-    /// `None`: it is not installed.
-    fn start() -> Option<Self> {
-        // Debian puts it where only root's search path looks.
-        let binary = PathBuf::from("/usr/sbin/mosquitto");
-        if !binary.exists() {
-            return None;
-        }
-        let folder = tempfile::tempdir().unwrap();
-        let port = Port::reserve();
-        let user = std::env::var("USER").unwrap_or_else(|_| "root".to_owned());
-        let configuration = format!(
-            "listener {} 127.0.0.1\nallow_anonymous true\nuser {user}\npersistence true\npersistence_location {}/\nmax_queued_messages 0\nmax_inflight_messages 100\nlog_type all\n",
-            port.address().port(),
-            folder.path().display()
-        );
-        std::fs::write(folder.path().join("mosquitto.conf"), configuration).unwrap();
-        let mut mosquitto = Self {
-            folder,
-            binary,
-            port,
-            process: None,
-        };
-        mosquitto.run();
-        Some(mosquitto)
-    }
-
-    fn run(&mut self) {
-        self.process = Some(Process::start(&ProcessOptions {
-            binary: self.binary.clone(),
-            arguments: vec![
-                "-c".into(),
-                self.folder.path().join("mosquitto.conf").into(),
-            ],
-            environment: Vec::new(),
-            log: self.folder.path().join("mosquitto.log"),
-        }));
-    }
-
-    /// It saves its sessions when it is asked to end, and only then.
-    async fn restart(&mut self) {
-        let mut process = self.process.take().unwrap();
-        process.signal(rustix::process::Signal::TERM);
-        process.wait_exit(IN_TIME).await.expect("it ends");
-        self.run();
-    }
-}
 
 /// The node on which a direction of the bridge is open.
 async fn node_of(cluster: &Cluster, direction: &str) -> Option<NodeId> {
@@ -96,7 +39,7 @@ async fn node_of(cluster: &Cluster, direction: &str) -> Option<NodeId> {
 async fn a_bridge_loses_and_repeats_nothing_when_its_node_dies_and_the_other_broker_restarts() {
     let name =
         "a_bridge_loses_and_repeats_nothing_when_its_node_dies_and_the_other_broker_restarts";
-    let Some(mut mosquitto) = Mosquitto::start() else {
+    let Some(mut mosquitto) = Mosquitto::start("") else {
         return skip(name, "the broker mosquitto is not installed");
     };
     let there = mosquitto.port.address();
@@ -199,4 +142,33 @@ async fn goes_round_once(cluster: &Cluster, there: SocketAddr) {
         assert_eq!(inside.take_message().await.payload, payload[0]);
         assert_eq!(outside.take_message().await.payload, payload[0]);
     }
+}
+
+#[tokio::test]
+async fn a_bridge_keeps_to_the_limits_of_the_other_broker() {
+    let name = "a_bridge_keeps_to_the_limits_of_the_other_broker";
+    let Some(mosquitto) = Mosquitto::start("max_qos 1\nmax_packet_size 500") else {
+        return skip(name, "the broker mosquitto is not installed");
+    };
+    let there = mosquitto.port.address();
+    let options = ClusterOptions {
+        auth: format!(
+            "anonymous = true\n[[bridge]]\nname = \"m\"\nurl = \"mqtt://{there}\"\ntopics = [\"up out 2\"]\n"
+        ),
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let outside = ConnectOptions::transient("outside", V5);
+    let mut outside = Client::connect_any(&[there], &outside, cluster.history()).await;
+    outside.subscribe("up", Qos::AtLeastOnce).await;
+    wait_until("the bridge has subscribed", IN_TIME, async || {
+        let matching = ask(cluster.admin(1), &["topics", "match", "up"]).await;
+        matching.contains("$bridge/m/out")
+    })
+    .await;
+    let mut client = publisher(&cluster, 1, "up", V5).await;
+    let sent = ["first".to_owned(), "large".repeat(100), "last".to_owned()];
+    publish_all(&mut client, Qos::ExactlyOnce, "up", &sent).await;
+    assert_eq!(outside.take_message().await.payload, "first");
+    assert_eq!(outside.take_message().await.payload, "last");
 }

@@ -47,6 +47,7 @@ mod load;
 mod login_service;
 mod losses;
 mod membership;
+mod mosquitto;
 mod no_wait;
 mod node_down;
 mod offline_queue;

@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use codec::{
-    ClientId, Connect, Packet, PacketId, ProtocolVersion, Qos, RetainHandling, Subscribe,
-    Subscription, SubscriptionOptions, TopicFilter, Utf8,
+    ClientId, Connect, Packet, PacketId, ProtocolVersion, RetainHandling, Subscribe, Subscription,
+    SubscriptionOptions, TopicFilter, Utf8,
 };
 use sha2::{Digest as _, Sha256};
 use tokio::net::UnixStream;
 use tokio::time::{interval, sleep};
 
 use self::link::Link;
-use self::passage::{Broken, Mapping, Passage, Step, Target};
+use self::passage::{Broken, Mapping, Passage, Step};
 use crate::base::text_file;
 use crate::cluster::broker::Broker;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
@@ -136,15 +136,7 @@ impl Way {
         let mut source = Link::open(source, self.connect(is_out, false)?).await?;
         let is_new = !source.connack.session_present;
         let target = Link::open(target, self.connect(!is_out, is_new)?).await?;
-        let takes = Target {
-            window: target
-                .connack
-                .receive_maximum
-                .map_or(WINDOW, NonZeroU16::get)
-                .into(),
-            max_qos: target.connack.maximum_qos.unwrap_or(Qos::ExactlyOnce),
-            retains: target.connack.retain_available.unwrap_or(true),
-        };
+        let takes = target.takes();
         let (mappings, subscribe) = self.subscriptions()?;
         source.outgoing.put(&Packet::Subscribe(subscribe))?;
         let passage = Passage::new(mappings, self.mark(), takes);
@@ -291,9 +283,13 @@ async fn carry(
     target: Link,
     passed: impl Fn(u64),
 ) -> Result<(), Broken> {
+    // A broker may want to hear more often than the bridge has offered [MQTT-3.2.2-21].
+    let wanted = [&source, &target].map(|link| link.connack.server_keep_alive);
+    let wanted = wanted.into_iter().flatten().filter(|seconds| *seconds > 0);
+    let keep_alive = Duration::from_secs(wanted.fold(KEEP_ALIVE_S, u16::min).into());
     let (mut from_source, mut to_source) = (source.incoming, source.outgoing);
     let (mut from_target, mut to_target) = (target.incoming, target.outgoing);
-    let mut beat = interval(Duration::from_secs(u64::from(KEEP_ALIVE_S) / 2));
+    let mut beat = interval(keep_alive / 2);
     let mut heard = [Instant::now(); 2];
     let mut told = 0;
     loop {

@@ -1,13 +1,15 @@
 //! A connection of a bridge: it is a client of both brokers.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use codec::{Connack, Connect, Decoder, Limits, Packet, ProtocolVersion, ReasonCode, encode};
+use codec::{Connack, Connect, Decoder, Limits, Packet, ProtocolVersion, Qos, ReasonCode, encode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::timeout;
 
-use super::passage::Broken;
+use super::WINDOW;
+use super::passage::{Broken, Target};
 use crate::transport::dial::Stream;
 
 /// Until CONNACK, and for the SUBACK of each subscription.
@@ -16,6 +18,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const PACKET_BYTES_MAX: usize = 268_435_460;
 /// Bytes that wait for a broker before no more is taken from the other one.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
+/// Messages under way to a broker of 3.1.1, which cannot say how many it takes: mosquitto's default.
+const WINDOW_BEFORE_5: u16 = 20;
 
 /// What a broker sends.
 pub(super) struct Incoming {
@@ -81,6 +85,22 @@ impl Link {
             outgoing,
             connack,
         })
+    }
+
+    /// What the broker takes from a publisher, by its CONNACK.
+    pub(super) fn takes(&self) -> Target {
+        let connack = &self.connack;
+        let window = match self.outgoing.version {
+            ProtocolVersion::V5 => connack.receive_maximum.map_or(WINDOW, NonZeroU16::get),
+            ProtocolVersion::V31 | ProtocolVersion::V311 => WINDOW_BEFORE_5,
+        };
+        let packet_bytes_max = connack.maximum_packet_size;
+        Target {
+            window: window.into(),
+            max_qos: connack.maximum_qos.unwrap_or(Qos::ExactlyOnce),
+            retains: connack.retain_available.unwrap_or(true),
+            packet_bytes_max: packet_bytes_max.and_then(|max| usize::try_from(max.get()).ok()),
+        }
     }
 }
 

@@ -15,12 +15,20 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use codec::{Ack, Packet, PacketId, Publish, Qos, ReasonCode, TopicName, Utf8};
+use codec::{
+    Ack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, Suback, TopicName, Utf8,
+    encoded_len,
+};
 
 use crate::base::filter::covers;
+use crate::metrics::causes::LossCause;
+use crate::metrics::count;
 
 /// Messages of the source that carry it have been through this bridge.
 pub(super) const MARK: &str = "holdfast-bridge";
+
+/// Behind so many waiting messages, one of QoS 0 goes first: no window bounds how many of them come.
+const WAITING_MAX: usize = 1_000;
 
 /// How topics are called on the other side.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +48,8 @@ pub(super) struct Target {
     pub(super) window: usize,
     pub(super) max_qos: Qos,
     pub(super) retains: bool,
+    /// Its Maximum Packet Size, if it has named one.
+    pub(super) packet_bytes_max: Option<usize>,
 }
 
 /// A packet for one of the two brokers.
@@ -66,6 +76,8 @@ pub(super) struct Passage {
     waiting: VecDeque<Publish>,
     /// QoS 2 messages that end here: the source's handshake is with the bridge.
     ends_here: BTreeSet<PacketId>,
+    /// QoS 2 messages that the target gets at QoS 1: its PUBACK is the source's PUBREC.
+    lowered: BTreeSet<PacketId>,
     /// Messages that were handed on and acknowledged.
     pub(super) passed: u64,
 }
@@ -79,6 +91,7 @@ impl Passage {
             in_flight: BTreeSet::new(),
             waiting: VecDeque::new(),
             ends_here: BTreeSet::new(),
+            lowered: BTreeSet::new(),
             passed: 0,
         }
     }
@@ -90,7 +103,10 @@ impl Passage {
     pub(super) fn take_from_source(&mut self, packet: Packet) -> Result<Vec<Step>, Broken> {
         match packet {
             Packet::Publish(publish) => Ok(self.publish(publish)),
-            Packet::Pubrel(ack) if self.ends_here.remove(&ack.packet_id) => {
+            Packet::Pubrel(ack)
+                if self.ends_here.remove(&ack.packet_id)
+                    || self.target.max_qos < Qos::ExactlyOnce =>
+            {
                 Ok(vec![Step::ToSource(Packet::Pubcomp(Ack::success(
                     ack.packet_id,
                 )))])
@@ -102,7 +118,8 @@ impl Passage {
                     ack.packet_id,
                 )))])
             }
-            Packet::Pingresp | Packet::Suback(_) | Packet::Unsuback(_) => Ok(Vec::new()),
+            Packet::Suback(suback) => self.subscribed(&suback).map(|()| Vec::new()),
+            Packet::Pingresp | Packet::Unsuback(_) => Ok(Vec::new()),
             other => Err(ended("the source", &other)),
         }
     }
@@ -114,6 +131,10 @@ impl Passage {
     pub(super) fn take_from_target(&mut self, packet: Packet) -> Result<Vec<Step>, Broken> {
         let mut steps = Vec::new();
         match packet {
+            Packet::Puback(ack) if self.lowered.remove(&ack.packet_id) => {
+                self.settled(&ack)?;
+                steps.push(Step::ToSource(Packet::Pubrec(Ack::success(ack.packet_id))));
+            }
             Packet::Puback(ack) => {
                 self.settled(&ack)?;
                 steps.push(Step::ToSource(Packet::Puback(Ack::success(ack.packet_id))));
@@ -155,6 +176,12 @@ impl Passage {
         publish.topic = Some(topic);
         publish.subscription_identifiers.clear();
         publish.retain &= self.target.retains;
+        if self.is_too_large(&publish) {
+            // The target would end the connection, and be sent the same message again on the next.
+            tracing::warn!(topic = ?publish.topic, "a message of a bridge is larger than its target takes: it is dropped");
+            count::dropped(LossCause::TooLarge);
+            return self.end_here(&publish);
+        }
         if publish.qos > self.target.max_qos && self.target.max_qos == Qos::AtMostOnce {
             // Nobody will acknowledge it.
             let mut steps = self.end_here(&publish);
@@ -162,12 +189,39 @@ impl Passage {
             steps.push(self.hand_on(publish));
             return steps;
         }
-        let has_room = publish.packet_id.is_none() || self.in_flight.len() < self.target.window;
-        if has_room && self.waiting.is_empty() {
+        if publish.qos > self.target.max_qos {
+            publish.qos = self.target.max_qos;
+            self.lowered.extend(publish.packet_id);
+        }
+        let goes_now = match publish.packet_id {
+            Some(_) => self.waiting.is_empty() && self.in_flight.len() < self.target.window,
+            None => self.waiting.is_empty() || self.waiting.len() >= WAITING_MAX,
+        };
+        if goes_now {
             return vec![self.hand_on(publish)];
         }
         self.waiting.push_back(publish);
         Vec::new()
+    }
+
+    fn is_too_large(&self, publish: &Publish) -> bool {
+        self.target.packet_bytes_max.is_some_and(|bytes_max| {
+            // Only MQTT 5.0 names a maximum.
+            let bytes = encoded_len(&Packet::Publish(publish.clone()), ProtocolVersion::V5);
+            !bytes.is_ok_and(|bytes| bytes <= bytes_max)
+        })
+    }
+
+    /// Logs each subscription that the source refuses. A bridge without any is not open.
+    fn subscribed(&self, suback: &Suback) -> Result<(), Broken> {
+        let answers = self.mappings.iter().zip(&suback.reason_codes);
+        for (Mapping { filter, .. }, reason) in answers.filter(|(_, reason)| reason.is_error()) {
+            tracing::error!(filter, ?reason, "a subscription of a bridge is refused");
+        }
+        if suback.reason_codes.iter().all(|reason| reason.is_error()) {
+            return Err(Broken("the source refuses every subscription".to_owned()));
+        }
+        Ok(())
     }
 
     fn hand_on(&mut self, publish: Publish) -> Step {
@@ -272,6 +326,7 @@ mod tests {
             window,
             max_qos: Qos::ExactlyOnce,
             retains: true,
+            packet_bytes_max: None,
         };
         Passage::new(vec![mapping], Utf8::try_from("b").unwrap(), target)
     }
@@ -355,5 +410,49 @@ mod tests {
         assert!(answer(ReasonCode::QuotaExceeded).is_err());
         let acknowledged = Step::ToSource(Packet::Puback(Ack::success(id(1))));
         assert_eq!(answer(ReasonCode::NotAuthorized), Ok(vec![acknowledged]));
+    }
+
+    #[test]
+    fn a_target_without_qos_2_sees_nothing_of_its_handshake() {
+        let mut passage = passage(2);
+        passage.target.max_qos = Qos::AtLeastOnce;
+        let first = publish("here/a", Some(1), Qos::ExactlyOnce);
+        let steps = passage.take_from_source(Packet::Publish(first)).unwrap();
+        assert_eq!((steps.len(), sent(&steps)[0].qos), (1, Qos::AtLeastOnce));
+        let ack = |number| Ack::success(id(number));
+        let steps = passage.take_from_target(Packet::Puback(ack(1))).unwrap();
+        assert_eq!(steps, [Step::ToSource(Packet::Pubrec(ack(1)))]);
+        // The second one is left from an earlier connection.
+        for number in [1, 2] {
+            let steps = passage
+                .take_from_source(Packet::Pubrel(ack(number)))
+                .unwrap();
+            assert_eq!(steps, [Step::ToSource(Packet::Pubcomp(ack(number)))]);
+        }
+    }
+
+    #[test]
+    fn qos_0_does_not_pile_up_behind_a_target_that_acknowledges_nothing() {
+        let mut passage = passage(1);
+        let owed = (1..=2).map(|number| publish("here/a", Some(number), Qos::AtLeastOnce));
+        let flood = vec![publish("here/a", None, Qos::AtMostOnce); 2 * WAITING_MAX];
+        for next in owed.chain(flood) {
+            passage.take_from_source(Packet::Publish(next)).unwrap();
+        }
+        assert_eq!(passage.waiting.len(), WAITING_MAX);
+    }
+
+    #[test]
+    fn a_bridge_whose_subscriptions_are_all_refused_is_not_open() {
+        let answered = |reason_code| {
+            passage(1).take_from_source(Packet::Suback(Suback {
+                packet_id: id(1),
+                reason_codes: vec![reason_code],
+                reason_string: None,
+                user_properties: Vec::new(),
+            }))
+        };
+        assert!(answered(ReasonCode::NotAuthorized).is_err());
+        assert!(answered(ReasonCode::Success).is_ok());
     }
 }
