@@ -902,6 +902,105 @@ paths:
           $ref: '#/components/responses/Unavailable'
         '504':
           $ref: '#/components/responses/TimedOut'
+    put:
+      operationId: importSession
+      tags:
+        - sessions
+      summary: Creates an offline session with subscriptions and queue, as it was at another broker.
+      description: |-
+        The whole session is created, or nothing. A session that exists stays as it is. The body has at most 32 MiB.
+        Role: admin.
+      parameters:
+        - $ref: '#/components/parameters/client_id'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                user:
+                  type:
+                    - string
+                    - 'null'
+                  description: 'Who may resume it; null: the first client that comes.'
+                expires_in_s:
+                  type:
+                    - integer
+                    - 'null'
+                  minimum: 1
+                  maximum: 4294967295
+                  description: At most, and by default, mqtt.session_expiry_max.
+                subscriptions:
+                  type: array
+                  items:
+                    type: object
+                    properties:
+                      filter:
+                        type: string
+                      qos:
+                        type: integer
+                        minimum: 0
+                        maximum: 2
+                      no_local:
+                        type: boolean
+                      retain_as_published:
+                        type: boolean
+                      identifier:
+                        type:
+                          - integer
+                          - 'null'
+                    required:
+                      - filter
+                      - qos
+                    additionalProperties: false
+                queue:
+                  type: array
+                  description: Messages of QoS 1 or 2, oldest first.
+                  items:
+                    type: object
+                    properties:
+                      message:
+                        $ref: '#/components/schemas/NewMessage'
+                      identifiers:
+                        type: array
+                        items:
+                          type: integer
+                    required:
+                      - message
+                    additionalProperties: false
+              additionalProperties: false
+      responses:
+        '200':
+          description: The client has a session, and every node knows its subscriptions.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  created:
+                    type: boolean
+                    description: 'False: the client had a session or a connection already.'
+                required:
+                  - created
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/NotJson'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
     delete:
       operationId: endSession
       tags:
@@ -1326,56 +1425,7 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                topic:
-                  type: string
-                  minLength: 1
-                  pattern: ^[a-zA-Z0-9/_ -]+$
-                payload:
-                  type: string
-                  description: As text.
-                payload_base64:
-                  type: string
-                  contentEncoding: base64
-                  description: In place of payload.
-                  pattern: ^([A-Za-z0-9+/]{4})*$
-                qos:
-                  type: integer
-                  enum:
-                    - 0
-                    - 1
-                    - 2
-                  default: 0
-                retain:
-                  type: boolean
-                  default: false
-                message_expiry_interval_s:
-                  type:
-                    - integer
-                    - 'null'
-                  minimum: 0
-                  maximum: 4294967295
-                content_type:
-                  type:
-                    - string
-                    - 'null'
-                  pattern: ^[a-z/]*$
-                user_properties:
-                  type: array
-                  items:
-                    type: array
-                    items:
-                      type: string
-                    minItems: 2
-                    maxItems: 2
-              required:
-                - topic
-              additionalProperties: false
-              not:
-                required:
-                  - payload
-                  - payload_base64
+              $ref: '#/components/schemas/NewMessage'
       responses:
         '200':
           description: Everybody concerned has it.
@@ -2123,6 +2173,70 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
   schemas:
+    NewMessage:
+      type: object
+      properties:
+        topic:
+          type: string
+          minLength: 1
+          pattern: ^[a-zA-Z0-9/_ -]+$
+        payload:
+          type: string
+          description: As text.
+        payload_base64:
+          type: string
+          contentEncoding: base64
+          description: In place of payload.
+          pattern: ^([A-Za-z0-9+/]{4})*$
+        qos:
+          type: integer
+          enum:
+            - 0
+            - 1
+            - 2
+          default: 0
+        retain:
+          type: boolean
+          default: false
+        message_expiry_interval_s:
+          type:
+            - integer
+            - 'null'
+          minimum: 0
+          maximum: 4294967295
+        content_type:
+          type:
+            - string
+            - 'null'
+          pattern: ^[a-z/]*$
+        response_topic:
+          type:
+            - string
+            - 'null'
+        correlation_data_base64:
+          type:
+            - string
+            - 'null'
+          contentEncoding: base64
+        payload_is_utf8:
+          type: boolean
+          default: false
+          description: Sets the Payload Format Indicator.
+        user_properties:
+          type: array
+          items:
+            type: array
+            items:
+              type: string
+            minItems: 2
+            maxItems: 2
+      required:
+        - topic
+      additionalProperties: false
+      not:
+        required:
+          - payload
+          - payload_base64
     User:
       type: object
       properties:

@@ -1,16 +1,18 @@
-//! An installation of mosquitto comes along: its configuration, users, rules and retained messages.
+//! An installation of mosquitto comes along: its configuration, users, rules, retained messages and
+//! sessions.
 
 use std::path::Path;
 
 use codec::{ProtocolVersion, Qos};
 use testkit::ports::Port;
 use testkit::process::{Process, ProcessOptions};
-use testkit::{Client, ConnectOptions, History};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, History, skip};
 
 use crate::access::Files;
 use crate::commands::run;
 use crate::exchange::Sent;
-use crate::scene::options;
+use crate::mosquitto::Mosquitto;
+use crate::scene::{options, payloads, publish_all, publisher};
 
 /// From mosquitto_passwd 2.0, of the password `pencil`.
 const MALLORY: &str = "mallory:$6$3N299DruGz1WC+UW$KpAGep2e9vD9Wpzz7xfh6VjuWo8bze62pQu2Gu0j8oNwtZzAwCSAUd+YDXV8GphEzNzR5ND8gSVg/5dpF3qemg==\n";
@@ -127,4 +129,74 @@ async fn serves_the_old_clients(port: &Port) {
     let news = Sent::new("public/news", "new", Qos::AtLeastOnce);
     news.publish(&mut mallory, 1).await;
     assert_eq!(anonymous.take_message().await.payload, "new");
+}
+
+#[tokio::test]
+async fn sessions_of_mosquitto_go_on_with_their_subscriptions_and_queues() {
+    let name = "sessions_of_mosquitto_go_on_with_their_subscriptions_and_queues";
+    let Some(mut mosquitto) = Mosquitto::start("") else {
+        return skip(name, "the broker mosquitto is not installed");
+    };
+    let options = ClusterOptions {
+        limits: "queue_max_messages = 40",
+        ..options()
+    };
+    let mut cluster = Cluster::start(name, options).await;
+    let (there, history) = ([mosquitto.port.address()], cluster.history().clone());
+    let old = ConnectOptions::persistent("plant/old", ProtocolVersion::V311);
+    let new = ConnectOptions::persistent("new", ProtocolVersion::V5);
+    let hoarder = ConnectOptions::persistent("hoarder", ProtocolVersion::V5);
+    let sessions = [
+        (&old, "a/+", Qos::AtLeastOnce),
+        (&new, "a/b", Qos::ExactlyOnce),
+        (&hoarder, "#", Qos::AtLeastOnce),
+    ];
+    for (options, filter, qos) in sessions {
+        let mut client = Client::connect_any(&there, options, &history).await;
+        client.subscribe(filter, qos).await;
+        client.disconnect().await;
+    }
+    let source = ConnectOptions::transient("source", ProtocolVersion::V5);
+    let mut source = Client::connect_any(&there, &source, &history).await;
+    for topic in ["a/b", "c"] {
+        publish_all(&mut source, Qos::ExactlyOnce, topic, &payloads("n", 0..30)).await;
+    }
+    let database = mosquitto.stop().await;
+
+    let url = format!("http://{}", cluster.admin(2));
+    for expected in [
+        "2 sessions with 2 subscriptions and 60 queued messages are imported",
+        "2 clients have a session here already",
+    ] {
+        let ran = run(&[
+            "import",
+            "sessions",
+            database.to_str().unwrap(),
+            "--url",
+            &url,
+        ])
+        .await;
+        let refused = "\"hoarder\": not imported: limits.queue_max_messages is 40: raise it to 60";
+        assert!(
+            ran.out.contains(expected) && ran.out.contains(refused),
+            "{}{}",
+            ran.out,
+            ran.error
+        );
+        assert_eq!(ran.code, 1);
+    }
+    let mut source = publisher(&cluster, 3, "source", ProtocolVersion::V5).await;
+    publish_all(&mut source, Qos::ExactlyOnce, "a/b", &payloads("n", 30..31)).await;
+    for node in cluster.ids() {
+        cluster.kill(node);
+    }
+    cluster.restart_all().await;
+    for (options, _, qos) in &sessions[..2] {
+        let mut client = Client::connect_any(&[cluster.mqtt(1)], options, &history).await;
+        assert!(client.session_present());
+        for payload in payloads("n", 0..31) {
+            let got = client.expect_publish().await;
+            assert_eq!((got.payload, got.qos, got.dup), (payload, *qos, false));
+        }
+    }
 }

@@ -15,6 +15,7 @@ mod cursor;
 mod encryption;
 pub(crate) mod gauges;
 mod guard;
+mod import;
 mod members;
 mod membership;
 mod page;

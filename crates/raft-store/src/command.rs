@@ -20,7 +20,8 @@ pub use messages::{
     Publish, PublishShared, PublishWill, ReceiveExactlyOnce, SetRetained, TakeOutbox, Targets,
 };
 pub use sessions::{
-    Connect, DeliverRetained, Disconnect, Ending, RetainedCopy, RetainedRest, Subscribe,
+    Connect, DeliverRetained, Disconnect, Ending, ImportSession, QueuedMessage, RetainedCopy,
+    RetainedRest, Subscribe,
 };
 
 /// One deterministic state change of a shard.
@@ -86,6 +87,8 @@ pub enum Command {
     SetMembers(SetMembers),
     /// Sets and removes settings: all of these, or none if somebody else has changed one meanwhile.
     SetSettings(Vec<SettingChange>),
+    /// Creates an offline session. Refused with `NotOwner` if its client has a session or a connection.
+    ImportSession(Box<ImportSession>),
     /// The cluster goes on from the data of one node; only `holdfast recover` writes it.
     Recover(Recover),
     /// Every member of the cluster reads batches of this format: from here on the commands of this
@@ -367,7 +370,7 @@ pub enum Refusal {
     StaleIncarnation,
     /// Its bytes or its place in the stream make no sense; a bug or a corrupt peer.
     Malformed,
-    /// To `Connect`: the session belongs to another user.
+    /// To `Connect`: the session belongs to another user. To `ImportSession`: there is one already.
     NotOwner,
     /// The members are others than the command says, or it makes no sense for them.
     OtherMembers,

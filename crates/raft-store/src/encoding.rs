@@ -25,6 +25,7 @@ mod answers;
 mod batch;
 mod command;
 mod field;
+mod import;
 mod key;
 mod members;
 mod message;

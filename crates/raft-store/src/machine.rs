@@ -43,6 +43,7 @@ mod applied;
 mod bodies;
 mod catch_up;
 mod handover;
+mod import;
 mod incarnations;
 mod members;
 mod outbox;
@@ -415,6 +416,7 @@ impl Machine {
             } => self.admit_replica(instead_of, LaterReplica { replica, unix_s }),
             Command::SetMembers(set) => self.set_members(set, effects),
             Command::SetSettings(changes) => self.set_settings(index, changes, effects),
+            Command::ImportSession(import) => self.import_session(*import, effects),
             Command::Recover(recover) => self.recover(recover, effects),
             Command::RaiseVersion { version } => self.raise_version(version),
             Command::PublishWill(will) => self.publish_will(will, effects),

@@ -10,7 +10,7 @@ use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use codec::{ClientId, Message, MessageProperties, Qos, Utf8};
+use codec::{ClientId, Message, MessageProperties, PayloadFormat, Qos, Utf8};
 use raft_store::{Command, Epoch, Response as Answer, command, encode_message};
 use serde::Deserialize;
 use serde_json::json;
@@ -47,7 +47,7 @@ const TAG: u64 = 1;
 /// What `POST /publish` takes.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Body {
+pub(super) struct Body {
     topic: String,
     payload: Option<String>,
     payload_base64: Option<String>,
@@ -57,6 +57,10 @@ struct Body {
     retain: bool,
     message_expiry_interval_s: Option<u32>,
     content_type: Option<String>,
+    response_topic: Option<String>,
+    correlation_data_base64: Option<String>,
+    #[serde(default)]
+    payload_is_utf8: bool,
     #[serde(default)]
     user_properties: Vec<(String, String)>,
 }
@@ -98,7 +102,8 @@ pub(super) async fn publish(
     Ok(ok(&json!({ "matched": outcome.matched })))
 }
 
-fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
+/// The message that a request describes, if this node takes it.
+pub(super) fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
     let topic = topic_name(&body.topic)?;
     if !sys_topics::is_open(&topic, "") {
         return Err(Problem::bad_request(
@@ -127,10 +132,7 @@ fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
             ));
         }
         (Some(text), None) => Bytes::from(text),
-        (None, Some(base64)) => STANDARD
-            .decode(base64)
-            .map(Bytes::from)
-            .map_err(|error| Problem::bad_request(format!("payload_base64: {error}")))?,
+        (None, Some(base64)) => decoded("payload_base64", &base64)?,
         (None, None) => Bytes::new(),
     };
     let text = |text: &str| {
@@ -140,7 +142,14 @@ fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
     let mut properties = MessageProperties {
         message_expiry_interval: body.message_expiry_interval_s,
         content_type: body.content_type.as_deref().map(text).transpose()?,
-        ..MessageProperties::default()
+        response_topic: body.response_topic.as_deref().map(topic_name).transpose()?,
+        correlation_data: body
+            .correlation_data_base64
+            .as_deref()
+            .map(correlation_data)
+            .transpose()?,
+        payload_format_indicator: body.payload_is_utf8.then_some(PayloadFormat::Utf8),
+        user_properties: Vec::new(),
     };
     for (name, value) in &body.user_properties {
         properties.user_properties.push((text(name)?, text(value)?));
@@ -152,6 +161,21 @@ fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
         retain: body.retain,
         properties,
     })
+}
+
+fn decoded(field: &str, base64: &str) -> Result<Bytes, Problem> {
+    let bytes = STANDARD.decode(base64).map(Bytes::from);
+    bytes.map_err(|error| Problem::bad_request(format!("{field}: {error}")))
+}
+
+fn correlation_data(base64: &str) -> Result<Bytes, Problem> {
+    let bytes = decoded("correlation_data_base64", base64)?;
+    if bytes.len() > usize::from(u16::MAX) {
+        return Err(Problem::bad_request(
+            "correlation_data_base64: at most 65535 bytes",
+        ));
+    }
+    Ok(bytes)
 }
 
 /// Stores a retained message, then hands it to every shard and node that may have a subscriber, and

@@ -13,8 +13,8 @@ use super::guard::{Access, Gate, guard};
 use super::problem::Problem;
 use super::token::Role;
 use super::{
-    Answers, alerts, backup, clients, comparison, members, membership, page, probes, publish,
-    retained, rules, sessions, settings, stream, subscriptions, trail, users,
+    Answers, alerts, backup, clients, comparison, import, members, membership, page, probes,
+    publish, retained, rules, sessions, settings, stream, subscriptions, trail, users,
 };
 
 type State = Arc<Answers>;
@@ -135,6 +135,7 @@ fn changing() -> Vec<Route> {
         operate(post, "/api/v1/nodes/{id}/drain", members::drain),
         operate(post, "/api/v1/nodes/{id}/undrain", members::undrain),
         operate(delete, "/api/v1/clients/{id}", clients::kick),
+        administer(put, "/api/v1/sessions/{id}", import::session),
         administer(delete, "/api/v1/sessions/{id}", sessions::purge),
         operate(delete, "/api/v1/retained", retained::clear_matching),
         operate(delete, "/api/v1/retained/{topic}", retained::clear_one),

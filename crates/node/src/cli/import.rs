@@ -4,6 +4,7 @@ mod mosquitto;
 mod mosquitto_acl;
 mod mosquitto_bridge;
 mod mosquitto_db;
+mod sessions;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -14,6 +15,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::mosquitto::{Converted, Note};
+use super::api::ApiArguments;
 use super::mqtt::{BrokerArguments, publish_all};
 use super::{AnswerFormat, example, say};
 use crate::config::{Loaded, Sources};
@@ -50,6 +52,18 @@ enum ImportCommand {
         #[command(flatten)]
         broker: BrokerArguments,
     },
+    /// Give a cluster the sessions of a mosquitto that is stopped, with their subscriptions and queues.
+    /// Import retained messages first, or the sessions get them once more.
+    #[command(after_help = example("holdfast import sessions /var/lib/mosquitto/mosquitto.db"))]
+    Sessions {
+        /// Where mosquitto kept its sessions, mostly mosquitto.db.
+        file: PathBuf,
+        /// Tie no session to the user name of its client: for names that no password has proved.
+        #[arg(long)]
+        without_users: bool,
+        #[command(flatten)]
+        api: ApiArguments,
+    },
 }
 
 /// Carries out `holdfast import …`.
@@ -68,29 +82,41 @@ pub(crate) async fn import(
             check(&written)
         }
         ImportCommand::Retained { file, broker } => {
-            let read = fs::read(file).map_err(|error| unreadable(file, error))?;
-            let stored = mosquitto_db::read(&read)
-                .map_err(|problem| unreadable(file, std::io::Error::other(problem)))?;
-            let count = stored.retained.len();
+            let stored = read_database(file)?;
+            let (count, sessions) = (stored.retained.len(), stored.sessions.len());
             publish_all(broker, stored.retained).await?;
             match format {
-                AnswerFormat::Json => say(&json!({
-                    "published": count, "sessions_left": stored.sessions, "queued_left": stored.queued,
-                })
-                .to_string()),
+                AnswerFormat::Json => {
+                    say(&json!({ "published": count, "sessions_left": sessions }).to_string())
+                }
                 AnswerFormat::Text => {
                     say(&format!("{count} retained messages are published"));
-                    if stored.sessions > 0 {
+                    if sessions > 0 {
                         say(&format!(
-                            "{} sessions with {} queued messages stay behind: clients subscribe anew when they connect",
-                            stored.sessions, stored.queued
+                            "{sessions} sessions are in the file, too: `holdfast import sessions` brings them"
                         ));
                     }
                 }
             }
             Ok(())
         }
+        ImportCommand::Sessions {
+            file,
+            without_users,
+            api,
+        } => {
+            let mut found = read_database(file)?.sessions;
+            if *without_users {
+                found.values_mut().for_each(|session| session.user = None);
+            }
+            sessions::import(&api.api()?, found, format)
+        }
     }
+}
+
+fn read_database(file: &Path) -> Result<mosquitto_db::Stored, StartError> {
+    let read = fs::read(file).map_err(|error| unreadable(file, error))?;
+    mosquitto_db::read(&read).map_err(|problem| unreadable(file, std::io::Error::other(problem)))
 }
 
 fn unreadable(file: &Path, error: std::io::Error) -> StartError {

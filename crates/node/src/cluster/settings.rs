@@ -79,7 +79,7 @@ impl Broker {
         };
         let done = async {
             changed.await?;
-            self.wait_until_in_force().await;
+            self.wait_until_in_force(ShardId::ZERO).await;
             Ok(())
         };
         let late = |_| Refused::Unavailable(self.why_not_set());
@@ -112,11 +112,10 @@ impl Broker {
         drop(access.wait_for(is_known).await);
     }
 
-    /// Returns when every node that serves has seen what this one has.
-    async fn wait_until_in_force(&self) {
+    /// Returns when every node that serves has seen what this one has of a shard.
+    pub(crate) async fn wait_until_in_force(&self, shard: ShardId) {
         let mut seen = self.dispatch.routes.seen();
-        let zero = |shard: &ShardId, _: &mut u64| *shard == ShardId::ZERO;
-        seen.subscription_index.retain(zero);
+        seen.subscription_index.retain(|other, _| *other == shard);
         let needed = Seen {
             announced: BTreeMap::new(),
             ..seen

@@ -2,6 +2,7 @@
 //! `[[listener]]`: `listener.rs`.
 
 use codec::TopicFilter;
+use session::SessionLimits;
 
 use super::mqtt::MqttConfig;
 use super::reader::Reader;
@@ -56,6 +57,25 @@ pub(crate) struct LimitsConfig {
     /// (0x89), until a twentieth less is used. Default 80% of what there is: the rest is for what
     /// connected clients make it keep.
     pub(crate) memory_high: MemoryHigh,
+}
+
+impl LimitsConfig {
+    /// The bounds of a session that is opened now. `v5`: its client speaks MQTT 5.0.
+    pub(crate) fn of_session(&self, receive_maximum: u16, v5: bool) -> SessionLimits {
+        SessionLimits {
+            inflight_max: self.inflight_max,
+            // Before 5.0 a client cannot know our Receive Maximum; TCP bounds what it sends.
+            receive_maximum: if v5 { receive_maximum } else { u16::MAX },
+            queue_messages_max: u32::try_from(self.queue_max_messages).unwrap_or(u32::MAX),
+            queue_bytes_max: self.queue_max_bytes,
+            queue_overflow: match self.queue_overflow {
+                QueueOverflow::Reject => session::QueueOverflow::Reject,
+                QueueOverflow::DropNewest => session::QueueOverflow::DropNewest,
+                QueueOverflow::DropOldest => session::QueueOverflow::DropOldest,
+                QueueOverflow::Disconnect => session::QueueOverflow::Disconnect,
+            },
+        }
+    }
 }
 
 /// How long the retained messages of some topics are kept.

@@ -4,14 +4,12 @@
 use std::sync::Arc;
 
 use codec::{ClientId, Connect, ProtocolVersion};
-use session::{QueueOverflow, SessionLimits};
 
 use crate::access::AccessPolicy;
 use crate::access::Principal;
 use crate::access::acl::Rights;
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
-use crate::config::{self, LimitsConfig};
 use crate::delivery::backlog::LiveLimits;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, AclAction};
@@ -50,26 +48,6 @@ pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
     match max {
         Some(max) if connect.version == ProtocolVersion::V5 && (asked == 0 || asked > max) => max,
         Some(_) | None => asked,
-    }
-}
-
-pub(super) fn session_limits(
-    limits: &LimitsConfig,
-    receive_maximum: u16,
-    v5: bool,
-) -> SessionLimits {
-    SessionLimits {
-        inflight_max: limits.inflight_max,
-        // Before 5.0 a client cannot know our Receive Maximum; TCP bounds what it sends.
-        receive_maximum: if v5 { receive_maximum } else { u16::MAX },
-        queue_messages_max: u32::try_from(limits.queue_max_messages).unwrap_or(u32::MAX),
-        queue_bytes_max: limits.queue_max_bytes,
-        queue_overflow: match limits.queue_overflow {
-            config::QueueOverflow::Reject => QueueOverflow::Reject,
-            config::QueueOverflow::DropNewest => QueueOverflow::DropNewest,
-            config::QueueOverflow::DropOldest => QueueOverflow::DropOldest,
-            config::QueueOverflow::Disconnect => QueueOverflow::Disconnect,
-        },
     }
 }
 

@@ -14,7 +14,7 @@ use crate::access::refused::Refused;
 use crate::access::sys_topics;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
-use crate::connection::admission::{keep_alive, session_limits};
+use crate::connection::admission::keep_alive;
 use crate::connection::enhanced_auth::{Identity, Proof};
 use crate::connection::reason::{self, Audience};
 use crate::metrics::causes::RejectCause;
@@ -71,7 +71,7 @@ impl Negotiated {
             keep_alive_s: keep_alive(connect, config.mqtt.keep_alive_max_s),
             receive_maximum: connect.receive_maximum.map_or(u16::MAX, NonZeroU16::get),
             packet_bytes_max: reason::packet_bytes_max(connect),
-            limits: session_limits(&broker.limits(), config.mqtt.receive_maximum, v5),
+            limits: broker.limits().of_session(config.mqtt.receive_maximum, v5),
             proof: None,
         };
         negotiated.check_connack(broker, connect)?;

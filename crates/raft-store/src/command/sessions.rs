@@ -54,6 +54,32 @@ pub struct Subscribe {
     pub reads_retained: bool,
 }
 
+/// A session that comes from another broker, whole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportSession {
+    /// Client whose session it is.
+    pub client_id: ClientId,
+    /// The user that it belongs to; `None`: the first one that connects.
+    pub owner: Option<Utf8>,
+    /// Seconds from now until the session ends, unless its client comes.
+    pub session_expiry_interval_s: u32,
+    /// Bounds that the importing node gives the session.
+    pub limits: SessionLimits,
+    /// Topic filters with their subscription options.
+    pub filters: Vec<(TopicFilter, Subscription)>,
+    /// What waits for the client, oldest first.
+    pub queue: Vec<QueuedMessage>,
+}
+
+/// A message in the queue of an imported session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueuedMessage {
+    /// The message, with the QoS and RETAIN flag that the client is to get.
+    pub message: Message,
+    /// Identifiers of the subscriptions that it has matched.
+    pub identifiers: Vec<SubscriptionIdentifier>,
+}
+
 /// Retained messages that were read for a new subscription of a session that this shard hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliverRetained {

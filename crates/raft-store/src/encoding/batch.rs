@@ -26,9 +26,15 @@ const CONNECT_TAG: u8 = 0x1A;
 /// The first bytes of an encoded `Command::RaiseVersion` and `Command::Admit`: fields 24 and 25,
 /// length-delimited.
 const TAGS_OF_4: [[u8; 2]; 2] = [[0xC2, 0x01], [0xCA, 0x01]];
-/// The first bytes of an encoded `Command::SetMembers`, `Command::Recover`, `Command::Compare` and
-/// `Command::SetSettings`: fields 26 to 29, length-delimited.
-const TAGS_OF_5: [[u8; 2]; 4] = [[0xD2, 0x01], [0xDA, 0x01], [0xE2, 0x01], [0xEA, 0x01]];
+/// The first bytes of an encoded `Command::SetMembers`, `Command::Recover`, `Command::Compare`,
+/// `Command::SetSettings` and `Command::ImportSession`: fields 26 to 30, length-delimited.
+const TAGS_OF_5: [[u8; 2]; 5] = [
+    [0xD2, 0x01],
+    [0xDA, 0x01],
+    [0xE2, 0x01],
+    [0xEA, 0x01],
+    [0xF2, 0x01],
+];
 
 /// `batch` as the bytes of a Raft entry. Copies each command once.
 #[must_use]

@@ -10,6 +10,7 @@ use super::field::{
     node_incarnation_to_proto, owner_from_proto, packet_id_from_proto, present,
     reason_code_from_proto,
 };
+use super::import::{import_from_proto, import_to_proto};
 use super::members::{
     admit_from_proto, admit_to_proto, recover_from_proto, recover_to_proto, set_members_from_proto,
     set_members_to_proto,
@@ -179,6 +180,7 @@ fn command_to_proto(command: &Command) -> Kind {
         } => Kind::Admit(admit_to_proto(*instead_of, *replica, *unix_s)),
         Command::SetMembers(set) => Kind::SetMembers(set_members_to_proto(set)),
         Command::SetSettings(changes) => Kind::SetSettings(set_settings_to_proto(changes)),
+        Command::ImportSession(import) => Kind::ImportSession(import_to_proto(import)),
         Command::Recover(recover) => Kind::Recover(recover_to_proto(recover)),
         Command::RaiseVersion { version } => {
             Kind::RaiseVersion(proto::RaiseVersion { version: *version })
@@ -315,6 +317,7 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::Admit(admit) => admit_from_proto(admit)?,
         Kind::SetMembers(set) => set_members_from_proto(set)?,
         Kind::SetSettings(set) => set_settings_from_proto(set)?,
+        Kind::ImportSession(import) => import_from_proto(import)?,
         Kind::Recover(recover) => recover_from_proto(recover)?,
         Kind::RaiseVersion(proto::RaiseVersion { version }) => Command::RaiseVersion { version },
         Kind::PublishWill(publish) => publish_will_from_proto(publish)?,
@@ -382,7 +385,7 @@ fn publish_shared_from_proto(publish: proto::PublishShared) -> Result<Command, E
     }))
 }
 
-fn filter_subscription_to_proto(
+pub(super) fn filter_subscription_to_proto(
     (filter, subscription): &(TopicFilter, Subscription),
 ) -> proto::FilterSubscription {
     proto::FilterSubscription {
@@ -391,7 +394,7 @@ fn filter_subscription_to_proto(
     }
 }
 
-fn filter_subscription_from_proto(
+pub(super) fn filter_subscription_from_proto(
     item: proto::FilterSubscription,
 ) -> Result<(TopicFilter, Subscription), EncodingError> {
     let subscription = present("FilterSubscription.subscription", item.subscription)?;

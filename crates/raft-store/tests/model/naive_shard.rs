@@ -197,6 +197,7 @@ impl NaiveShard {
             | Command::Admit { .. }
             | Command::SetMembers(_)
             | Command::SetSettings(_)
+            | Command::ImportSession(_)
             | Command::Recover(_)
             | Command::Compare => {}
             Command::Barrier => {

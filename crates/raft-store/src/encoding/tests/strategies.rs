@@ -452,6 +452,30 @@ fn retained_command() -> BoxedStrategy<Command> {
     .boxed()
 }
 
+fn import_command() -> BoxedStrategy<Command> {
+    let queued = (message(), vec(identifier(), 0..3));
+    let queued = queued.prop_map(|(message, identifiers)| command::QueuedMessage {
+        message,
+        identifiers,
+    });
+    (
+        connect(),
+        vec((filter(), subscription()), 0..3),
+        vec(queued, 0..3),
+    )
+        .prop_map(|(connect, filters, queue)| {
+            Command::ImportSession(Box::new(command::ImportSession {
+                client_id: connect.client_id,
+                owner: connect.owner,
+                session_expiry_interval_s: connect.session_expiry_interval_s,
+                limits: connect.limits,
+                filters,
+                queue,
+            }))
+        })
+        .boxed()
+}
+
 fn cluster_command() -> BoxedStrategy<Command> {
     prop_oneof![
         Just(Command::Barrier),
@@ -478,6 +502,7 @@ fn cluster_command() -> BoxedStrategy<Command> {
                 unix_s,
             })
         }),
+        import_command(),
         vec((utf8(), any::<u64>(), option::of(bytes())), 0..3).prop_map(|changes| {
             let changes = changes.into_iter();
             let change = |(name, replaces, value)| SettingChange {
