@@ -187,9 +187,7 @@ async fn sessions_of_mosquitto_go_on_with_their_subscriptions_and_queues() {
     }
     let mut source = publisher(&cluster, 3, "source", ProtocolVersion::V5).await;
     publish_all(&mut source, Qos::ExactlyOnce, "a/b", &payloads("n", 30..31)).await;
-    for node in cluster.ids() {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     cluster.restart_all().await;
     for (options, _, qos) in &sessions[..2] {
         let mut client = Client::connect_any(&[cluster.mqtt(1)], options, &history).await;

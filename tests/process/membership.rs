@@ -245,3 +245,29 @@ async fn changes_that_make_no_sense_are_refused_with_what_to_do() {
     .await;
     client.subscribe("t", Qos::AtLeastOnce).await;
 }
+
+#[tokio::test]
+async fn two_operators_at_once_both_get_their_change() {
+    let name = "two_operators_at_once_both_get_their_change";
+    let mut cluster = Cluster::start(name, growing(3)).await;
+    let add = async |asked, new| {
+        ask(
+            cluster.admin(asked),
+            &["members", "add", &cluster.peer(new)],
+        )
+        .await
+    };
+    tokio::join!(add(1, 4), add(2, 5));
+    cluster.restart(4);
+    cluster.restart(5);
+    cluster.wait_ready().await;
+    let are_members = async |ids: &[u64]| {
+        let wanted: Vec<_> = ids.iter().map(|id| (*id, "member".to_owned())).collect();
+        let are = async || members(&cluster, 3).await == wanted;
+        wait_until(&format!("the members are {ids:?}"), IN_TIME, are).await;
+    };
+    are_members(&[1, 2, 3, 4, 5]).await;
+    tokio::join!(remove(&cluster, 3, &["1"]), remove(&cluster, 4, &["2"]));
+    are_members(&[3, 4, 5]).await;
+    publish(&cluster, 5, &mut 0).await;
+}

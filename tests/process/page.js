@@ -57,6 +57,18 @@ async function roles(page) {
   await page.getByLabel("Token").waitFor();
 }
 
+/** The node stops knowing the token while somebody looks: the page asks for another one. */
+async function expiredToken(page) {
+  await signIn(page, viewer);
+  await sees(page, "(viewer)");
+  const expire = (route) => route.continue({ headers: { ...route.request().headers(), authorization: "Bearer expired" } });
+  await page.route("**/api/v1/**", expire);
+  await page.getByLabel("Token").waitFor();
+  await sees(page, "the token is not known");
+  await page.unrouteAll({ behavior: "wait" });
+  await page.evaluate(() => sessionStorage.clear());
+}
+
 async function topics(page) {
   await page.getByRole("link", { name: "Topics" }).click();
   const topic = "page/<b>bold</b>";
@@ -175,6 +187,7 @@ async function main() {
   const chrome = await browser();
   const { page, problems } = await open(chrome, {});
   await roles(page);
+  await expiredToken(page);
   await signIn(page, admin);
   await sees(page, "Everything is well.");
   if (pictures) {

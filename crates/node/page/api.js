@@ -52,10 +52,11 @@ export async function send(method, path, { body, signal } = {}) {
   } catch {
     // Something between us and the node has answered.
   }
+  const refused = new Refused(response.status, detail);
   if (response.status === 401) {
-    dispatchEvent(new Event("token-needed"));
+    dispatchEvent(new CustomEvent("token-needed", { detail: refused }));
   }
-  throw new Refused(response.status, detail);
+  throw refused;
 }
 
 /** The JSON that a route of the API answers with. */

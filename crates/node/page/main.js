@@ -55,7 +55,10 @@ function useMe() {
     }
   };
   useEffect(() => {
-    const forget = () => setMe(null);
+    const forget = (event) => {
+      setError(event.detail);
+      setMe(null);
+    };
     addEventListener("token-needed", forget);
     look();
     return () => removeEventListener("token-needed", forget);

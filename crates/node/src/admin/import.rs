@@ -125,6 +125,11 @@ fn checked(client_id: ClientId, body: Body, broker: &Broker) -> Result<ImportSes
             )));
         }
     }
+    if broker.disk.is_short() {
+        return Err(Problem::conflict(
+            "the disk has no room: see storage.min_free_disk and storage.disk_max",
+        ));
+    }
     if broker.admit_session(&client_id).is_err() {
         return Err(Problem::conflict(
             "limits.sessions_max is reached: raise it",

@@ -76,7 +76,11 @@ impl Connection {
         message: Message,
         retained_version: Option<u64>,
     ) {
-        let routes = self.broker.dispatch.routes.route(&self.client.id, &message);
+        let routes = self
+            .broker
+            .dispatch
+            .routes
+            .route(&self.client.client_id, &message);
         match (message.qos, packet_id, &self.place) {
             (Qos::ExactlyOnce, Some(packet_id), SessionPlace::Hosted(_)) => {
                 self.receive_exactly_once(packet_id, message, routes, retained_version);
