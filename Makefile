@@ -1,5 +1,6 @@
 # Every target does its own set-up. README.md shows `make run` and `make test`.
 #   make run                 build, and start a three-node cluster on this machine (DEMO: more flags)
+#   make package             in dist/: a Debian package, and an archive with one static binary
 #   make test                all tests
 #   make test-full SCALE=10  the same, the random tests SCALE times as long
 #   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   fuzz targets, all by default, each for so long
@@ -18,13 +19,17 @@ DEMO ?=
 BENCH ?=
 CHAOS ?=
 
-.PHONY: chaos reliability run test test-full fuzz lint deny fmt
+.PHONY: package bench chaos reliability run test test-full fuzz lint deny fmt
 .DEFAULT_GOAL := run
 
 run:
 	@scripts/setup.sh run
 	@scripts/cargo.sh build --release --locked --bin holdfast
 	@. scripts/env.sh && exec "$$CARGO_TARGET_DIR/release/holdfast" demo $(DEMO)
+
+package:
+	@scripts/setup.sh run
+	@scripts/package.sh
 
 test:
 	@scripts/setup.sh test

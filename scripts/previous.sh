@@ -22,7 +22,8 @@ if [ ! -x "$folder/holdfast" ]; then
     mkdir -p "$folder/source"
     git archive "$commit" | tar -x -C "$folder/source"
     # The same build folder: what both releases depend on, RocksDB first of all, is there already. It would be
-    # compiled again for each feature of syn that only one of them turns on.
+    # compiled again for each feature of syn that only one of them turns on, and for other compiler flags.
+    rm -f "$folder/source/.cargo/config.toml"
     sed -i 's/^\[build-dependencies\]$/&\nsyn = { version = "2", features = ["full", "visit", "visit-mut"] }/' \
         "$folder/source/crates/node/Cargo.toml"
     (cd "$folder/source" && cargo build --release --bin holdfast) >&2

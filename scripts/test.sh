@@ -38,6 +38,14 @@ else
     echo "test: there is no earlier release; the tests that upgrade from it will be skipped" >&2
 fi
 
+if scripts/package.sh "$HOLDFAST_CACHE/packages"; then
+    export HOLDFAST_TEST_PACKAGES="$HOLDFAST_CACHE/packages"
+elif [ -n "${CI:-}" ]; then
+    exit 1
+else
+    echo "test: no packages were made; the tests that need them will be skipped" >&2
+fi
+
 output="$(mktemp)"
 trap 'scripts/engine.sh stop; rm -f "$output"' EXIT
 scripts/engine.sh start || echo "test: there is no Docker engine; the tests that need one will be skipped" >&2

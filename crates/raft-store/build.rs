@@ -1,5 +1,5 @@
 //! Compiles the stored formats and the gRPC contracts of this crate with protox, so that no protoc
-//! is needed.
+//! is needed; and RocksDB's checksums for the processor's CRC32 instruction.
 
 use std::error::Error;
 use std::path::Path;
@@ -28,5 +28,37 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".")
         .include_file("proto.rs")
         .compile_fds(descriptors(&SERVICES)?)?;
+    #[cfg(feature = "raft")]
+    compile_checksums()?;
+    Ok(())
+}
+
+/// RocksDB checksums every byte of its write-ahead log, in software unless it is compiled for SSE 4.2.
+/// Flags in `.cargo/config.toml` would not reach `cargo install --git`. So its one file of checksums is
+/// compiled again here, and the linker takes that in place of the one in RocksDB's archive.
+#[cfg(feature = "raft")]
+fn compile_checksums() -> Result<(), Box<dyn Error>> {
+    use std::env::var;
+
+    println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    if !var("TARGET")?.starts_with("x86_64-unknown-linux") || var("ROCKSDB_LIB_DIR").is_ok() {
+        return Ok(());
+    }
+    let sources = Path::new(&var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?).join("rocksdb");
+    cc::Build::new()
+        .cpp(true)
+        .std("c++20")
+        .flags([
+            "-msse4.2",
+            "-DNDEBUG",
+            "-DOS_LINUX",
+            "-DROCKSDB_PLATFORM_POSIX",
+        ])
+        .warnings(false)
+        .include(&sources)
+        .include(sources.join("include"))
+        .file(sources.join("util/crc32c.cc"))
+        .link_lib_modifier("+whole-archive")
+        .try_compile("rocksdb_crc32c")?;
     Ok(())
 }

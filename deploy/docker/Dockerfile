@@ -4,7 +4,7 @@
 #       compiles everything in the container (RocksDB: about 20 minutes on two cores)
 #
 #   mkdir -p dist && cp PATH/TO/holdfast dist/ && docker build -f deploy/docker/Dockerfile --target prebuilt -t holdfast .
-#       takes a binary made on a host with glibc 2.36 or older (Debian 12): seconds
+#       takes the binary of `make package`, or one made on a host with glibc 2.36 or older: seconds
 #
 # For 64-bit Arm: --build-arg ARCH=arm64v8/ (either builder; amd64 by name: ARCH=amd64/), or with
 # buildx --platform linux/arm64. It runs on a machine of that architecture, or on one that emulates it
@@ -51,7 +51,6 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
-COPY .cargo ./.cargo
 COPY proto ./proto
 COPY crates ./crates
 # Members of the workspace: cargo wants their manifests, and builds none of them.
@@ -59,7 +58,7 @@ COPY tests ./tests
 COPY benches ./benches
 # What `holdfast version` says: --build-arg REVISION="$(git rev-parse --short HEAD)"
 ARG REVISION=unknown
-RUN HOLDFAST_REVISION="$REVISION" HOLDFAST_RUSTC="$(rustc --version)" \
+RUN HOLDFAST_REVISION="$REVISION" \
     cargo build --release --locked --package node --bin holdfast \
  && install -m 0755 target/release/holdfast /holdfast
 

@@ -22,6 +22,7 @@ mod files;
 mod kubernetes;
 mod metrics;
 mod monitoring;
+mod packages;
 mod pages;
 mod pods;
 mod tools;

@@ -3,13 +3,13 @@
 /// Version of the broker.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The commit it was built from, when whoever built it said so in `HOLDFAST_REVISION`.
+/// The commit it was built from: that of the checkout, or what `HOLDFAST_REVISION` said.
 pub(crate) const REVISION: &str = match option_env!("HOLDFAST_REVISION") {
     Some(revision) => revision,
     None => "unknown",
 };
 
-/// The compiler that built it, when the build said so in `HOLDFAST_RUSTC`.
+/// The compiler that built it, as `build.rs` found it.
 pub(crate) const RUSTC: &str = match option_env!("HOLDFAST_RUSTC") {
     Some(rustc) => rustc,
     None => "unknown rustc",

@@ -1,0 +1,9 @@
+/* Linked into the static binary only. glibc has "files" and "dns" built in. Any other source in the host's
+ * nsswitch.conf would load a library that was made for another glibc. */
+#include <nss.h>
+
+__attribute__((constructor)) static void use_built_in_sources(void) {
+    __nss_configure_lookup("hosts", "files dns");
+    __nss_configure_lookup("services", "files");
+    __nss_configure_lookup("passwd", "files");
+}

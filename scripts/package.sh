@@ -1,0 +1,99 @@
+#!/usr/bin/env bash
+# `package.sh [FOLDER]` makes, in dist/ by default: the broker as one static binary, an archive with it, and
+# where there is dpkg a Debian package. DEBFULLNAME and DEBEMAIL name the package's maintainer.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/env.sh
+umask 022
+
+out="${1:-dist}"
+work="$(mktemp -d)"
+trap 'rm -rf "$work"' EXIT
+mkdir -p "$out"
+
+# Links the crates of `make run` once more: docs/decisions/0055-one-binary-however-it-is-built.md.
+link_statically() {
+    local glibc libraries="$HOLDFAST_CACHE/static" resolver
+    glibc="$(getconf GNU_LIBC_VERSION | cut -d ' ' -f 2)"
+    if ! printf '%s\n' 2.34 "$glibc" | sort -V -C; then
+        echo "package: glibc $glibc cannot resolve names in a static binary: build with 2.34 or newer (Debian 12)" >&2
+        exit 1
+    fi
+    mkdir -p "$libraries"
+    # Alone in a folder, the archive is found before the shared library.
+    ln -sf "$(g++ -print-file-name=libstdc++.a)" "$libraries/"
+    # cargo links again when an argument changes, not when a file does.
+    resolver="$libraries/resolver-$(cksum <deploy/package/resolver.c | cut -d ' ' -f 1).o"
+    gcc -O2 -fPIC -c deploy/package/resolver.c -o "$resolver"
+    scripts/cargo.sh rustc --release --locked --package node --bin holdfast -- \
+        -C target-feature=+crt-static -C strip=debuginfo -L "native=$libraries" -C "link-arg=$resolver"
+    install -m 0755 "$CARGO_TARGET_DIR/release/holdfast" "$out/holdfast"
+    # Puts the ordinary binary back.
+    scripts/cargo.sh build --release --locked --bin holdfast
+}
+
+# The licences of all that is in the binary.
+notices() {
+    local crate file
+    cargo tree --locked --package node --edges normal,no-proc-macro --prefix none --format '{p}' |
+        sed -n 's/^\([^ ]*\) v\([^ ]*\)$/\1-\2/p' | sort -u | while read -r crate; do
+        printf '\n==== %s\n\n' "$crate"
+        find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate" -maxdepth 2 -type f \
+            \( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) -print0 | sort -z | xargs -0 -r cat
+    done
+    for file in /usr/share/doc/{libc6,libstdc++6}/copyright /usr/share/common-licenses/LGPL-2.1; do
+        [ ! -e "$file" ] || { printf '\n==== %s\n\n' "${file#/usr/share/*/}" && cat "$file"; }
+    done
+}
+
+make_archive() {
+    mkdir -p "$tree/completions"
+    cp "$out/holdfast" LICENSE deploy/systemd/*.service "$tree/"
+    cp deploy/systemd/holdfast.env.example "$tree/holdfast.env"
+    sed 's|"./holdfast-data"  |"/var/lib/holdfast"|' crates/node/src/cli/example.toml >"$tree/holdfast.toml"
+    for shell in bash zsh fish; do
+        "$out/holdfast" completions "$shell" >"$tree/completions/holdfast.$shell"
+    done
+    notices | gzip -9n >"$tree/NOTICES.gz"
+    tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -czf "$out/$name.tar.gz" "$name"
+}
+
+make_debian_package() {
+    local root="$work/debian" share="$work/debian/usr/share"
+    install -D -m 0755 -t "$root/usr/bin" "$tree/holdfast"
+    install -D -m 0644 -t "$root/etc/holdfast" "$tree"/holdfast.{toml,env}
+    install -D -m 0644 -t "$root/lib/systemd/system" "$tree"/*.service
+    install -D -m 0644 -t "$share/doc/holdfast" "$tree/NOTICES.gz"
+    install -D -m 0644 LICENSE "$share/doc/holdfast/copyright"
+    gzip -9n <docs/CHANGELOG.md >"$share/doc/holdfast/changelog.gz"
+    install -D -m 0644 "$tree/completions/holdfast.bash" "$share/bash-completion/completions/holdfast"
+    install -D -m 0644 "$tree/completions/holdfast.zsh" "$share/zsh/vendor-completions/_holdfast"
+    install -D -m 0644 -t "$share/fish/vendor_completions.d" "$tree/completions/holdfast.fish"
+    install -D -m 0755 -t "$root/DEBIAN" deploy/package/debian/{postinst,prerm,postrm}
+    install -m 0644 -t "$root/DEBIAN" deploy/package/debian/conffiles
+    # With the time of its commit, so that apt takes a later one for an upgrade.
+    sed -e "s|@VERSION@|$version+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)|" \
+        -e "s|@ARCHITECTURE@|$(dpkg --print-architecture)|" \
+        -e "s|@MAINTAINER@|${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-root@localhost}>|" \
+        -e "s|@SIZE@|$(du -sk --apparent-size "$root" | cut -f 1)|" \
+        deploy/package/debian/control >"$root/DEBIAN/control"
+    (cd "$root" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
+    # Every dpkg reads gzip.
+    dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" >/dev/null
+}
+
+export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
+version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)"
+name="holdfast-$version-linux-$(uname -m)"
+tree="$work/$name"
+
+link_statically
+rm -f "$out"/holdfast_*.deb "$out"/holdfast-*-linux-*.tar.gz
+make_archive
+if command -v dpkg-deb >/dev/null; then
+    make_debian_package
+else
+    echo "package: there is no dpkg-deb here, so no Debian package is made" >&2
+fi
+(cd "$out" && sha256sum holdfast[-_]* >SHA256SUMS)
+ls -1sh "$out"/holdfast*
