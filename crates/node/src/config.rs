@@ -225,6 +225,7 @@ fn identify(
     };
     (
         NodeConfig {
+            threads: node.threads,
             id,
             data_dir: node.data_dir,
             name,

@@ -73,7 +73,8 @@ fn run_node(arguments: &RunArguments) -> Result<(), StartError> {
     let entries = loaded.entries.clone();
     let again = arguments.clone();
     let reread = Box::new(move || again.load());
-    let stopped = runtime()?.block_on(crate::run(loaded, reread));
+    let runtime = runtime_with(loaded.config.node.worker_threads())?;
+    let stopped = runtime.block_on(crate::run(loaded, reread));
     stopped.map_err(|error| error.located(&entries))?;
     tracing::info!("stopped");
     Ok(())
@@ -84,8 +85,14 @@ fn run_demo(arguments: &DemoArguments) -> Result<(), StartError> {
     runtime()?.block_on(demo::run(arguments))
 }
 
+/// For a command, which does one thing at a time.
 fn runtime() -> Result<tokio::runtime::Runtime, StartError> {
+    runtime_with(1)
+}
+
+fn runtime_with(workers: usize) -> Result<tokio::runtime::Runtime, StartError> {
     tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers)
         .enable_all()
         .build()
         .map_err(|error| StartError::failed("cannot start the async runtime", error))

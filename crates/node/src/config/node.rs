@@ -21,6 +21,21 @@ pub(crate) struct NodeConfig {
     pub(crate) data_dir: PathBuf,
     /// `name`: shown in logs and metrics. Default `node-ID`.
     pub(crate) name: String,
+    /// `threads`, 0..1024: threads for connections and Raft. Default 0: one less than there are cores,
+    /// since the log writer and RocksDB have threads of their own, and on two cores a second worker
+    /// costs a fifth of the CPU in wake-ups.
+    pub(crate) threads: u16,
+}
+
+impl NodeConfig {
+    /// How many worker threads the node runs on this machine.
+    pub(crate) fn worker_threads(&self) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        match self.threads {
+            0 => cores.saturating_sub(1).max(1),
+            threads => threads.into(),
+        }
+    }
 }
 
 /// `[node]` as far as it can be known before the cluster's peers are.
@@ -28,6 +43,7 @@ pub(super) struct NodeAsWritten {
     pub(super) id: Option<u16>,
     pub(super) data_dir: PathBuf,
     pub(super) name: String,
+    pub(super) threads: u16,
 }
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> NodeAsWritten {
@@ -47,8 +63,14 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> NodeAsWritten {
         "a name without control characters, at most 64 bytes",
         |name| (name.len() <= 64 && !name.chars().any(char::is_control)).then(|| name.to_owned()),
     );
+    let threads = section.integer("threads", 0, 0..=1024);
     section.finish();
-    NodeAsWritten { id, data_dir, name }
+    NodeAsWritten {
+        id,
+        data_dir,
+        name,
+        threads,
+    }
 }
 
 /// Reads a node id: a number, or the ordinal in the host's name plus one.
