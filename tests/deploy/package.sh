@@ -40,11 +40,11 @@ test ! -e /etc/holdfast -a -d /var/lib/holdfast/log
 mkdir -p /bare/etc /bare/var/lib
 tar -xzf /packages/holdfast-*.tar.gz -C /bare --strip-components 1
 cp -a /var/lib/holdfast /bare/var/lib/
-echo "127.0.0.1 broker" >/bare/etc/hosts
+echo "127.0.0.1 localhost" >/bare/etc/hosts
 echo "hosts: mdns4 [UNAVAIL=return]" >/bare/etc/nsswitch.conf
 chroot /bare /holdfast run --config /holdfast.toml --set storage.min_free_disk=0 &
 node=$!
 within_a_minute "chroot /bare /holdfast healthcheck --ready"
-chroot /bare /holdfast publish more --qos 1 -m hello --url mqtt://broker
+chroot /bare /holdfast publish more --qos 1 -m hello --url mqtt://localhost
 chroot /bare /holdfast retained get kept | grep "before the upgrade"
 stop

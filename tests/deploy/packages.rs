@@ -114,13 +114,16 @@ async fn a_secured_cluster_comes_up_as_the_page_says() {
 
     let tried = r#"
         export HOLDFAST_CA_FILE=/etc/holdfast/ca.pem; echo "correct horse" >/password
-        publish() { holdfast publish --qos 1 -m hello --url mqtts://holdfast-3:8883 "$@" >&2 && echo yes || echo no; }
+        publish() { holdfast publish --qos 1 -m hello --url mqtts://localhost:8883 "$@" >&2 && echo yes || echo no; }
         publish home/alice/door --user alice --password-file /password
         publish home/bob/door --user alice --password-file /password
         publish home/alice/door
-        holdfast status --url https://holdfast-2:8080 2>&1 | grep -o "status 401"
+        holdfast status --url https://localhost:8080 2>&1 | grep -o "status 401"
     "#;
-    assert_eq!(shell(first, tried).await, "yes\nno\nno\nstatus 401");
+    assert_eq!(
+        shell(&machines.containers[2], tried).await,
+        "yes\nno\nno\nstatus 401"
+    );
 }
 
 #[test]

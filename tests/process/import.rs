@@ -51,6 +51,10 @@ async fn a_mosquitto_installation_goes_on_as_holdfast() {
         toml.contains("mqtts://example.com:8883") && toml.contains("\"14d\""),
         "{toml}"
     );
+    assert!(
+        toml.contains(&path("bridge-to-head-office.password")),
+        "{toml}"
+    );
     let again = run(&["import", "mosquitto", &path("mosquitto.conf"), "--to", &to]).await;
     assert!(
         again.error.contains("exists"),

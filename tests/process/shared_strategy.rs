@@ -39,7 +39,7 @@ async fn sticky_groups_keep_each_publisher_or_topic_with_one_member() {
         let by_turns = group(&cluster, "any", &root).await;
         for node in cluster.ids() {
             for publisher in 0..KEYS {
-                let options = ConnectOptions::persistent(&format!("p{publisher}"), V5);
+                let options = ConnectOptions::persistent(format!("p{publisher}"), V5);
                 let mut client = connect(&cluster, node, &options).await;
                 for topic in 0..KEYS {
                     let payload = [format!("p{publisher} t{topic} n{node}")];

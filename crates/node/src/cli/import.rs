@@ -8,7 +8,7 @@ mod sessions;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -23,6 +23,9 @@ use crate::error::StartError;
 
 /// Nobody but its owner reads a file with a password.
 const SECRET_MODE: u32 = 0o600;
+/// And the group, in a folder that hands its own on: that is how the broker reads /etc/holdfast.
+const GROUP_MODE: u32 = 0o640;
+const SET_GROUP_ID: u32 = 0o2000;
 
 /// Flags of `holdfast import`.
 #[derive(Debug, Args)]
@@ -76,7 +79,9 @@ pub(crate) async fn import(
 ) -> Result<(), StartError> {
     match &arguments.command {
         ImportCommand::Mosquitto { file, to } => {
-            let converted = mosquitto::convert(file)?;
+            // The broker will run in another folder than this command.
+            let to = &std::path::absolute(to).map_err(|error| unreadable(to, error))?;
+            let converted = mosquitto::convert(file, to)?;
             let written = write(&converted, to)?;
             tell(&converted.notes, &written, format);
             check(&written)
@@ -128,13 +133,16 @@ fn write(converted: &Converted, folder: &Path) -> Result<PathBuf, StartError> {
     let configuration = folder.join("holdfast.toml");
     let secrets = converted.secrets.iter();
     let files = secrets.map(|(name, secret)| (folder.join(name), secret.as_str()));
-    let files = files.chain([(configuration.clone(), converted.toml.as_str())]);
+    let files = [(configuration.clone(), converted.toml.as_str())]
+        .into_iter()
+        .chain(files);
+    let has_group = fs::metadata(folder).is_ok_and(|folder| folder.mode() & SET_GROUP_ID != 0);
     for (path, content) in files {
         let mut options = OpenOptions::new();
         let opened = options
             .write(true)
             .create_new(true)
-            .mode(SECRET_MODE)
+            .mode(if has_group { GROUP_MODE } else { SECRET_MODE })
             .open(&path);
         let written = opened.and_then(|mut file| file.write_all(content.as_bytes()));
         written.map_err(|error| {

@@ -81,11 +81,11 @@ fn lines(path: &Path, depth: usize) -> Result<Vec<Line>, StartError> {
     Ok(lines)
 }
 
-/// Reads a configuration of mosquitto.
+/// Reads a configuration of mosquitto. `to`: the folder that gets its secrets.
 ///
 /// # Errors
 /// A file that it names cannot be read.
-pub(super) fn convert(path: &Path) -> Result<Converted, StartError> {
+pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, StartError> {
     let mut reading = Reading::default();
     for line in lines(path, 0)? {
         let (name, value) = line
@@ -124,7 +124,7 @@ pub(super) fn convert(path: &Path) -> Result<Converted, StartError> {
             mosquitto_acl::convert(&path, &text, &mut reading.notes)
         }
     };
-    Ok(reading.finish(&rules))
+    Ok(reading.finish(&rules, to))
 }
 
 /// A text as TOML.
@@ -284,7 +284,7 @@ impl Reading {
         Ok(())
     }
 
-    fn finish(mut self, rules: &str) -> Converted {
+    fn finish(mut self, rules: &str, to: &Path) -> Converted {
         if self.first_listener.contains_key("bind") {
             self.listeners.insert(0, self.first_listener.clone());
         }
@@ -324,7 +324,7 @@ impl Reading {
         toml.push_str(rules);
         let mut secrets = Vec::new();
         for bridge in self.bridges {
-            let (keys, secret) = bridge.finish();
+            let (keys, secret) = bridge.finish(to);
             secrets.extend(secret);
             table(&mut toml, "[[bridge]]", &keys);
         }
@@ -427,7 +427,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("mosquitto.conf");
         std::fs::write(&path, text).unwrap();
-        let converted = convert(&path).unwrap();
+        let converted = convert(&path, Path::new("")).unwrap();
         let file = folder.path().join("holdfast.toml");
         std::fs::write(&file, &converted.toml).unwrap();
         let sources = Sources {

@@ -94,7 +94,7 @@ impl Bridge {
     }
 
     /// Its keys, and a file with its password.
-    pub(super) fn finish(mut self) -> (Keys, Option<(String, String)>) {
+    pub(super) fn finish(mut self, folder: &std::path::Path) -> (Keys, Option<(String, String)>) {
         let (scheme, port) = if self.keys.contains_key("ca") || self.address.ends_with(":8883") {
             ("mqtts", 8883)
         } else {
@@ -113,7 +113,10 @@ impl Bridge {
         let file = format!("bridge-{}.password", self.name);
         let secret = self.password.map(|password| (file.clone(), password));
         if secret.is_some() {
-            self.keys.insert("password_file", quoted(&file));
+            self.keys.insert(
+                "password_file",
+                quoted(&folder.join(&file).to_string_lossy()),
+            );
         }
         (self.keys, secret)
     }

@@ -21,7 +21,7 @@ impl Tested {
         let before = self.machine.settings().clone();
         let (answer, effects) = self.apply(&Command::SetSettings(changes));
         if answer == Response::Refused(Refusal::OtherSettings) {
-            assert_eq!((*self.machine.settings(), effects), (before, Vec::new()));
+            assert_eq!((self.machine.settings(), effects), (&before, Vec::new()));
             return false;
         }
         let told = Effect::Settings(Arc::clone(self.machine.settings()));
