@@ -55,7 +55,7 @@ make_archive() {
         "$out/holdfast" completions "$shell" >"$tree/completions/holdfast.$shell"
     done
     notices | gzip -9n >"$tree/NOTICES.gz"
-    tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -czf "$out/$name.tar.gz" "$name"
+    tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$committed" -czf "$out/$name.tar.gz" "$name"
 }
 
 make_debian_package() {
@@ -72,17 +72,18 @@ make_debian_package() {
     install -D -m 0755 -t "$root/DEBIAN" deploy/package/debian/{postinst,prerm,postrm}
     install -m 0644 -t "$root/DEBIAN" deploy/package/debian/conffiles
     # With the time of its commit, so that apt takes a later one for an upgrade.
-    sed -e "s|@VERSION@|$version+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)|" \
+    sed -e "s|@VERSION@|$version+$(date -u -d "@$committed" +%Y%m%d%H%M%S)|" \
         -e "s|@ARCHITECTURE@|$(dpkg --print-architecture)|" \
         -e "s|@MAINTAINER@|${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-root@localhost}>|" \
         -e "s|@SIZE@|$(du -sk --apparent-size "$root" | cut -f 1)|" \
         deploy/package/debian/control >"$root/DEBIAN/control"
     (cd "$root" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
     # Every dpkg reads gzip.
-    dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" >/dev/null
+    SOURCE_DATE_EPOCH="$committed" dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" >/dev/null
 }
 
-export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
+# Not exported: another SOURCE_DATE_EPOCH makes cargo compile RocksDB again.
+committed="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)"
 name="holdfast-$version-linux-$(uname -m)"
 tree="$work/$name"
