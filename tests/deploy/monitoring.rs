@@ -31,41 +31,47 @@ fn promtool_takes_configuration_and_rules() {
     assert!(text.contains("rules found"), "{text}");
 }
 
+/// How a rule begins in rules.yml, and a case in rules_test.yml.
+const RULE: &str = "      - alert: ";
+const CASE: &str = "  - name: ";
+
 #[test]
 fn each_alert_fires_when_it_should_and_not_otherwise() {
     let name = "each_alert_fires_when_it_should_and_not_otherwise";
     let Some(promtool) = installed("promtool") else {
         return skip(name, "promtool is not installed");
     };
-    let tests = checkout("deploy/prometheus/rules_test.yml");
-    let arguments = ["test".as_ref(), "rules".as_ref(), tests.as_os_str()];
-    succeeded("rules", &run(&promtool, arguments));
-    without_each_rule(&promtool);
-}
-
-/// That its tests would notice a missing alert, one by one.
-fn without_each_rule(promtool: &Path) {
-    const RULE: &str = "      - alert: ";
-    const TEST: &str = "  - name: ";
-    let (rules, tests) = (
-        read("deploy/prometheus/rules.yml"),
-        read("deploy/prometheus/rules_test.yml"),
-    );
-    let rules: Vec<&str> = rules.split(RULE).collect();
-    let tests: Vec<&str> = tests.split(TEST).collect();
-    for left_out in 1..rules.len() {
+    let rules = read("deploy/prometheus/rules.yml");
+    let cases = read("deploy/prometheus/rules_test.yml");
+    let (rules_head, rules) = rules.split_once(RULE).expect("there are rules");
+    let (cases_head, cases) = cases.split_once(CASE).expect("there are cases");
+    let passes = |rules: &[&str], case: &str| {
         let folder = TempDir::new().expect("a temporary folder");
-        let mut fewer = rules.clone();
-        let alert = fewer.remove(left_out).lines().next().unwrap_or_default();
-        std::fs::write(folder.path().join("rules.yml"), fewer.join(RULE)).expect("writable");
-        let own = tests[1..].iter().filter(|test| test.starts_with(alert));
-        let own: Vec<&str> = tests[..1].iter().chain(own).copied().collect();
+        let rules = [&[rules_head], rules].concat().join(RULE);
+        std::fs::write(folder.path().join("rules.yml"), rules).expect("writable");
         let file = folder.path().join("rules_test.yml");
-        std::fs::write(&file, own.join(TEST)).expect("writable");
-        let arguments = ["test".as_ref(), "rules".as_ref(), file.as_os_str()];
-        let output = run(promtool, arguments);
-        assert!(!output.status.success(), "{alert} is missed by no test");
+        std::fs::write(&file, [cases_head, case].join(CASE)).expect("writable");
+        run(
+            &promtool,
+            ["test".as_ref(), "rules".as_ref(), file.as_os_str()],
+        )
+    };
+    let mut untested: Vec<&str> = rules.split(RULE).collect();
+    for case in cases.split(CASE) {
+        // Only with the rules that it names: some cases last for days, and each rule is evaluated all along.
+        let is_named = |rule: &&str| case.contains(rule.lines().next().unwrap_or_default());
+        let named: Vec<&str> = rules.split(RULE).filter(is_named).collect();
+        succeeded(case, &passes(&named, case));
+        untested.retain(|left_out| {
+            let others: Vec<&str> = named
+                .iter()
+                .copied()
+                .filter(|rule| rule != left_out)
+                .collect();
+            others == named || !printed(&passes(&others, case)).contains("got:")
+        });
     }
+    assert_eq!(untested, [""; 0], "no case notices when these are missing");
 }
 
 #[test]

@@ -37,7 +37,8 @@ dpkg --purge holdfast
 test ! -e /etc/holdfast -a -d /var/lib/holdfast/log
 
 # The archive, in a root without any library, goes on with the same data and finds a host by its name.
-mkdir -p /bare/etc /bare/var/lib
+mkdir -p /bare/{dev,etc,var/lib}
+cp -a /dev/{random,urandom} /bare/dev/
 tar -xzf /packages/holdfast-*.tar.gz -C /bare --strip-components 1
 cp -a /var/lib/holdfast /bare/var/lib/
 echo "127.0.0.1 localhost" >/bare/etc/hosts
