@@ -50,7 +50,7 @@ impl Outgoing<'_> {
             dup: self.dup,
             qos: self.qos,
             retain: false,
-            packet_id: PacketId::new(self.id),
+            packet_id: PacketId::new(self.id).filter(|_| self.qos != Qos::AtMostOnce),
             topic: Some(TopicName::try_from(self.topic).expect("a legal topic")),
             topic_alias: None,
             payload: self.payload.to_owned().into(),

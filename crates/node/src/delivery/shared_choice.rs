@@ -140,28 +140,30 @@ fn pick_weighted(
     choice: Choice,
 ) -> Option<Place> {
     let candidates = members.iter().filter_map(|(target, count)| {
-        let place = place_of(*target).filter(|place| !tried.contains(place))?;
-        Some((place, usize::try_from(*count).unwrap_or(usize::MAX)))
+        place_of(*target).filter(|place| !tried.contains(place))?;
+        Some((*target, usize::try_from(*count).unwrap_or(usize::MAX)))
     });
     let mut left = match choice {
         Choice::Turn(turn) => choose(candidates.clone().map(|(_, count)| count).sum(), turn),
         Choice::Sticky(affinity) => affinity.choose(candidates.clone().flat_map(seats)),
     }?;
-    for (place, count) in candidates {
+    for (target, count) in candidates {
         if left < count {
-            return Some(place);
+            return place_of(target);
         }
         left = left.saturating_sub(count);
     }
     None
 }
 
-/// One name for each member of a place: this node knows only how many they are.
-fn seats((place, members): (Place, usize)) -> impl Iterator<Item = [u8; 8]> {
-    let first = match place {
-        Place::Shard(shard) => 1 << 48 | u64::from(shard.0) << 32,
-        Place::Node(node) => 2 << 48 | u64::from(node.0) << 32,
+/// One name for each member behind a target: this node knows only how many they are.
+fn seats((target, members): (RouteTarget, usize)) -> impl Iterator<Item = [u8; 8]> {
+    let (kind, number) = match target {
+        RouteTarget::Shard(shard) | RouteTarget::ConnectedShard(shard) => (1, shard.0),
+        RouteTarget::Node(node) => (2, node.0),
+        RouteTarget::NodeAtMostOnce(node) => (3, node.0),
     };
+    let first = kind << 48 | u64::from(number) << 32;
     (first..).take(members).map(u64::to_be_bytes)
 }
 
@@ -211,6 +213,24 @@ mod tests {
         assert_eq!(counts, expected.into());
         let offline = [(SHARD, 1), (CONNECTED, 1)];
         assert!(picked(&offline, Qos::AtMostOnce, &[]).is_empty());
+    }
+
+    #[test]
+    fn a_sticky_group_weighs_both_kinds_of_members_of_a_node() {
+        let members = [
+            (NODE, 1),
+            (RouteTarget::Node(NodeId(2)), 1),
+            (AT_MOST_ONCE, 1),
+        ];
+        let strategies = router::Strategies::parse("publisher").unwrap();
+        let filter = TopicFilter::try_from("$share/g/a").unwrap();
+        let topic = TopicName::try_from("a").unwrap();
+        let at_first = (0..1200).filter(|number| {
+            let publisher = codec::ClientId::new(&format!("p{number}")).unwrap();
+            let choice = Choice::Sticky(strategies.affinity(&filter, &publisher, &topic).unwrap());
+            pick(&members, Qos::AtMostOnce, &[], choice) == Some(Place::Node(NodeId(1)))
+        });
+        assert!((340..460).contains(&at_first.count()));
     }
 
     #[test]
