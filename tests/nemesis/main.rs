@@ -14,6 +14,7 @@
 )]
 
 mod actor;
+mod backups;
 mod faults;
 mod features;
 mod half;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use testkit::cluster::binary_under_test;
 use testkit::{Cluster, ClusterOptions, scale};
 
+use crate::backups::Backups;
 use crate::features::FEATURES;
 
 /// One round.
@@ -45,10 +47,18 @@ async fn random_faults_break_no_promise_to_random_clients() {
         ..ClusterOptions::new(binary())
     };
     let mut cluster = Cluster::start(name, options).await;
-    let mut spare = 4;
-    for number in 1..=scale() {
-        round::round(&mut cluster, &mut spare, number, length()).await;
+    let mut backups = Backups::begin(&cluster).await;
+    let rounds = async {
+        let mut spare = 4;
+        for number in 1..=scale() {
+            round::round(&mut cluster, &mut spare, number, length()).await;
+        }
+    };
+    tokio::select! {
+        () = rounds => {}
+        () = backups.keep_taking() => {}
     }
+    backups.judge(name, cluster).await;
 }
 
 fn binary() -> PathBuf {

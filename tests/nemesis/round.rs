@@ -71,9 +71,9 @@ pub(crate) async fn round(
     while let Some(ended) = tasks.join_next().await {
         ended.expect("no client fails");
     }
-    let counts = &verdict.counts;
+    let (counts, seed) = (&verdict.counts, cluster.random().seed());
     report(&format!(
-        "nemesis round {number}: {counts}, {emptied} disks emptied, {replaced} members replaced"
+        "nemesis round {number} of seed {seed}: {counts}, {emptied} disks emptied, {replaced} members replaced"
     ));
     judge(cluster, number, &records, &verdict, length);
 }

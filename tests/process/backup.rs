@@ -61,35 +61,9 @@ async fn publish_on(
     sources
 }
 
-/// Makes node 1's folder of a cluster of so many nodes, and starts them.
+/// A cluster of so many nodes with the data of a backup.
 pub(crate) async fn restored(name: &'static str, nodes: u16, file: &Path) -> Cluster {
-    let options = ClusterOptions { nodes, ..options() };
-    let mut cluster = Cluster::start(name, options).await;
-    cluster.kill_all();
-    for node in cluster.ids() {
-        cluster.empty_disk(node);
-    }
-    let peers: Vec<String> = cluster
-        .ids()
-        .iter()
-        .map(|node| cluster.peer(*node))
-        .collect();
-    let folder = cluster.data_dir(1).to_str().unwrap();
-    let (file, peers) = (file.to_str().unwrap(), peers.join(","));
-    let restore = [
-        "backup",
-        "restore",
-        file,
-        "--data-dir",
-        folder,
-        "--new-cluster",
-        &peers,
-    ];
-    let answer = run(&restore).await;
-    assert_eq!(answer.code, 0, "{}", answer.error);
-    assert!(answer.out.contains("Start node 1"), "{}", answer.out);
-    cluster.restart_all().await;
-    cluster
+    Cluster::restored(name, ClusterOptions { nodes, ..options() }, file).await
 }
 
 /// A backup that a command has made, beside the cluster's folders.

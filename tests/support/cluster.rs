@@ -6,6 +6,7 @@
 mod links;
 mod measure;
 mod node;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

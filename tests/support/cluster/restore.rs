@@ -1,0 +1,33 @@
+//! A cluster that begins with the data of a backup.
+
+use std::path::Path;
+
+use tokio::process::Command;
+
+use super::{Cluster, ClusterOptions};
+
+impl Cluster {
+    /// Makes node 1's folder with `holdfast backup restore`, and starts all nodes.
+    ///
+    /// # Panics
+    /// When the command fails, or the nodes do not become ready.
+    pub async fn restored(name: &'static str, options: ClusterOptions, backup: &Path) -> Self {
+        let mut cluster = Self::start(name, options).await;
+        cluster.kill_all();
+        let mut peers = Vec::new();
+        for node in cluster.ids() {
+            cluster.empty_disk(node);
+            peers.push(cluster.peer(node));
+        }
+        let mut command = Command::new(&cluster.options.binary);
+        command.args(["backup", "restore"]).arg(backup);
+        command.arg("--data-dir").arg(cluster.data_dir(1));
+        command.args(["--new-cluster", &peers.join(",")]);
+        let output = command.output().await.expect("the binary starts");
+        assert!(output.status.success(), "{output:?}");
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains("Start node 1"), "{said}");
+        cluster.restart_all().await;
+        cluster
+    }
+}
