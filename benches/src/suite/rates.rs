@@ -1,10 +1,13 @@
 //! What messages cost at the rates that most clusters carry, against NATS with three replicas.
 
+use std::time::{Duration, Instant};
+
 use codec::{ProtocolVersion, Qos};
 
 use super::{Bench, Suite, p99_ms, per_message};
 use crate::broker::{Brokers, create_empty};
 use crate::error::LoadError;
+use crate::process::cpu_us;
 use crate::report::Report;
 use crate::table::{Limits, Row};
 use crate::workload::Workload;
@@ -25,6 +28,21 @@ const LOW: Limits = Limits {
     must: 0.5,
     aim: 0.25,
 };
+const IDLE: Limits = Limits {
+    must: 5.0,
+    aim: 2.0,
+};
+
+/// How long a cluster without clients is watched: CPU time is counted in hundredths of a second.
+const IDLE_FOR: Duration = Duration::from_secs(10);
+
+/// CPU time of brokers that have nothing to do, in per cent of one core.
+fn idle_percent(brokers: &Brokers) -> Result<f64, LoadError> {
+    let (before, began) = (cpu_us(&brokers.pids())?, Instant::now());
+    std::thread::sleep(IDLE_FOR);
+    let used = Duration::from_micros(cpu_us(&brokers.pids())?.saturating_sub(before));
+    Ok(100.0 * used.div_duration_f64(began.elapsed()))
+}
 
 impl Suite {
     /// Idle brokers of a cluster cost more than these messages, so one runs at a time.
@@ -36,9 +54,11 @@ impl Suite {
         rustix::fs::sync();
         let mut rounds = Vec::new();
         let mut qos2 = Vec::new();
+        let mut idle = Vec::new();
         for round in 0..bench.plan.rounds {
             let dir = folders.join(round.to_string());
             let holdfast = Brokers::holdfast(&bench.plan.binary, &dir.join("holdfast"), 3)?;
+            idle.push(idle_percent(&holdfast)?);
             let own = self.at_rates(bench, "holdfast", &holdfast, bench.plan.version)?;
             let exactly_once = Workload {
                 rate_per_s: Some(1_000.0),
@@ -82,6 +102,8 @@ impl Suite {
                 aim: 1.5,
             },
         ));
+        let workload = "three nodes without clients: CPU together, of one core";
+        self.rows.push(Row::absolute(workload, "%", &idle, IDLE));
         Ok(())
     }
 

@@ -28,6 +28,7 @@ use crate::state_machine::StateMachine;
 use crate::type_config::{LeaderId, Membership, TypeConfig};
 
 mod commit;
+mod election_timer;
 
 /// How long a write may take before its outcome counts as unknown. Above the longest election; the
 /// proposer resends the same batch.
@@ -60,11 +61,14 @@ impl HeardFromLeader {
         self.0.store(now_ms(), Ordering::Relaxed);
     }
 
+    /// `None`: no leader was heard since the start.
+    fn silence(&self) -> Option<Duration> {
+        let at = self.0.load(Ordering::Relaxed);
+        (at != 0).then(|| Duration::from_millis(now_ms().saturating_sub(at)))
+    }
+
     fn within(&self, limit: Duration) -> bool {
-        match self.0.load(Ordering::Relaxed) {
-            0 => false,
-            at => Duration::from_millis(now_ms().saturating_sub(at)) <= limit,
-        }
+        self.silence().is_some_and(|silence| silence <= limit)
     }
 }
 

@@ -199,6 +199,7 @@ impl Shards {
                 let stop = this.stop.clone();
                 tokio::join!(
                     shard.follow_leader(stop),
+                    shard.rest_election_timer(&this.stop),
                     this.form(shard),
                     exchange::run(&this, shard)
                 );
