@@ -634,6 +634,14 @@ paths:
           schema:
             type: string
             pattern: ^$|^((client|user)=[a-z*-]*|(node|queued|offline)=[1-9]|connected=(true|false))(,((client|user)=[a-z*-]*|(node|queued|offline)=[1-9]|connected=(true|false)))*$
+        - name: sort
+          in: query
+          required: false
+          description: Sorts all clients that fit by a column; with a minus the largest comes first. The pages reach 10,000 clients,
+            and a client whose rank changes between two of them may be in both or in neither.
+          schema:
+            type: string
+            enum: [client, -client, user, -user, node, -node, queued, -queued, in_flight, -in_flight, offline, -offline]
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:

@@ -85,6 +85,22 @@ async function topics(page) {
   await page.getByRole("region", { name: "Retained messages" }).waitFor({ state: "detached" });
 }
 
+/** A column sorts all clients, not only those that are shown, and keeps the keyboard's focus. */
+async function sorting(page) {
+  const rows = page.getByRole("region", { name: "Clients" }).getByRole("row");
+  const beginsWith = (name) => rows.nth(1).filter({ hasText: name }).waitFor();
+  await page.getByRole("link", { name: "Clients", exact: true }).click();
+  await page.getByLabel("Client", { exact: true }).fill("press");
+  await beginsWith("press-01");
+  await click(page, "Waiting");
+  await beginsWith("press-59");
+  await page.keyboard.press("Enter");
+  await beginsWith("press-01");
+  await click(page, "Next");
+  await beginsWith("press-51");
+  assert.ok(await page.getByRole("button", { name: "Next" }).isDisabled());
+}
+
 async function clients(page) {
   await page.getByRole("link", { name: "Clients", exact: true }).click();
   await page.getByLabel("Client", { exact: true }).fill("<i>");
@@ -195,6 +211,7 @@ async function main() {
   }
   await everywhere(chrome);
   await topics(page);
+  await sorting(page);
   await clients(page);
   await access(page);
   await trace(page);

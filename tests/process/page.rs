@@ -28,19 +28,23 @@ fn chromium() -> Option<PathBuf> {
     places.find(|place| place.is_file())
 }
 
-/// Sessions to look at, some with messages.
+/// More sessions than the page shows at once, with messages. The last one has the most.
 async fn fill(cluster: &Cluster) {
-    for number in 0..12 {
+    for number in 0..60 {
         let name = format!("press-{number:02}");
         let name = if number == 0 { MARKUP } else { &name };
         let options = ConnectOptions::persistent(name, ProtocolVersion::V5);
         let mut client = Client::connect_any(&[cluster.mqtt(2)], &options, cluster.history()).await;
         client.subscribe("for/#", Qos::AtLeastOnce).await;
+        client
+            .subscribe(&format!("only/{number}"), Qos::AtLeastOnce)
+            .await;
         client.disconnect().await;
     }
     let mut source = publisher(cluster, 3, "source", ProtocolVersion::V5).await;
     let few = payloads("m", 0..3);
     publish_all(&mut source, Qos::AtLeastOnce, "for/markup", &few).await;
+    publish_all(&mut source, Qos::AtLeastOnce, "only/59", &few).await;
     source.disconnect().await;
 }
 

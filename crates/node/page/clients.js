@@ -12,14 +12,17 @@ const KINDS = [
   ["queued=1", "with messages waiting"],
   ["offline=86400", "away for a day"],
 ];
+/** Heads, and what the first click on each sorts by. */
 const COLUMNS = [
-  ["Client", (client) => client.client_id],
-  ["User", (client) => client.user ?? ""],
-  ["Node", (client) => client.node ?? 0],
-  ["Waiting", (client) => client.session?.queued ?? 0],
-  ["In flight", (client) => client.session?.in_flight ?? 0],
-  ["Away for", (client) => client.session?.offline_s ?? 0],
+  ["Client", "client"],
+  ["User", "user"],
+  ["Node", "node"],
+  ["Waiting", "-queued"],
+  ["In flight", "-in_flight"],
+  ["Away for", "-offline"],
 ];
+
+const reversed = (order) => (order.startsWith("-") ? order.slice(1) : `-${order}`);
 
 /** A name with nothing that the filter would read as its own. */
 function pattern(text) {
@@ -30,26 +33,28 @@ export function Clients() {
   const [text, setText] = useState("");
   const [kind, setKind] = useState("");
   const [cursors, setCursors] = useState([]);
-  const [order, setOrder] = useState([0, 1]);
+  const [order, setOrder] = useState("client");
   const filter = [text && `client=*${pattern(text)}*`, kind].filter(Boolean).join(",");
-  const path = `clients?${query({ limit: PAGE, filter, cursor: cursors.at(-1) })}`;
-  const { data, error } = usePolled(path);
+  // Only a sorted search looks at every client at once; without a filter the order of the ids is free.
+  const sort = filter || order !== "client" ? order : undefined;
+  const path = `clients?${query({ limit: PAGE, filter, sort, cursor: cursors.at(-1) })}`;
+  const { data, error, previous } = usePolled(path);
+  // The table stays until the next one has come, and with it the keyboard's focus.
+  const shown = data ?? previous;
   const search = (set) => (event) => {
     set(event.target.value);
     setCursors([]);
   };
-  const [column, direction] = order;
-  const value = COLUMNS[column][1];
-  const clients = [...(data?.clients ?? [])].sort((a, b) => {
-    const [left, right] = [value(a), value(b)];
-    return left < right ? -direction : left > right ? direction : 0;
+  const head = COLUMNS.map(([name, first]) => {
+    const choose = () => {
+      setOrder(order === first ? reversed(first) : first);
+      setCursors([]);
+    };
+    const arrow = order.startsWith("-") ? " ↓" : " ↑";
+    const isChosen = order === first || order === reversed(first);
+    return html`<button type="button" class="sort" onClick=${choose}>${name}${isChosen ? arrow : ""}</button>`;
   });
-  const head = COLUMNS.map(([name], place) => {
-    const sort = () => setOrder([place, place === column ? -direction : 1]);
-    const arrow = place === column ? (direction > 0 ? " ↑" : " ↓") : "";
-    return html`<button type="button" class="sort" onClick=${sort}>${name}${arrow}</button>`;
-  });
-  const rows = clients.map((client) => [
+  const rows = (shown?.clients ?? []).map((client) => [
     html`<a href=${`#/clients/${encodeURIComponent(client.client_id)}`}>${client.client_id || "(no name)"}</a>`,
     client.user,
     client.node ?? html`<span class="quiet">away</span>`,
@@ -67,7 +72,7 @@ export function Clients() {
       </label>
     </form>
     <${Problem} error=${error} />
-    ${data &&
+    ${shown &&
     html`<${Table} label="Clients" head=${head} rows=${rows} empty="No client is like that." />
       <div class="buttons">
         <button type="button" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>
@@ -75,8 +80,8 @@ export function Clients() {
         </button>
         <button
           type="button"
-          disabled=${!data.next_cursor}
-          onClick=${() => setCursors([...cursors, data.next_cursor])}
+          disabled=${!shown.next_cursor}
+          onClick=${() => data && setCursors([...cursors, data.next_cursor])}
         >
           Next
         </button>

@@ -27,7 +27,10 @@ export function usePeriod(work, every, again = []) {
   }, again);
 }
 
-/** The newest answer to `GET path`; `error` says why there is no newer one. `refresh` asks at once. */
+/**
+ * The newest answer to `GET path`; `error` says why there is no newer one. `refresh` asks at once.
+ * Until a new path is answered, `previous` is the answer for the one before.
+ */
 export function usePolled(path, every = 3000) {
   const [state, setState] = useState({});
   const [turn, setTurn] = useState(0);
@@ -47,7 +50,7 @@ export function usePolled(path, every = 3000) {
     every,
     [path, turn],
   );
-  const known = state.path === path ? state : {};
+  const known = state.path === path ? state : { previous: state.data };
   return { ...known, refresh: () => setTurn((turn) => turn + 1) };
 }
 

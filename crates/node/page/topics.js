@@ -37,6 +37,7 @@ function Retained({ role }) {
     setTopic(undefined);
     refresh();
   };
+  const empty = data?.next_cursor && "None so far. Next searches on.";
   return html`<h2>Retained messages</h2>
     <form class="search" onSubmit=${(event) => event.preventDefault()}>
       <label>Topic filter <input type="search" value=${filter} onInput=${search} placeholder="plant/+/temperature" /></label>
@@ -44,7 +45,7 @@ function Retained({ role }) {
     <${Problem} error=${error} />
     ${topic !== undefined && html`<${Message} key=${topic} topic=${topic} role=${role} done=${deleted} />`}
     ${data &&
-    html`<${Table} label="Retained messages" head=${["Topic", "QoS", "Size", "Ends"]} rows=${rows} />
+    html`<${Table} label="Retained messages" head=${["Topic", "QoS", "Size", "Ends"]} rows=${rows} empty=${empty} />
       <div class="buttons">
         <button type="button" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>
           Previous

@@ -18,6 +18,7 @@ mod guard;
 mod import;
 mod members;
 mod membership;
+mod order;
 mod page;
 mod probes;
 mod problem;

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::Answers;
 use super::cursor;
+use super::order::Order;
 use super::problem::{Problem, ok};
 use super::request::{Name, NoParams, Params, limit};
 use super::walk::Walk;
@@ -25,17 +26,20 @@ use crate::metrics::count::losses;
 const LOOKED_AT_MAX: usize = 50_000;
 /// After so many, other tasks of this thread get their turn.
 const LOOKED_AT_ONCE: usize = 1_024;
+/// How far the pages of a sorted list reach: a request keeps all clients before its page in memory.
+const SORTED_MAX: usize = 10_000;
 /// How long a kick waits until the connection is recorded closed.
 const CLOSED_WITHIN: Duration = Duration::from_secs(3);
 const CLOSED_LOOK: Duration = Duration::from_millis(10);
 
-/// Query of `GET /clients`: `?limit&cursor&filter`.
+/// Query of `GET /clients`: `?limit&cursor&filter&sort`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListParams {
     limit: Option<u32>,
     cursor: Option<String>,
     filter: Option<String>,
+    sort: Option<String>,
 }
 
 /// Behind whom the next page begins.
@@ -111,7 +115,78 @@ pub(super) async fn list(
     let cluster = answers.cluster()?;
     let limit = limit(params.limit)?;
     let filter = Filter::parse(params.filter.as_deref().unwrap_or_default())?;
-    let place: Option<Place> = cursor::decode(params.cursor.as_deref())?;
+    let cursor = params.cursor.as_deref();
+    let Page { views, next } = match params.sort.as_deref().map(Order::parse).transpose()? {
+        Some(order) => sorted_page(cluster, &filter, order, cursor, limit).await?,
+        None => page_by_id(cluster, &filter, cursor, limit).await?,
+    };
+    let holders = views.iter().filter_map(|(_, view)| view.holder);
+    let connections = cluster.connections(holders, false).await;
+    let clients: Vec<Value> = views
+        .iter()
+        .map(|(shard, view)| describe(*shard, view, &connections))
+        .collect();
+    let mut answer = json!({ "clients": clients, "incomplete": incomplete(&connections) });
+    if let (Some(next), Value::Object(answer)) = (next, &mut answer) {
+        answer.insert("next_cursor".to_owned(), json!(next));
+    }
+    Ok(ok(&answer))
+}
+
+/// Some clients, and the cursor of those behind them.
+struct Page {
+    views: Vec<(ShardId, SessionView)>,
+    next: Option<String>,
+}
+
+fn walk<'a>(
+    cluster: &'a Cluster,
+    after: Option<&codec::ClientId>,
+    wanted: usize,
+) -> Walk<'a, SessionView> {
+    let read = raft_store::Machine::sessions_after;
+    Walk::new(&cluster.broker, read, |view| &view.client_id, after, wanted)
+}
+
+/// Looks at every client. The cursor is a rank, since the values of a column change all the time.
+async fn sorted_page(
+    cluster: &Cluster,
+    filter: &Filter,
+    order: Order,
+    cursor: Option<&str>,
+    limit: usize,
+) -> Result<Page, Problem> {
+    let (skipped,): (usize,) = cursor::decode(cursor)?.unwrap_or_default();
+    if skipped >= SORTED_MAX {
+        return Err(Problem::bad_request(format!(
+            "cursor: a sorted list ends after {SORTED_MAX} clients: narrow the filter, or leave sort out"
+        )));
+    }
+    let end = skipped.saturating_add(limit);
+    let mut views = Vec::new();
+    for (looked_at, (shard, view)) in (1_usize..).zip(walk(cluster, None, usize::MAX)) {
+        if filter.fits(&view) {
+            views.push((shard, view));
+        }
+        if looked_at.is_multiple_of(LOOKED_AT_ONCE) {
+            // One more than is shown tells that there is a next page.
+            order.keep_first(&mut views, end.saturating_add(1));
+            tokio::task::yield_now().await;
+        }
+    }
+    let next = cursor::encode(&(end,)).filter(|_| views.len() > end);
+    order.keep_first(&mut views, end);
+    let views = views.into_iter().skip(skipped).collect();
+    Ok(Page { views, next })
+}
+
+async fn page_by_id(
+    cluster: &Cluster,
+    filter: &Filter,
+    cursor: Option<&str>,
+    limit: usize,
+) -> Result<Page, Problem> {
+    let place: Option<Place> = cursor::decode(cursor)?;
     let after = place
         .map(|place| Name(place.client_id).client_id())
         .transpose()?;
@@ -119,9 +194,7 @@ pub(super) async fn list(
     let mut last = after.clone();
     let mut looked_at = 0_usize;
     let mut has_more = false;
-    let client_id: fn(&SessionView) -> &codec::ClientId = |view| &view.client_id;
-    let read = raft_store::Machine::sessions_after;
-    for (shard, view) in Walk::new(&cluster.broker, read, client_id, after.as_ref(), limit) {
+    for (shard, view) in walk(cluster, after.as_ref(), limit) {
         if views.len() == limit || looked_at == LOOKED_AT_MAX {
             has_more = true;
             break;
@@ -135,20 +208,11 @@ pub(super) async fn list(
             views.push((shard, view));
         }
     }
-    let holders = views.iter().filter_map(|(_, view)| view.holder);
-    let connections = cluster.connections(holders, false).await;
-    let clients: Vec<Value> = views
-        .iter()
-        .map(|(shard, view)| describe(*shard, view, &connections))
-        .collect();
-    let mut answer = json!({ "clients": clients, "incomplete": incomplete(&connections) });
-    if has_more && let (Some(last), Value::Object(answer)) = (last, &mut answer) {
-        let place = Place {
-            client_id: last.as_str().to_owned(),
-        };
-        answer.insert("next_cursor".to_owned(), json!(cursor::encode(&place)));
-    }
-    Ok(ok(&answer))
+    let place = last.filter(|_| has_more).map(|last| Place {
+        client_id: last.as_str().to_owned(),
+    });
+    let next = place.and_then(|place| cursor::encode(&place));
+    Ok(Page { views, next })
 }
 
 /// Answers `GET /clients/{id}`: one client with its connection.
@@ -260,7 +324,7 @@ pub(super) fn lost(view: &SessionView, connection: Option<&Connection>) -> Value
 
 /// Seconds since the client was connected. `None`: it is, or its session never ends, and nothing
 /// counts the time.
-fn offline_s(session: &StoredSession) -> Option<u64> {
+pub(super) fn offline_s(session: &StoredSession) -> Option<u64> {
     let left_s = session.expires_in_ms?.div_ceil(1_000);
     Some(u64::from(session.session_expiry_interval_s).saturating_sub(left_s))
 }
