@@ -279,7 +279,11 @@ impl Suite {
     }
 
     fn measure(&mut self, bench: &Bench<'_>, workload: &Workload) -> Result<Report, LoadError> {
-        Bench::touch_memory();
+        // When the host takes that memory back, all fsyncs stall for a tenth of a second. At a fixed rate
+        // that would be the p99.
+        if workload.rate_per_s.is_none() {
+            Bench::touch_memory();
+        }
         let report = run(workload)?;
         self.enter(bench, &report);
         // QoS 1 publishers send again after a failure.
