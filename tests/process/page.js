@@ -1,7 +1,8 @@
 // Looks at the page of a node as people do, in Chromium. Ends with 1 and says what was wrong.
 //
 // PAGE: JSON with `url`, the tokens `viewer` and `admin`, `markup` (a client whose name is markup), `pictures`
-// (a folder for those of the documentation, or empty). Prints `looking` when the node is to die.
+// (a folder for those of the documentation, or empty). Prints `pictured` when the load is to end, and
+// `looking` when the node is to die.
 
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
@@ -209,6 +210,7 @@ async function main() {
   if (pictures) {
     await pictureEach(page);
   }
+  console.log("pictured");
   await everywhere(chrome);
   await topics(page);
   await sorting(page);

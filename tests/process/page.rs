@@ -48,7 +48,7 @@ async fn fill(cluster: &Cluster) {
     source.disconnect().await;
 }
 
-/// Something to see in the charts, until the test ends.
+/// Something to see in the charts, until the pictures are taken.
 async fn keep_busy(cluster: &Cluster, tasks: &mut JoinSet<()>) {
     for number in 1..9 {
         let topic = format!("line/{number}/pressure");
@@ -114,10 +114,15 @@ async fn people_find_and_do_what_they_need_on_the_page() {
         .spawn()
         .expect("node starts");
     let mut lines = BufReader::new(looking.stdout.take().unwrap()).lines();
-    let line = timeout(IN_TIME, lines.next_line()).await;
-    let line = line.expect("it comes so far in time").unwrap();
-    assert_eq!(line.as_deref(), Some("looking"));
+    let mut says = async |word| {
+        let line = timeout(IN_TIME, lines.next_line()).await;
+        let line = line.expect("it comes so far in time").unwrap();
+        assert_eq!(line.as_deref(), Some(word));
+    };
+    says("pictured").await;
+    // The rule that is added next would refuse these messages, and raise an alert.
     busy.shutdown().await;
+    says("looking").await;
     cluster.kill(1);
     let ended = timeout(IN_TIME, looking.wait()).await;
     assert!(ended.expect("it ends in time").unwrap().success());

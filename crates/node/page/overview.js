@@ -114,7 +114,7 @@ export function Overview({ state, role }) {
   const { cluster, alerts, dropped, samples } = state;
   const [mood, sentence] = verdict(state);
   const lost = [...(dropped ?? [])].filter(([, number]) => number > 0);
-  const disconnected = `${count(cluster.sessions)} (${count(cluster.sessions_disconnected)} away)`;
+  const disconnected = html`${count(cluster.sessions)} <small class="quiet">${count(cluster.sessions_disconnected)} away</small>`;
   return html`<p class=${`verdict ${mood}`} role="status">${sentence}</p>
     <div class="figures">
       <${Figure} name="Clients connected" value=${count(samples.at(-1)?.connections)} />
