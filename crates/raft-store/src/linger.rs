@@ -3,7 +3,7 @@
 //! Whoever is answered by an entry soon has something to say again: a publisher its next message, a
 //! subscriber its acknowledgement. A batch that leaves with the first of them leaves the others to
 //! the next one, and an entry costs a hundred times what a command in it costs. So the next one
-//! waits for as many nodes as had something for the last ones, until [`GAP`] after those left; and
+//! waits for as many nodes as had something for the last one, until [`GAP`] after that left; and
 //! after a large batch until it reaches its target, three quarters of the larger one of the two
 //! before, but not longer than the last one took, and never longer than [`LINGER_MAX`]. A lone command
 //! leaves at once.
@@ -28,21 +28,11 @@ pub(crate) struct Load {
     pub(crate) sources: usize,
 }
 
-impl Load {
-    /// Of the larger one of two in each respect.
-    fn max(self, other: Self) -> Self {
-        Self {
-            weight: self.weight.max(other.weight),
-            sources: self.sources.max(other.sources),
-        }
-    }
-}
-
 /// The linger of one sequence of batches, of which one is under way at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Linger {
-    /// The larger one of the last two.
-    recent: Load,
+    /// Of the larger one of the last two.
+    recent_weight: usize,
     last: Load,
     /// Until when it is worth to wait for as many nodes, and for as much.
     until: Option<(Instant, Instant)>,
@@ -56,7 +46,8 @@ impl Linger {
 
     fn answered_at(&mut self, load: Load, took: Duration, now: Instant) {
         // The steps of QoS 2 alternate between heavy and light ones.
-        self.recent = std::mem::replace(&mut self.last, load).max(load);
+        self.recent_weight = self.last.weight.max(load.weight);
+        self.last = load;
         let sources_until = now + GAP.saturating_sub(took);
         self.until = Some((sources_until, now + took.min(LINGER_MAX)));
     }
@@ -68,7 +59,7 @@ impl Linger {
 
     fn wait_at(&self, waiting: Load, now: Instant) -> Option<Instant> {
         let (sources_until, weight_until) = self.until?;
-        let lacks_sources = waiting.sources < self.recent.sources && waiting.weight < LARGE;
+        let lacks_sources = waiting.sources < self.last.sources && waiting.weight < LARGE;
         let lacks_weight = self.target().is_some_and(|target| waiting.weight < target);
         let sources = (lacks_sources && now < sources_until).then_some(sources_until);
         let weight = (lacks_weight && now < weight_until).then_some(weight_until);
@@ -83,7 +74,7 @@ impl Linger {
     /// Not all of it: at a steady rate one batch is a little larger than the other, and each would
     /// wait longer than the one before.
     fn target(&self) -> Option<usize> {
-        (self.recent.weight >= LARGE).then_some(self.recent.weight / 4 * 3)
+        (self.recent_weight >= LARGE).then_some(self.recent_weight / 4 * 3)
     }
 }
 
@@ -92,10 +83,9 @@ impl Linger {
     /// Waits for so much, for very long.
     pub(crate) fn waiting_for(weight: usize) -> Self {
         let until = Instant::now() + Duration::from_secs(600);
-        let recent = Load { weight, sources: 1 };
         Self {
-            recent,
-            last: recent,
+            recent_weight: weight,
+            last: Load { weight, sources: 1 },
             until: Some((until, until)),
         }
     }
@@ -136,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_waits_for_the_nodes_that_had_something_for_the_last_ones() {
+    fn an_entry_waits_for_the_nodes_that_had_something_for_the_last_one() {
         let now = Instant::now();
         let mut linger = Linger::default();
         linger.answered_at(load(2, 2), TOOK, now);
@@ -144,8 +134,7 @@ mod tests {
         assert_eq!(linger.wait_at(load(2, 2), now), None);
         assert_eq!(linger.wait_at(load(LARGE, 1), now), None);
         assert_eq!(linger.wait_at(load(1, 1), now + GAP - TOOK), None);
-        // Two in a row of one node alone: nobody else is to be expected.
-        linger.answered_at(load(1, 1), TOOK, now);
+        // No two waits in vain follow each other: a command may have to sit through both.
         linger.answered_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
     }
