@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(linger.wait_at(load(2, 2), now), None);
         assert_eq!(linger.wait_at(load(LARGE, 1), now), None);
         assert_eq!(linger.wait_at(load(1, 1), now + GAP - TOOK), None);
-        // No two waits in vain follow each other: a command may have to sit through both.
+        // After an entry of one node alone, nobody else is waited for.
         linger.answered_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
     }
