@@ -8,11 +8,11 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
-use raft_store::db::{self, Budget, Owner};
-use raft_store::entry::{EncodedBatch, Proposal};
-use raft_store::log_store::LogStore;
-use raft_store::log_writer::LogWriter;
-use raft_store::type_config::{Entry, LeaderId, LogId, TypeConfig};
+use raft_store::storage::db::{self, Budget, Owner};
+use raft_store::storage::entry::{EncodedBatch, Proposal};
+use raft_store::storage::log_store::LogStore;
+use raft_store::storage::log_writer::LogWriter;
+use raft_store::storage::type_config::{Entry, LeaderId, LogId, TypeConfig};
 use raft_store::{Batch, NodeId, ProposerId, ShardId};
 use tokio::runtime::{Builder, Runtime};
 

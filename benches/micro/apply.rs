@@ -4,7 +4,7 @@ use bytes::Bytes;
 use codec::{ClientId, Message, PacketId, Qos, SubscriptionOptions, Timestamp, TopicFilter};
 use raft_store::{
     Acknowledgement, Batch, Command, Connect, ConnectionId, Effect, Epoch, Holder, Incarnation,
-    Machine, NodeId, ProposerId, Response, ShardId, command, encode_command,
+    Machine, NodeId, ProposerId, Response, ShardId, encode_command, model::command,
 };
 use session::{SessionLimits, Subscription};
 

@@ -8,34 +8,18 @@ use crate::repository::{Repository, is_test_file, place};
 use crate::rust::Source;
 
 /// Pure crates and pure modules of raft-store: a file, or a folder with everything in it.
-const PURE: [&str; 15] = [
+const PURE: [&str; 8] = [
     "crates/codec/src/",
     "crates/session/src/",
     "crates/router/src/",
     "crates/raft-store/src/machine.rs",
     "crates/raft-store/src/machine/",
-    "crates/raft-store/src/command.rs",
-    "crates/raft-store/src/state.rs",
-    "crates/raft-store/src/digest.rs",
-    "crates/raft-store/src/encoding.rs",
-    "crates/raft-store/src/encoding/",
-    "crates/raft-store/src/batch.rs",
-    "crates/raft-store/src/ids.rs",
-    "crates/raft-store/src/membership.rs",
-    "crates/raft-store/src/membership/",
-    "crates/raft-store/src/proposer_core.rs",
+    "crates/raft-store/src/model.rs",
+    "crates/raft-store/src/model/",
+    "crates/raft-store/src/propose/proposer_core.rs",
 ];
 /// Modules of raft-store that its pure modules may use.
-const PURE_MODULES: [&str; 8] = [
-    "machine",
-    "command",
-    "state",
-    "digest",
-    "encoding",
-    "batch",
-    "ids",
-    "proposer_core",
-];
+const PURE_MODULES: [&str; 2] = ["machine", "model"];
 /// Words that none of these have a use for.
 const FORBIDDEN: [&str; 29] = [
     "Instant",
@@ -149,8 +133,8 @@ mod tests {
 
     #[test]
     fn pure_modules_use_pure_modules_only() {
-        assert_eq!(violations("use crate::command::Command;\n").len(), 0);
-        assert_eq!(violations("use crate::db::StateDb;\n").len(), 1);
+        assert_eq!(violations("use crate::model::command::Command;\n").len(), 0);
+        assert_eq!(violations("use crate::storage::db::StateDb;\n").len(), 1);
     }
 
     #[test]

@@ -66,7 +66,7 @@ fn folder(arguments: &DemoArguments) -> Result<(PathBuf, Option<PathBuf>), Start
     };
     let failed =
         |error| StartError::failed(format!("cannot make the folder {}", dir.display()), error);
-    raft_store::directory::create_durably(&dir).map_err(failed)?;
+    raft_store::storage::directory_sync::create_durably(&dir).map_err(failed)?;
     // Absolute, so that the printed commands work from anywhere.
     let dir = dir.canonicalize().map_err(failed)?;
     let scratch = arguments.ephemeral.then(|| dir.clone());

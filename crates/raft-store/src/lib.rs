@@ -26,89 +26,22 @@
     allow(dead_code, reason = "the other half of the crate uses it")
 )]
 
-#[cfg(feature = "raft")]
-mod backup;
-pub mod batch;
-pub mod command;
-mod digest;
-pub mod encoding;
-pub mod ids;
 pub mod machine;
-pub mod membership;
-pub mod proposer_core;
-pub mod state;
-
 #[cfg(feature = "raft")]
-pub mod clock;
+mod maintenance;
+pub mod model;
+pub mod propose;
 #[cfg(feature = "raft")]
-mod connections;
+pub mod raft;
 #[cfg(feature = "raft")]
-pub mod db;
+pub mod replica;
 #[cfg(feature = "raft")]
-mod dialer;
-#[cfg(feature = "raft")]
-pub mod directory;
-#[cfg(feature = "raft")]
-pub mod entry;
-#[cfg(feature = "raft")]
-pub mod error;
-#[cfg(feature = "raft")]
-pub mod forward;
-#[cfg(feature = "raft")]
-mod given_up;
-#[cfg(feature = "raft")]
-mod group_commit;
-#[cfg(feature = "raft")]
-mod held_answers;
-#[cfg(feature = "raft")]
-pub mod history;
-#[cfg(feature = "raft")]
-pub mod identify;
-#[cfg(feature = "raft")]
-mod identity;
-#[cfg(feature = "raft")]
-pub mod leadership;
-#[cfg(feature = "raft")]
-mod linger;
-#[cfg(feature = "raft")]
-pub mod log_store;
-#[cfg(feature = "raft")]
-pub mod log_writer;
-#[cfg(feature = "raft")]
-pub mod network;
-#[cfg(feature = "raft")]
-mod offline;
-#[cfg(feature = "raft")]
-mod per_peer;
-#[cfg(feature = "raft")]
-pub mod proposer;
-#[cfg(feature = "raft")]
-mod replica;
-#[cfg(feature = "raft")]
-mod retention;
-#[cfg(feature = "raft")]
-pub mod security;
-#[cfg(feature = "raft")]
-pub mod service;
-#[cfg(feature = "raft")]
-pub mod shard;
-#[cfg(feature = "raft")]
-pub mod shards;
-#[cfg(feature = "raft")]
-pub mod snapshot;
-#[cfg(feature = "raft")]
-mod state_machine;
+pub mod storage;
 #[cfg(test)]
 #[cfg(feature = "raft")]
 mod tests;
 #[cfg(feature = "raft")]
-mod timeouts;
-#[cfg(feature = "raft")]
-pub mod type_config;
-#[cfg(feature = "raft")]
-mod verify;
-#[cfg(feature = "raft")]
-mod wal;
+pub mod transport;
 
 /// Generated from `proto/`: what nodes say to each other.
 #[cfg(feature = "raft")]
@@ -130,54 +63,56 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/proto.rs"));
 }
 
-pub use batch::{Batch, ProposerId};
-pub use command::{
-    Acknowledgement, Answers, CloseReason, Command, Connect, Effect, Ending, Lane, OutboxItem,
-    OutboxTarget, Recover, Refusal, Response, RetainedCopy, RetainedLimits, RetainedRest,
-    RouteTarget, SetMembers, SettingChange, WaitingItem,
-};
-pub use encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
-pub use ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 pub use machine::{
     Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, Member,
     MemberTable, OutboxMarks, RetainedPage, SessionTally, SessionView, Setting, Settings,
     StateError, StoredSession, SubscriberView,
 };
-pub use membership::{Members, Progress};
-pub use proposer_core::ProposerCore;
-pub use state::{StateKey, StateRecord};
+pub use model::batch::{Batch, ProposerId};
+pub use model::command::{
+    Acknowledgement, Answers, CloseReason, Command, Connect, Effect, Ending, Lane, OutboxItem,
+    OutboxTarget, Recover, Refusal, Response, RetainedCopy, RetainedLimits, RetainedRest,
+    RouteTarget, SetMembers, SettingChange, WaitingItem,
+};
+pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
+pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
+pub use model::membership::{Members, Progress};
+pub use model::state::{StateKey, StateRecord};
+pub use propose::proposer_core::ProposerCore;
 
 #[cfg(feature = "raft")]
-pub use backup::{BackupError, Contents, Manifest, read_backup_manifest, verify_backup};
+pub use maintenance::backup::{
+    BackupError, Contents, Manifest, read_backup_manifest, verify_backup,
+};
 #[cfg(feature = "raft")]
-pub use dialer::{Dialer, PeerChannel, Stamp};
+pub use maintenance::restore::{Recovered, recover, restore};
 #[cfg(feature = "raft")]
-pub use error::{StoreError, WriteError};
+pub use maintenance::verify::{VerifiedShard, verify};
 #[cfg(feature = "raft")]
-pub use forward::{Forwarder, ProposalService};
+pub use propose::forward::{Forwarder, ProposalService};
 #[cfg(feature = "raft")]
-pub use identify::{IdentifyService, Inquiry, Introduction, NoAnswer};
+pub use propose::proposer::{Proposer, Waiter};
 #[cfg(feature = "raft")]
-pub use identity::caller;
+pub use raft::leadership::{ShardStatus, TransferError, preferred_leader};
 #[cfg(feature = "raft")]
-pub use leadership::{ShardStatus, TransferError, preferred_leader};
+pub use raft::service::{RaftService, server_builder};
 #[cfg(feature = "raft")]
-pub use offline::{Recovered, recover, restore};
+pub use raft::shard::Shard;
 #[cfg(feature = "raft")]
-pub use per_peer::PerPeer;
+pub use raft::shards::{Shards, StorageHealth, Store, StoreConfig};
 #[cfg(feature = "raft")]
-pub use proposer::{Proposer, Waiter};
+pub use raft::timeouts::{TimeoutError, Timeouts};
 #[cfg(feature = "raft")]
 pub use replica::{OnApplied, TableHash};
 #[cfg(feature = "raft")]
-pub use security::{PeerSecret, PeerSecurity, PeerTls, incoming, refuse_peer};
+pub use storage::error::{StoreError, WriteError};
 #[cfg(feature = "raft")]
-pub use service::{RaftService, server_builder};
+pub use transport::dialer::{Dialer, PeerChannel, Stamp};
 #[cfg(feature = "raft")]
-pub use shard::Shard;
+pub use transport::identify::{IdentifyService, Inquiry, Introduction, NoAnswer};
 #[cfg(feature = "raft")]
-pub use shards::{Shards, StorageHealth, Store, StoreConfig};
+pub use transport::identity::caller;
 #[cfg(feature = "raft")]
-pub use timeouts::{TimeoutError, Timeouts};
+pub use transport::per_peer::PerPeer;
 #[cfg(feature = "raft")]
-pub use verify::{VerifiedShard, verify};
+pub use transport::security::{PeerSecret, PeerSecurity, PeerTls, incoming, refuse_peer};

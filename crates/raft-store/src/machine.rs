@@ -33,15 +33,16 @@ use codec::{ClientId, Timestamp, Utf8};
 use router::{Match, Router};
 use session::{Output, Session};
 
-use crate::batch::{Batch, ProposerId};
-use crate::command::{Answers, Command, Effect, Refusal, Response};
-use crate::encoding::decode_command;
-use crate::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
-use crate::state::StateKey;
+use crate::model::batch::{Batch, ProposerId};
+use crate::model::command::{Answers, Command, Effect, Refusal, Response};
+use crate::model::encoding::decode_command;
+use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
+use crate::model::state::StateKey;
 
 mod applied;
 mod bodies;
 mod catch_up;
+mod digest;
 mod handover;
 mod import;
 mod incarnations;

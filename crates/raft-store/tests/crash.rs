@@ -22,9 +22,9 @@ use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use raft_store::db::{Budget, Owner};
-use raft_store::log_store::LogStore;
-use raft_store::type_config::{LeaderId, TypeConfig, Vote};
+use raft_store::storage::db::{Budget, Owner};
+use raft_store::storage::log_store::LogStore;
+use raft_store::storage::type_config::{LeaderId, TypeConfig, Vote};
 use raft_store::{NodeId, StoreError};
 use storage::{Storage, append, crash_copy, entry, log_id, owner, small};
 

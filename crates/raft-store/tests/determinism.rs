@@ -39,7 +39,7 @@ use std::collections::BTreeMap;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
-use raft_store::encoding::{decode_batch, encode_batch};
+use raft_store::model::encoding::{decode_batch, encode_batch};
 use raft_store::{Applied, Effect, Machine, ShardId};
 
 use action::Action;

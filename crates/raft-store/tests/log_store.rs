@@ -24,8 +24,8 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, SnapshotMeta, StorageError};
-use raft_store::log_store::LogStore;
-use raft_store::type_config::{LogId, StoredMembership, TypeConfig};
+use raft_store::storage::log_store::LogStore;
+use raft_store::storage::type_config::{LogId, StoredMembership, TypeConfig};
 use storage::Storage;
 use tempfile::TempDir;
 

@@ -49,7 +49,7 @@ use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{TestCaseResult, TestRunner};
 use raft_store::{
     Batch, Command, Ending, Epoch, Incarnation, NodeId, OutboxItem, OutboxTarget, ProposerId,
-    RetainedLimits, ShardId, StateKey, command, encode_command,
+    RetainedLimits, ShardId, StateKey, encode_command, model::command,
 };
 use session::StoredMessage;
 

@@ -9,13 +9,13 @@ use std::fmt::{Debug, Display};
 use bytes::Bytes;
 use codec::Timestamp;
 use prost::Message;
-use raft_store::encoding::{
+use raft_store::model::encoding::{
     decode_answers, decode_batch, decode_command, decode_key, decode_message, decode_record,
     encode_answers, encode_batch, encode_command, encode_key, encode_message, encode_record,
 };
-use raft_store::entry::{decode_applied, decode_entry, encode_applied, encode_entry};
 use raft_store::proto::holdfast::raft::v1 as wire;
-use raft_store::snapshot::incoming::{head_from_wire, rows};
+use raft_store::replica::snapshot::incoming::{head_from_wire, rows};
+use raft_store::storage::entry::{decode_applied, decode_entry, encode_applied, encode_entry};
 use raft_store::{Batch, Command, Machine, NodeId, ProposerId, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 

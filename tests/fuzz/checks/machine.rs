@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use codec::Timestamp;
-use raft_store::encoding::{body_key, decode_batch, decode_body};
 use raft_store::machine::BodyLookup;
+use raft_store::model::encoding::{body_key, decode_batch, decode_body};
 use raft_store::{Applied, Batch, Machine, ShardId};
 
 use commands::Commands;

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use codec::{ClientId, TopicFilter};
 use prost::Message;
 use raft_store::decode_message;
-use raft_store::encoding::{decode_answers, decode_batch, decode_command};
-use raft_store::entry::{decode_entry, encode_entry};
-use raft_store::network::{append_result, transfer_answer};
+use raft_store::model::encoding::{decode_answers, decode_batch, decode_command};
 use raft_store::proto::holdfast::propose::v1 as propose;
 use raft_store::proto::holdfast::raft::v1 as raft;
-use raft_store::service::{append_from_wire, vote_request_from_wire};
+use raft_store::raft::network::{append_result, transfer_answer};
+use raft_store::raft::service::{append_from_wire, vote_request_from_wire};
+use raft_store::storage::entry::{decode_entry, encode_entry};
 
 use crate::proto::live_frame::Kind as FrameKind;
 use crate::proto::live_item::Kind as ItemKind;

@@ -8,7 +8,7 @@ use axum::response::Response;
 use codec::{
     ClientId, Qos, RetainHandling, SubscriptionIdentifier, SubscriptionOptions, TopicFilter, Utf8,
 };
-use raft_store::command::{ImportSession, QueuedMessage};
+use raft_store::model::command::{ImportSession, QueuedMessage};
 use raft_store::{Command, Refusal, Response as Answer};
 use serde::Deserialize;
 use serde_json::json;

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, PayloadFormat, Qos, Utf8};
-use raft_store::{Command, Epoch, Response as Answer, command, encode_message};
+use raft_store::{Command, Epoch, Response as Answer, encode_message, model::command};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;

@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicFilter, TopicName};
-use raft_store::{Command, Response as Answer, ShardId, command};
+use raft_store::{Command, Response as Answer, ShardId, model::command};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use session::{StoredMessage, remaining_expiry_s};

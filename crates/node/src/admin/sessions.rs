@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use codec::ClientId;
 use raft_store::{
-    Command, Connect, Ending, Holder, Response as Answer, SessionView, ShardId, command,
+    Command, Connect, Ending, Holder, Response as Answer, SessionView, ShardId, model::command,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicName};
-use raft_store::{Command, Epoch, NodeId, Response, ShardId, command, encode_message};
+use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message, model::command};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::load::Loads;

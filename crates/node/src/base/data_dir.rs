@@ -15,7 +15,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use raft_store::directory::{create_durably, sync_parent};
+use raft_store::storage::directory_sync::{create_durably, sync_parent};
 use serde::{Deserialize, Serialize};
 
 /// Version of the folder's layout. Raised when an older broker could not read it any more.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use raft_store::NodeId;
-use raft_store::db::Owner;
+use raft_store::storage::db::Owner;
 use serde_json::{Value, json};
 
 use super::table::{bytes, cell, table};

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use raft_store::directory::sync_parent;
+use raft_store::storage::directory_sync::sync_parent;
 use serde_json::{Value, json};
 
 use super::api::ApiArguments;

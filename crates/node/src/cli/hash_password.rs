@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raft_store::directory::sync_parent;
+use raft_store::storage::directory_sync::sync_parent;
 
 use super::{AnswerFormat, say};
 use crate::access;

@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use raft_store::directory::sync_parent;
+use raft_store::storage::directory_sync::sync_parent;
 use serde_json::{Value, json};
 
 use self::mosquitto::{Converted, Note};

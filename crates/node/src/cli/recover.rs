@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use raft_store::history::{Activity, Relation};
+use raft_store::storage::history::Activity;
+use raft_store::transport::local_history::Relation;
 use raft_store::{Introduction, NodeId, Recovered, Store, StoreConfig};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Before a node takes part in its cluster, it asks its peers whether it may.
 //!
-//! `raft_store::identify` says why, and what follows from the answers. Until then the node sends
+//! `raft_store::transport::identify` says why, and what follows from the answers. Until then the node sends
 //! and accepts no Raft message, begins no incarnation and has no clients. It stays up, says why in
 //! its log and to whoever asks its admin port, tells its peers who it is, and goes on asking.
 
@@ -8,8 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use raft_store::history::{Activity, Relation};
-use raft_store::identify::{Answer, NoAnswer, Step, history_to_adopt, next_step, objection};
+use raft_store::storage::history::Activity;
+use raft_store::transport::identify::{
+    Answer, NoAnswer, Step, history_to_adopt, next_step, objection,
+};
+use raft_store::transport::local_history::Relation;
 use raft_store::{IdentifyService, Inquiry, Introduction, NodeId, Store};
 use tokio::net::TcpListener;
 use tokio::sync::watch;

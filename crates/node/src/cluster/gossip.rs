@@ -1,7 +1,7 @@
 //! What both sides of a heartbeat tell each other, and when that is believed.
 
-use raft_store::history::{DirectoryId, EntryId, Provenance};
-use raft_store::identify::PROCESS;
+use raft_store::storage::history::{DirectoryId, EntryId, Provenance};
+use raft_store::transport::identify::PROCESS;
 use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, ShardId};
 use tonic::Status;
 

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use metrics::gauge;
-use raft_store::history::{Activity, HistoryReport, LocalHistory, Origin, Provenance, Relation};
+use raft_store::storage::history::{Activity, HistoryReport, Origin, Provenance};
+use raft_store::transport::local_history::{LocalHistory, Relation};
 use raft_store::{Introduction, NodeId};
 use serde::Serialize;
 use tokio::sync::watch;

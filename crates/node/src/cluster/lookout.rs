@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use metrics::counter;
-use raft_store::history::{Provenance, Relation};
-use raft_store::identify::{Answer, objection};
+use raft_store::storage::history::Provenance;
+use raft_store::transport::identify::{Answer, objection};
+use raft_store::transport::local_history::Relation;
 use raft_store::{Command, Inquiry, Introduction, NodeId, ReplicaId, ShardId};
 use tokio::time::sleep;
 

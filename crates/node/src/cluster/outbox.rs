@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{
-    Command, OutboxItem, OutboxTarget, ProposerId, Response, Shard, ShardId, command,
+    Command, OutboxItem, OutboxTarget, ProposerId, Response, Shard, ShardId, model::command,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 

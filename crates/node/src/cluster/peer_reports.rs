@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raft_store::history::DirectoryId;
+use raft_store::storage::history::DirectoryId;
 use raft_store::{BATCH_FORMAT, Incarnation, NodeId};
 
 /// The newest reports of the peers.

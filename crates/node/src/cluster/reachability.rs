@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_store::identify::PROCESS;
+use raft_store::transport::identify::PROCESS;
 use raft_store::{Dialer, NodeId};
 use tokio::sync::Notify;
 

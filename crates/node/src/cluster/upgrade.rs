@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raft_store::history::{DirectoryId, History, Origin, Provenance};
+use raft_store::storage::history::{DirectoryId, History, Origin, Provenance};
 use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use codec::{Message, Qos, TopicFilter, TopicName};
 use raft_store::{
-    Command, DueWill, Epoch, Incarnation, NodeId, OutboxTarget, Response, ShardId, command,
+    Command, DueWill, Epoch, Incarnation, NodeId, OutboxTarget, Response, ShardId, model::command,
 };
 use tokio::time::{sleep, timeout_at};
 

@@ -14,7 +14,7 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
 /// The path of a module, and the target of its log lines.
-const KEPT: [(&str, &str); 38] = [
+const KEPT: &[(&str, &str)] = &[
     ("node::access::policy", "node::auth::policy"),
     ("node::access::scram", "node::auth::scram"),
     ("node::admin::query::cluster", "node::query::cluster"),
@@ -53,6 +53,56 @@ const KEPT: [(&str, &str); 38] = [
     ("node::delivery::link", "node::link"),
     ("node::delivery::shared", "node::shared"),
     ("node::metrics::count::losses", "node::count::losses"),
+    ("raft_store::propose::forward", "raft_store::forward"),
+    ("raft_store::propose::proposer", "raft_store::proposer"),
+    ("raft_store::raft::leadership", "raft_store::leadership"),
+    ("raft_store::raft::service", "raft_store::service"),
+    (
+        "raft_store::raft::service::appends",
+        "raft_store::service::appends",
+    ),
+    ("raft_store::raft::shard", "raft_store::shard"),
+    ("raft_store::raft::shards", "raft_store::shards"),
+    (
+        "raft_store::raft::shards::housekeeping",
+        "raft_store::shards::upkeep",
+    ),
+    (
+        "raft_store::raft::shards::introduction",
+        "raft_store::shards::introduction",
+    ),
+    (
+        "raft_store::raft::shards::reconfigure",
+        "raft_store::shards::exchange",
+    ),
+    (
+        "raft_store::replica::clock::kept",
+        "raft_store::clock::kept",
+    ),
+    (
+        "raft_store::replica::snapshot::incoming",
+        "raft_store::snapshot::incoming",
+    ),
+    (
+        "raft_store::replica::snapshot::outgoing",
+        "raft_store::snapshot::outgoing",
+    ),
+    ("raft_store::storage::log_store", "raft_store::log_store"),
+    ("raft_store::storage::log_writer", "raft_store::log_writer"),
+    (
+        "raft_store::transport::connections",
+        "raft_store::connections",
+    ),
+    ("raft_store::transport::dialer", "raft_store::dialer"),
+    (
+        "raft_store::transport::local_history",
+        "raft_store::history::local",
+    ),
+    ("raft_store::transport::security", "raft_store::security"),
+    (
+        "raft_store::transport::security::refusals",
+        "raft_store::security::refusals",
+    ),
 ];
 
 /// The target of what a module logs.

@@ -190,8 +190,8 @@ mod tests {
     #[test]
     fn a_level_is_for_our_crates_and_libraries_stay_at_warn() {
         let filter = filter("debug").unwrap();
-        assert!(filter.would_enable("raft_store::shard", &Level::DEBUG));
-        assert!(!filter.would_enable("raft_store::shard", &Level::TRACE));
+        assert!(filter.would_enable("raft_store::raft::shard", &Level::DEBUG));
+        assert!(!filter.would_enable("raft_store::raft::shard", &Level::TRACE));
         assert!(!filter.would_enable("h2::codec", &Level::INFO));
         assert!(filter.would_enable("h2::codec", &Level::WARN));
         assert!(!filter.would_enable("openraft::core", &Level::WARN));
@@ -208,7 +208,7 @@ mod tests {
     fn targets_are_named_after_the_product() {
         let filter =
             filter("info,holdfast::raft=debug,holdfast::connection=trace,h2=info").unwrap();
-        assert!(filter.would_enable("raft_store::shard", &Level::DEBUG));
+        assert!(filter.would_enable("raft_store::raft::shard", &Level::DEBUG));
         assert!(filter.would_enable("node::connection", &Level::TRACE));
         assert!(!filter.would_enable("node::publish", &Level::DEBUG));
         assert!(filter.would_enable("h2::codec", &Level::INFO));

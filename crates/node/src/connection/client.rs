@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use codec::{ClientId, ProtocolVersion, TopicName};
-use raft_store::{Command, Epoch, Holder, ShardId, command};
+use raft_store::{Command, Epoch, Holder, ShardId, model::command};
 
 use crate::access::AccessPolicy;
 use crate::access::Principal;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use codec::{ClientId, Connect, Decoder, Limits, Packet, TopicName};
-use raft_store::{Command, Ending, Epoch, Refusal, Response, ShardId, command};
+use raft_store::{Command, Ending, Epoch, Refusal, Response, ShardId, model::command};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 

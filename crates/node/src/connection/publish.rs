@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use codec::{Ack, Message, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicName};
-use raft_store::{Command, NodeId, Response, ShardId, command, encode_message};
+use raft_store::{Command, NodeId, Response, ShardId, encode_message, model::command};
 use session::{Input, Output};
 
 use crate::base::clock;

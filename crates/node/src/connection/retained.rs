@@ -19,7 +19,7 @@ use std::mem;
 use std::sync::Arc;
 
 use codec::{Qos, TopicFilter, TopicName};
-use raft_store::{Command, RetainedCopy, RetainedRest, ShardId, command};
+use raft_store::{Command, RetainedCopy, RetainedRest, ShardId, model::command};
 use session::{Body, Delivery, Input, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 

@@ -11,7 +11,7 @@ use codec::{
     Packet, PacketId, Qos, ReasonCode, RetainHandling, Suback, Subscribe, TopicFilter, Unsuback,
     Unsubscribe,
 };
-use raft_store::{Command, Response, command};
+use raft_store::{Command, Response, model::command};
 use session::{Input, Subscription};
 
 use crate::access::acl::Grant;

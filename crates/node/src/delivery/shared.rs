@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use raft_store::{
-    Command, Epoch, Incarnation, NodeId, OutboxTarget, Refusal, Response, ShardId, command,
-    encode_message,
+    Command, Epoch, Incarnation, NodeId, OutboxTarget, Refusal, Response, ShardId, encode_message,
+    model::command,
 };
 use router::Affinity;
 

@@ -148,7 +148,7 @@ fn write_new(path: &Path, content: &str) -> std::io::Result<()> {
         Ok(mut file) => {
             file.write_all(content.as_bytes())?;
             file.sync_all()?;
-            raft_store::directory::sync_parent(path)
+            raft_store::storage::directory_sync::sync_parent(path)
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),

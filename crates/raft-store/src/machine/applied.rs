@@ -1,8 +1,8 @@
 //! PURE. What applying one entry gave.
 
 use super::Machine;
-use crate::batch::ProposerId;
-use crate::command::{Answers, Effect, Response};
+use crate::model::batch::ProposerId;
+use crate::model::command::{Answers, Effect, Response};
 
 /// What one batch did.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use codec::{Message, Qos, Timestamp, TopicName};
 use session::{Body, BodyRef, StoredMessage};
 
 use super::Machine;
-use crate::state::{StateKey, StateRecord};
+use crate::model::state::{StateKey, StateRecord};
 
 /// What a content costs in memory besides `Message::size`: the counted structs and allocations.
 const OVERHEAD_BYTES: u64 = 256;
@@ -62,7 +62,7 @@ pub(super) struct NewBody {
 pub enum BodyLookup {
     /// The content is in memory.
     Here(Arc<StoredMessage>),
-    /// In the tables, under [`crate::encoding::body_key`].
+    /// In the tables, under [`crate::model::encoding::body_key`].
     Stored,
     /// Nothing refers to it any more.
     Gone,

@@ -7,8 +7,8 @@ use codec::ClientId;
 
 use super::routes::Change;
 use super::{Machine, SessionRecord};
-use crate::command::{CloseReason, Effect, OutboxTarget};
-use crate::ids::Holder;
+use crate::model::command::{CloseReason, Effect, OutboxTarget};
+use crate::model::ids::Holder;
 
 impl Machine {
     /// Brings a node from the effects of `old` to those of this newer state of the same shard;

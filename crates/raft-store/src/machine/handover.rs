@@ -16,12 +16,12 @@ use super::Machine;
 use super::bodies::NewBody;
 use super::outbox::Item;
 use super::shared::SharedCopy;
-use crate::command::{
+use crate::model::command::{
     Effect, OutboxItem, OutboxTarget, ReceiveExactlyOnce, Refusal, Response, TakeOutbox, Targets,
     WaitingItem,
 };
-use crate::ids::Epoch;
-use crate::state::{StateKey, StateRecord};
+use crate::model::ids::Epoch;
+use crate::model::state::{StateKey, StateRecord};
 
 /// How far this shard has taken another shard's outbox.
 #[derive(Clone, Debug, Default)]

@@ -5,10 +5,10 @@ use codec::Qos;
 use session::{Body, Delivery};
 
 use super::Machine;
-use crate::command::{
+use crate::model::command::{
     Connect, Disconnect, Effect, Ending, ImportSession, Refusal, Response, Subscribe,
 };
-use crate::ids::{ConnectionId, Holder, Incarnation, NodeId};
+use crate::model::ids::{ConnectionId, Holder, Incarnation, NodeId};
 
 /// Holds the session while it is made. No node has the number 0, so none acts on its effects.
 const NOBODY: Holder = Holder {

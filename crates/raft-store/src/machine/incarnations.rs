@@ -5,9 +5,9 @@ use std::sync::Arc;
 use codec::ClientId;
 
 use super::{Machine, NodeRecord};
-use crate::command::{CloseReason, Disconnect, Effect, Ending, Refusal, Response};
-use crate::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId};
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::{CloseReason, Disconnect, Effect, Ending, Refusal, Response};
+use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId};
+use crate::model::state::{StateKey, StateRecord};
 
 impl NodeRecord {
     pub(super) fn record(&self) -> StateRecord {

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Machine;
-use crate::command::{Effect, Refusal, Response, SetMembers};
-use crate::ids::{NodeId, ReplicaId};
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::{Effect, Refusal, Response, SetMembers};
+use crate::model::ids::{NodeId, ReplicaId};
+use crate::model::state::{StateKey, StateRecord};
 
 /// A log that a node has instead of its first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

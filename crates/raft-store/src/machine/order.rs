@@ -10,8 +10,8 @@ use codec::ClientId;
 
 use super::Machine;
 use super::outbox::Item;
-use crate::command::OutboxTarget;
-use crate::ids::{Epoch, Incarnation, NodeId};
+use crate::model::command::OutboxTarget;
+use crate::model::ids::{Epoch, Incarnation, NodeId};
 
 /// Outbox items that are searched per target. Any older item is assumed to be the client's: a backlog
 /// must not make the search expensive.

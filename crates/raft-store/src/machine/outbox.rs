@@ -11,8 +11,8 @@ use std::sync::Arc;
 use codec::{ClientId, TopicFilter};
 
 use super::Machine;
-use crate::command::{Lane, OutboxTarget};
-use crate::ids::{Incarnation, NodeId, ShardId};
+use crate::model::command::{Lane, OutboxTarget};
+use crate::model::ids::{Incarnation, NodeId, ShardId};
 
 /// All targets with what waits for them.
 #[derive(Clone, Debug, Default)]

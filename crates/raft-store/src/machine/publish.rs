@@ -7,9 +7,9 @@ use session::{Body, BodyRef, Delivery, DropCause, Input, Output, effective_qos};
 
 use super::Machine;
 use super::bodies::NewBody;
-use crate::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
-use crate::ids::{Epoch, Holder};
-use crate::state::StateKey;
+use crate::model::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
+use crate::model::ids::{Epoch, Holder};
+use crate::model::state::StateKey;
 
 /// How many sessions a message reached.
 #[derive(Default)]

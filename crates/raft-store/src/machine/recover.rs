@@ -10,9 +10,9 @@ use session::{DeliveryPhase, Session, SessionParts};
 
 use super::Machine;
 use super::handover::TakenFrom;
-use crate::command::{Effect, Lane, OutboxTarget, Recover, Response};
-use crate::ids::{NodeId, ShardId};
-use crate::state::StateKey;
+use crate::model::command::{Effect, Lane, OutboxTarget, Recover, Response};
+use crate::model::ids::{NodeId, ShardId};
+use crate::model::state::StateKey;
 
 /// Epochs and versions that the lost part may have given: more than any node gives in the time that a
 /// follower can lag.

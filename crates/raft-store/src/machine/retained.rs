@@ -17,10 +17,10 @@ use session::{Body, Delivery, DropCause, StoredMessage};
 use super::Machine;
 use super::publish::Offered;
 use super::retained_read::NOTES_MAX;
-use crate::command::{
+use crate::model::command::{
     DeliverRetained, Effect, Refusal, Response, RetainedCopy, RetainedLimits, SetRetained,
 };
-use crate::state::{StateKey, StateRecord};
+use crate::model::state::{StateKey, StateRecord};
 
 /// Expired messages that one entry removes at most; bounds its work.
 const PURGED_MAX: usize = 16;

@@ -16,9 +16,9 @@ use std::mem;
 use codec::{ClientId, TopicFilter, TopicName};
 
 use super::Machine;
-use crate::command::RetainedRest;
-use crate::ids::ShardId;
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::RetainedRest;
+use crate::model::ids::ShardId;
+use crate::model::state::{StateKey, StateRecord};
 
 /// Topics that a session notes during one read. With more, live copies of retained messages on
 /// further topics count as if its queue were full.

@@ -12,8 +12,8 @@ use codec::{Qos, TopicFilter};
 use session::Session;
 
 use super::Machine;
-use crate::command::{Effect, RouteTarget};
-use crate::ids::{Holder, NodeId, ShardId};
+use crate::model::command::{Effect, RouteTarget};
+use crate::model::ids::{Holder, NodeId, ShardId};
 
 /// Whether a subscriber is added to the route table or removed from it.
 #[derive(Clone, Copy)]

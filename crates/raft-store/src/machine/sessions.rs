@@ -6,9 +6,9 @@ use session::{Input, Resend, Session};
 
 use super::routes::Change;
 use super::{Machine, SessionRecord};
-use crate::command::{CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response};
-use crate::ids::{Epoch, Holder};
-use crate::state::StateKey;
+use crate::model::command::{CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response};
+use crate::model::ids::{Epoch, Holder};
+use crate::model::state::StateKey;
 
 /// The session that a CONNECT finds.
 struct Previous {

@@ -9,8 +9,8 @@ use codec::Utf8;
 use router::Strategies;
 
 use super::Machine;
-use crate::command::{Command, Effect, Refusal, Response, SettingChange};
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::{Command, Effect, Refusal, Response, SettingChange};
+use crate::model::state::{StateKey, StateRecord};
 
 /// Name of the setting that says how shared subscriptions are served.
 const STRATEGIES: &str = "shared_strategy";

@@ -15,7 +15,7 @@ use session::{Body, BodyRef, Delivery, DropCause, effective_qos};
 
 use super::Machine;
 use super::publish::Offered;
-use crate::command::{Effect, PublishShared, Refusal, Response};
+use crate::model::command::{Effect, PublishShared, Refusal, Response};
 
 /// Members asked in vain before a message counts as refused; bounds the work of one message.
 const ASKED_MAX: usize = 32;

@@ -17,11 +17,11 @@ use super::outbox::Item;
 use super::retained_read::RetainedRead;
 use super::routes::Change;
 use super::{Machine, NodeRecord, SessionRecord};
-use crate::encoding::{
+use crate::model::encoding::{
     BODIES_FROM, EncodingError, decode_key, decode_record, encode_key, encode_record,
 };
-use crate::ids::ShardId;
-use crate::state::{StateKey, StateRecord};
+use crate::model::ids::ShardId;
+use crate::model::state::{StateKey, StateRecord};
 
 /// Why stored state is no shard. The replica must not serve from it.
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +110,7 @@ impl Machine {
     }
 
     /// Builds a shard from its stored pairs, in key order. The contents of bodies
-    /// ([`crate::encoding::BODIES_FROM`]) may be left out: they are passed by.
+    /// ([`crate::model::encoding::BODIES_FROM`]) may be left out: they are passed by.
     ///
     /// # Errors
     /// The pairs are damaged or contradict each other.

@@ -6,9 +6,9 @@ use session::{Input, Output, Session, Subscription};
 
 use super::Machine;
 use super::routes::Change;
-use crate::command::{Effect, Refusal, Response, Subscribe};
-use crate::ids::{Epoch, Holder};
-use crate::state::StateKey;
+use crate::model::command::{Effect, Refusal, Response, Subscribe};
+use crate::model::ids::{Epoch, Holder};
+use crate::model::state::StateKey;
 
 impl Machine {
     pub(super) fn subscribe(

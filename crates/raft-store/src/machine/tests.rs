@@ -28,12 +28,12 @@ use codec::{
 use session::{SessionLimits, Subscription};
 
 use super::Machine;
-use crate::batch::{Batch, ProposerId};
-use crate::command::{
+use crate::model::batch::{Batch, ProposerId};
+use crate::model::command::{
     self, Acknowledgement, Command, Connect, Effect, Ending, OutboxTarget, Response, WaitingItem,
 };
-use crate::encoding::encode_command;
-use crate::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ShardId};
+use crate::model::encoding::encode_command;
+use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ShardId};
 
 const SHARD: ShardId = ShardId(0);
 const OTHER: ShardId = ShardId(1);
@@ -187,8 +187,8 @@ fn reloaded(machine: &Machine) -> Machine {
         let Some(record) = machine.record(&key) else {
             continue;
         };
-        let key = crate::encoding::encode_key(&key);
-        let record = crate::encoding::encode_record(&record);
+        let key = crate::model::encoding::encode_key(&key);
+        let record = crate::model::encoding::encode_record(&record);
         pairs.push((key.into_boxed_slice(), record.into_boxed_slice()));
     }
     Machine::load(SHARD, &mut pairs.into_iter()).unwrap()

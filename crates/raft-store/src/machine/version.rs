@@ -5,8 +5,8 @@
 //! entry on every replica does it, and before it none.
 
 use super::Machine;
-use crate::command::Response;
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::Response;
+use crate::model::state::{StateKey, StateRecord};
 
 /// As of the first release, where no entry says anything else.
 const FIRST: u32 = 3;

@@ -7,7 +7,7 @@ use codec::{ClientId, TopicFilter, Utf8};
 use session::{DeliveryRecord, Session, Subscription};
 
 use super::{Machine, SessionRecord};
-use crate::ids::{Epoch, Holder};
+use crate::model::ids::{Epoch, Holder};
 
 /// One client that is registered in a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,10 +168,10 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{Batch, ProposerId};
-    use crate::command::{Command, Connect};
-    use crate::encoding::encode_command;
-    use crate::ids::{ConnectionId, Incarnation, NodeId, ShardId};
+    use crate::model::batch::{Batch, ProposerId};
+    use crate::model::command::{Command, Connect};
+    use crate::model::encoding::encode_command;
+    use crate::model::ids::{ConnectionId, Incarnation, NodeId, ShardId};
     use session::SessionLimits;
 
     fn client(name: &str) -> ClientId {

@@ -23,9 +23,9 @@ use codec::{ClientId, Message, Timestamp, Will};
 use session::will::{SessionEnd, due_at};
 
 use super::Machine;
-use crate::command::{Effect, Ending, PublishWill, Response};
-use crate::ids::Epoch;
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::{Effect, Ending, PublishWill, Response};
+use crate::model::ids::Epoch;
+use crate::model::state::{StateKey, StateRecord};
 
 /// For how long a published will counts as such. By then whoever serves has applied it, and taken
 /// what it left in the outbox.

@@ -12,10 +12,10 @@ use openraft::vote::RaftLeaderId;
 use tokio::sync::oneshot;
 
 use super::Replica;
-use super::moment::at_one_moment;
+use super::consistent_view::at_one_moment;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
-use crate::snapshot::outgoing::read_parts;
-use crate::type_config::{LeaderId, Vote};
+use crate::replica::snapshot::outgoing::read_parts;
+use crate::storage::type_config::{LeaderId, Vote};
 
 /// What the tables of a shard were on this node at one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use session::StoredMessage;
 
 use super::Replica;
-use crate::encoding::{body_key, decode_body};
-use crate::entry::Slot;
-use crate::error::StoreError;
 use crate::machine::BodyLookup;
+use crate::model::encoding::{body_key, decode_body};
+use crate::storage::entry::Slot;
+use crate::storage::error::StoreError;
 
 impl Replica {
     /// The content of a body, from memory or from the tables. `None`: it is gone, or the disk

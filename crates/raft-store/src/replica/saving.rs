@@ -4,10 +4,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::{Replica, State, write_error};
-use crate::db::Changes;
-use crate::entry::AppliedState;
-use crate::error::StoreError;
-use crate::history::Lineage;
+use crate::storage::db::Changes;
+use crate::storage::entry::AppliedState;
+use crate::storage::error::StoreError;
+use crate::storage::history::Lineage;
 
 /// Entries applied before the tables are brought up to date. More means fewer table writes, since
 /// what comes and goes in between never reaches them, and a longer replay.

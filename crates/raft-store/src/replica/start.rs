@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::db::StateDb;
-use crate::encoding::BODIES_FROM;
-use crate::entry::{AppliedState, Slot};
-use crate::error::StoreError;
-use crate::ids::ShardId;
-use crate::log_store::{Ends, LogStore};
 use crate::machine::Machine;
-use crate::type_config::LogId;
+use crate::model::encoding::BODIES_FROM;
+use crate::model::ids::ShardId;
+use crate::storage::db::StateDb;
+use crate::storage::entry::{AppliedState, Slot};
+use crate::storage::error::StoreError;
+use crate::storage::log_store::{Ends, LogStore};
+use crate::storage::type_config::LogId;
 
 /// Entries of the log that the tables lacked at the start.
 pub(super) struct Replay {

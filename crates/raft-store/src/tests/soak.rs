@@ -22,8 +22,8 @@ use openraft::vote::RaftLeaderId;
 use tempfile::TempDir;
 use testkit::{Random, report, scale};
 
-use crate::state_machine::tests::transfer;
-use crate::type_config::{Entry, LeaderId, LogId, TypeConfig, Vote};
+use crate::replica::state_machine::tests::transfer;
+use crate::storage::type_config::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 mod naive;
 mod node;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use openraft::vote::RaftLeaderId as _;
 use tempfile::TempDir;
 
-use crate::db::{self, Budget, LogBatch, LogDb, Owner};
-use crate::error::StoreError;
-use crate::ids::{NodeId, ShardId};
-use crate::type_config::{LeaderId, Vote};
-use crate::wal;
+use crate::model::ids::{NodeId, ShardId};
+use crate::storage::db::{self, Budget, LogBatch, LogDb, Owner};
+use crate::storage::error::StoreError;
+use crate::storage::type_config::{LeaderId, Vote};
+use crate::storage::wal;
 
 const BLOCK_BYTES: usize = 32 * 1024;
 const HEADER_BYTES: usize = 11;

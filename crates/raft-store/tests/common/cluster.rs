@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use codec::Timestamp;
-use raft_store::db::{self, Budget, Owner};
+use raft_store::storage::db::{self, Budget, Owner};
 use raft_store::{
     Answers, Applied, Batch, Effect, NodeId, OnApplied, PeerSecurity, ProposalService, ProposerId,
     RaftService, RouteTarget, Shard, ShardId, Shards, StoreConfig, StoreError, WriteError,

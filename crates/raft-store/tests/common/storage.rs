@@ -9,11 +9,11 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use raft_store::db::{self, Budget, LogDb, Owner};
-use raft_store::entry::{EncodedBatch, Proposal};
-use raft_store::log_store::LogStore;
-use raft_store::log_writer::{LogWriter, LogWriterThread};
-use raft_store::type_config::{Entry, LeaderId, LogId, TypeConfig};
+use raft_store::storage::db::{self, Budget, LogDb, Owner};
+use raft_store::storage::entry::{EncodedBatch, Proposal};
+use raft_store::storage::log_store::LogStore;
+use raft_store::storage::log_writer::{LogWriter, LogWriterThread};
+use raft_store::storage::type_config::{Entry, LeaderId, LogId, TypeConfig};
 use raft_store::{Batch, NodeId, ProposerId, ShardId, StoreError};
 
 /// An open log of one node.

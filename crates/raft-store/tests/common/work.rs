@@ -5,7 +5,7 @@ use codec::{ClientId, Message, MessageProperties, Qos, RetainHandling, Subscript
 use codec::{TopicFilter, TopicName};
 use raft_store::{
     Command, Connect, ConnectionId, Ending, Epoch, Holder, Incarnation, NodeId, Response, ShardId,
-    command, encode_command,
+    encode_command, model::command,
 };
 use session::{SessionLimits, Subscription};
 

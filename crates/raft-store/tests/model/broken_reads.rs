@@ -17,8 +17,8 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 use raft_store::{
     Batch, Command, Connect, ConnectionId, Effect, Ending, Epoch, Holder, Incarnation, Machine,
-    NodeId, ProposerId, Response, RetainedCopy, RetainedLimits, RetainedRest, ShardId, command,
-    encode_command,
+    NodeId, ProposerId, Response, RetainedCopy, RetainedLimits, RetainedRest, ShardId,
+    encode_command, model::command,
 };
 use session::{Body, Delivery, Resend, SessionLimits, Subscription};
 

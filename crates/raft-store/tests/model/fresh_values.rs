@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 use raft_store::{
     Batch, Command, Connect, ConnectionId, Effect, Epoch, Holder, Incarnation, Machine, NodeId,
-    ProposerId, Response, RetainedCopy, RetainedLimits, ShardId, command, encode_command,
+    ProposerId, Response, RetainedCopy, RetainedLimits, ShardId, encode_command, model::command,
 };
 use session::{Body, SessionLimits, Subscription};
 

@@ -10,7 +10,7 @@ use codec::{ClientId, ReasonCode, RetainHandling, Timestamp, TopicFilter, TopicN
 use raft_store::{
     Acknowledgement, CloseReason, Command, Connect, Effect, Ending, Epoch, Holder, Incarnation,
     NodeId, OutboxTarget, ProposerId, Refusal, Response, RouteTarget, ShardId, WaitingItem,
-    command,
+    model::command,
 };
 use session::{DropCause, Subscription};
 

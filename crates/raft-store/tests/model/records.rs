@@ -6,7 +6,7 @@ use bytes::Bytes;
 use codec::{ClientId, Timestamp, TopicFilter, TopicName};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
-use raft_store::encoding::{decode_key, decode_record};
+use raft_store::model::encoding::{decode_key, decode_record};
 use raft_store::{Machine, ShardId, StateKey, StateRecord};
 use session::{BodyRef, DeliveryParts, Session, SessionParts, StoredMessage};
 

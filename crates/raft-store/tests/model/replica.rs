@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
-use raft_store::encoding::encode_key;
+use raft_store::model::encoding::encode_key;
 use raft_store::{BodyLookup, Effect, Holder, Machine, OutboxTarget, ShardId, StateKey};
 use session::Resend;
 

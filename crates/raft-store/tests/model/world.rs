@@ -13,10 +13,10 @@ use bytes::Bytes;
 use codec::{ClientId, Timestamp, Utf8, Will};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
-use raft_store::encoding::decode_command;
+use raft_store::model::encoding::decode_command;
 use raft_store::{
     Applied, Batch, Command, Connect, ConnectionId, Effect, Ending, Epoch, Holder, Incarnation,
-    NodeId, ProposerId, Response, RetainedCopy, ShardId, command, encode_command,
+    NodeId, ProposerId, Response, RetainedCopy, ShardId, encode_command, model::command,
 };
 
 use super::action::{Action, Among, CLIENTS, NODES, Pick, Terms};

@@ -11,10 +11,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::TestCaseResult;
-use raft_store::encoding::decode_command;
+use raft_store::model::encoding::decode_command;
 use raft_store::{
     Applied, Batch, Command, ConnectionId, Effect, Epoch, Holder, Incarnation, Machine, NodeId,
-    OutboxTarget, ProposerId, Response, ShardId, WaitingItem, command, encode_command,
+    OutboxTarget, ProposerId, Response, ShardId, WaitingItem, encode_command, model::command,
 };
 use session::{Body, StoredMessage, Subscription};
 

@@ -15,11 +15,11 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{TestCaseResult, TestRunner};
-use raft_store::encoding::decode_command;
+use raft_store::model::encoding::decode_command;
 use raft_store::{
     Acknowledgement, Applied, Batch, Command, Connect, ConnectionId, Effect, Ending, Epoch, Holder,
     Incarnation, Machine, NodeId, OutboxTarget, ProposerCore, ProposerId, Response, ShardId,
-    command, encode_command,
+    encode_command, model::command,
 };
 use session::{Body, SessionLimits, StoredMessage, Subscription};
 

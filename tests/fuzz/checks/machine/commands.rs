@@ -9,11 +9,11 @@ use codec::{
     ClientId, Message, MessageProperties, PacketId, Qos, ReasonCode, SubscriptionIdentifier,
     SubscriptionOptions, Timestamp, TopicFilter, TopicName, Utf8, Will,
 };
-use raft_store::command::{
+use raft_store::model::command::{
     self, Acknowledgement, Command, Connect, Ending, OutboxItem, OutboxTarget, RetainedCopy,
     RetainedLimits, RetainedRest,
 };
-use raft_store::encoding::encode_command;
+use raft_store::model::encoding::encode_command;
 use raft_store::{
     Batch, ConnectionId, Epoch, Holder, Incarnation, NodeId, ProposerId, ReplicaId, ShardId,
 };

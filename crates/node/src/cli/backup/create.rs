@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raft_store::directory::sync_parent;
+use raft_store::storage::directory_sync::sync_parent;
 use serde_json::json;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;

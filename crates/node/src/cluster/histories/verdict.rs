@@ -7,7 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_store::NodeId;
-use raft_store::history::{Activity, ClusterId, HistoryReport, Origin, Relation};
+use raft_store::storage::history::{Activity, ClusterId, HistoryReport, Origin};
+use raft_store::transport::local_history::Relation;
 
 /// What a peer last reported.
 #[derive(Clone, Debug)]
@@ -244,7 +245,7 @@ fn outranks(other: &HistoryReport, own: &HistoryReport) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raft_store::history::{History, Provenance};
+    use raft_store::storage::history::{History, Provenance};
 
     use super::Activity::{Deferring, Running, Serving, Starting};
     use super::*;

@@ -1,7 +1,7 @@
 //! Retained messages of the client on their way into their shards.
 
 use codec::{Message, PacketId};
-use raft_store::{Command, command};
+use raft_store::{Command, model::command};
 
 use crate::connection::Connection;
 use crate::connection::pending::ParkedPublish;

@@ -1,10 +1,10 @@
 //! Contents come and go; nothing that is replicated notices.
 
 use super::*;
-use crate::command;
-use crate::encoding::{decode_body, decode_key};
 use crate::machine::BodyLookup;
-use crate::state::StateKey;
+use crate::model::command;
+use crate::model::encoding::{decode_body, decode_key};
+use crate::model::state::StateKey;
 
 /// An offline session with these messages waiting.
 fn with_queue(payloads: &[&str]) -> Tested {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use session::Resend;
 
 use super::*;
-use crate::command::{self, CloseReason, RouteTarget};
+use crate::model::command::{self, CloseReason, RouteTarget};
 
 type Routes = BTreeMap<(TopicFilter, RouteTarget), i64>;
 

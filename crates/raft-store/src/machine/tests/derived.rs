@@ -8,8 +8,8 @@ use codec::Utf8;
 use proptest::prelude::*;
 
 use super::*;
-use crate::command::{RouteTarget, SetMembers, SettingChange};
 use crate::machine::{Member, MemberTable, Settings};
+use crate::model::command::{RouteTarget, SetMembers, SettingChange};
 
 /// What a node keeps outside the machine.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::command::{Refusal, SetMembers};
-use crate::ids::ReplicaId;
 use crate::machine::Member;
-use crate::state::StateKey;
+use crate::model::command::{Refusal, SetMembers};
+use crate::model::ids::ReplicaId;
+use crate::model::state::StateKey;
 
 const NODE: NodeId = NodeId(2);
 

@@ -3,8 +3,8 @@
 use codec::Utf8;
 
 use super::*;
-use crate::command::Refusal;
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::Refusal;
+use crate::model::state::{StateKey, StateRecord};
 
 const NOT_OWNER: Response = Response::Refused(Refusal::NotOwner);
 

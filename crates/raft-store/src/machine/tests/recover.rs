@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::command::{Lane, Recover};
 use crate::machine::Member;
+use crate::model::command::{Lane, Recover};
 
 const OTHER: ShardId = ShardId(2);
 

@@ -3,8 +3,8 @@
 use super::*;
 use codec::RetainHandling;
 
-use crate::command::{self, RetainedCopy, RetainedLimits, RetainedRest};
-use crate::state::{StateKey, StateRecord};
+use crate::model::command::{self, RetainedCopy, RetainedLimits, RetainedRest};
+use crate::model::state::{StateKey, StateRecord};
 
 const LIMITS: RetainedLimits = RetainedLimits {
     messages_max: 3,

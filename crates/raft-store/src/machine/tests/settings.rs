@@ -5,7 +5,7 @@ use std::sync::Arc;
 use codec::Utf8;
 
 use super::*;
-use crate::command::{Refusal, SettingChange};
+use crate::model::command::{Refusal, SettingChange};
 
 impl Tested {
     /// Whether `name` is set now, after the version that it had. Settings are told to the node.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use session::{QueueOverflow, StoredMessage};
 
 use super::*;
-use crate::command::{self, OutboxItem, RouteTarget};
 use crate::machine::BodyLookup;
+use crate::model::command::{self, OutboxItem, RouteTarget};
 
 const SHARE: &str = "$share/g/t";
 const NODE: OutboxTarget = OutboxTarget::Node(NodeId(2), Incarnation(1));

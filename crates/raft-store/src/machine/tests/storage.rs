@@ -1,12 +1,12 @@
 //! The tables: what is written now and then adds up to the state, and what comes and goes in
 //! between never reaches them.
 
-use crate::command;
+use crate::model::command;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::encoding::{decode_key, encode_key, encode_record};
-use crate::state::StateKey;
+use crate::model::encoding::{decode_key, encode_key, encode_record};
+use crate::model::state::StateKey;
 
 type Tables = BTreeMap<Vec<u8>, Vec<u8>>;
 

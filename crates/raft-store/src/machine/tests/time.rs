@@ -1,7 +1,7 @@
 //! Whether a shard waits for time to pass: then its leader keeps the time in the log.
 
 use super::*;
-use crate::command::{self, RetainedLimits};
+use crate::model::command::{self, RetainedLimits};
 
 /// Whether the shard waits for time to pass, which a restart must not change.
 fn waits(tested: &Tested) -> bool {

@@ -1,8 +1,8 @@
 //! Each row of the table in `machine/wills.rs`, and what a client may do between two of them.
 
 use super::*;
-use crate::command;
 use crate::machine::FormerWill;
+use crate::model::command;
 
 /// Epochs of the wills that are due now.
 fn due(tested: &Tested) -> Vec<Epoch> {

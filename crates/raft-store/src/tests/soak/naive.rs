@@ -7,11 +7,11 @@ use codec::{ClientId, Message, MessageProperties, Qos, Timestamp, TopicName};
 use openraft::EntryPayload;
 use openraft::vote::RaftLeaderId;
 
-use crate::batch::{Batch, ProposerId};
-use crate::command::{self, Command, RetainedLimits};
-use crate::encoding::encode_command;
-use crate::entry::{EncodedBatch, Proposal};
-use crate::type_config::{Entry, LeaderId, LogId, Vote};
+use crate::model::batch::{Batch, ProposerId};
+use crate::model::command::{self, Command, RetainedLimits};
+use crate::model::encoding::encode_command;
+use crate::storage::entry::{EncodedBatch, Proposal};
+use crate::storage::type_config::{Entry, LeaderId, LogId, Vote};
 
 /// Retained messages of a shard: few, so that most of what was saved is replaced later.
 const TOPICS: u64 = 24;

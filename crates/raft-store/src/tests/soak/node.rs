@@ -9,14 +9,14 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use testkit::Random;
 
-use crate::db::{self, Budget, Owner};
-use crate::error::StoreError;
-use crate::ids::{NodeId, ShardId};
-use crate::log_store::LogStore;
 use crate::machine::Machine;
+use crate::model::ids::{NodeId, ShardId};
+use crate::raft::shards::{self, Opened};
 use crate::replica::{OnApplied, Replica};
-use crate::shards::{self, Opened};
-use crate::wal;
+use crate::storage::db::{self, Budget, Owner};
+use crate::storage::error::StoreError;
+use crate::storage::log_store::LogStore;
+use crate::storage::wal;
 
 pub(super) const SHARDS: u16 = 3;
 /// What a disk writes as a whole.

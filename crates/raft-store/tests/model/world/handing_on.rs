@@ -3,7 +3,9 @@
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::TestCaseResult;
-use raft_store::{Command, OutboxTarget, ProposerId, Response, ShardId, WaitingItem, command};
+use raft_store::{
+    Command, OutboxTarget, ProposerId, Response, ShardId, WaitingItem, model::command,
+};
 
 use super::super::action::{Audience, Place};
 use super::World;

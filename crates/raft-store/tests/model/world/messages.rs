@@ -1,7 +1,7 @@
 //! What connections publish and acknowledge.
 
 use codec::{Message, PacketId, Qos, TopicFilter};
-use raft_store::{Acknowledgement, Command, OutboxTarget, ShardId, command};
+use raft_store::{Acknowledgement, Command, OutboxTarget, ShardId, model::command};
 
 use super::super::action::{
     Among, Audience, CLIENTS, Choice, Content, NODES, PERSISTENT, Pick, Place, SHARES,

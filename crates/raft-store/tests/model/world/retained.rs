@@ -4,7 +4,9 @@ use bytes::Bytes;
 use codec::{Message, Qos, TopicFilter};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
-use raft_store::{Command, Response, RetainedCopy, RetainedLimits, RetainedRest, ShardId, command};
+use raft_store::{
+    Command, Response, RetainedCopy, RetainedLimits, RetainedRest, ShardId, model::command,
+};
 
 use super::super::action::{CLIENTS, Content, FILTERS, PERSISTENT, Pick};
 use super::super::oracle::Kind;

@@ -1,0 +1,123 @@
+//! The content of one Raft entry.
+
+use bytes::Bytes;
+use codec::Timestamp;
+
+use super::field::{
+    node_incarnation_from_proto, node_incarnation_to_proto, present, shard_from_proto,
+};
+use super::proto::batch::Proposer;
+use super::{EncodingError, decode_command, from_bytes, proto, to_bytes};
+use crate::model::batch::{Batch, ProposerId};
+use crate::model::command::Command;
+
+/// The newest format of batches that this binary writes and reads. It grows when there are new
+/// commands or the meaning of one changes; such a one is written when every member is known to read
+/// it.
+pub const BATCH_FORMAT: u32 = 6;
+/// What is written where nothing needs a newer one, so that older nodes can follow: 3 from the
+/// first client on that has shown a user name, 4 for what begins a new cluster version and for a
+/// node's later logs, 5 for nodes that come and go and for settings. From 6 on, the entry that
+/// raises the cluster version has that version as its format.
+const FORMAT_WITH_OWNERS: u32 = 3;
+const FORMAT_WITHOUT_OWNERS: u32 = 2;
+const FORMAT_WITH_LATER_LOGS: u32 = 4;
+const FORMAT_WITH_SETTINGS: u32 = 5;
+/// First byte of an encoded `Command::Connect`: field 3, length-delimited.
+const CONNECT_TAG: u8 = 0x1A;
+/// The first bytes of an encoded `Command::RaiseVersion` and `Command::Admit`: fields 24 and 25,
+/// length-delimited.
+const TAGS_OF_4: [[u8; 2]; 2] = [[0xC2, 0x01], [0xCA, 0x01]];
+/// The first bytes of an encoded `Command::SetMembers`, `Command::Recover`, `Command::Compare`,
+/// `Command::SetSettings` and `Command::ImportSession`: fields 26 to 30, length-delimited.
+const TAGS_OF_5: [[u8; 2]; 5] = [
+    [0xD2, 0x01],
+    [0xDA, 0x01],
+    [0xE2, 0x01],
+    [0xEA, 0x01],
+    [0xF2, 0x01],
+];
+
+/// `batch` as the bytes of a Raft entry. Copies each command once.
+#[must_use]
+pub fn encode_batch(batch: &Batch) -> Bytes {
+    let proposer = match batch.proposer {
+        ProposerId::Node { node, incarnation } => {
+            Proposer::Node(node_incarnation_to_proto(node, incarnation))
+        }
+        ProposerId::Outbox { source } => Proposer::OutboxSource(source.0.into()),
+        ProposerId::Idempotent => Proposer::Idempotent(proto::Nothing {}),
+    };
+    to_bytes(&proto::Batch {
+        format: format_of(&batch.commands),
+        proposer: Some(proposer),
+        sequence: batch.sequence,
+        leader_time_ms: batch.leader_time.as_millis(),
+        commands: batch.commands.clone(),
+    })
+}
+
+/// The oldest format that says all that is in these commands.
+fn format_of(commands: &[Bytes]) -> u32 {
+    let has_owner = |command: &Bytes| {
+        command.first() == Some(&CONNECT_TAG)
+            && matches!(decode_command(command.clone()), Ok(Command::Connect(connect)) if connect.owner.is_some())
+    };
+    let is_of_4 = |command: &Bytes| TAGS_OF_4.iter().any(|tag| command.starts_with(tag));
+    let is_of_5 = |command: &Bytes| TAGS_OF_5.iter().any(|tag| command.starts_with(tag));
+    let raised_to =
+        |command: &Bytes| match is_of_4(command).then(|| decode_command(command.clone())) {
+            Some(Ok(Command::RaiseVersion { version })) => version.min(BATCH_FORMAT),
+            Some(_) | None => 0,
+        };
+    let raised_to = commands.iter().map(raised_to).max().unwrap_or(0);
+    if raised_to > FORMAT_WITH_SETTINGS {
+        raised_to
+    } else if commands.iter().any(is_of_5) {
+        FORMAT_WITH_SETTINGS
+    } else if commands.iter().any(is_of_4) {
+        FORMAT_WITH_LATER_LOGS
+    } else if commands.iter().any(has_owner) {
+        FORMAT_WITH_OWNERS
+    } else {
+        FORMAT_WITHOUT_OWNERS
+    }
+}
+
+/// Reads a Raft entry; its commands are slices of `bytes` and are not looked into.
+///
+/// # Errors
+/// [`EncodingError::BatchFormatNewer`] for the entry of a newer version, else what is broken.
+pub fn decode_batch(bytes: Bytes) -> Result<Batch, EncodingError> {
+    let batch: proto::Batch = from_bytes("Batch", bytes)?;
+    match batch.format {
+        0 => {
+            return Err(EncodingError::Missing {
+                field: "Batch.format",
+            });
+        }
+        1..=BATCH_FORMAT => {}
+        format => {
+            return Err(EncodingError::BatchFormatNewer {
+                format,
+                newest: BATCH_FORMAT,
+            });
+        }
+    }
+    let proposer = match present("Batch.proposer", batch.proposer)? {
+        Proposer::Node(known) => {
+            let (node, incarnation) = node_incarnation_from_proto(known)?;
+            ProposerId::Node { node, incarnation }
+        }
+        Proposer::OutboxSource(source) => ProposerId::Outbox {
+            source: shard_from_proto("Batch.outbox_source", source)?,
+        },
+        Proposer::Idempotent(proto::Nothing {}) => ProposerId::Idempotent,
+    };
+    Ok(Batch {
+        proposer,
+        sequence: batch.sequence,
+        leader_time: Timestamp::from_millis(batch.leader_time_ms),
+        commands: batch.commands,
+    })
+}

@@ -1,0 +1,528 @@
+//! Raft messages from the peers.
+//!
+//! A call is refused unless it names this cluster and this node: a peer list that points at the
+//! wrong machine, or a node of another cluster on a reused address, must never be counted or
+//! listened to. A message is also refused if it contradicts what this node has committed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt, stream};
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
+use openraft::storage::Snapshot;
+use tonic::transport::Server;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::model::ids::{ReplicaId, ShardId};
+use crate::proto::holdfast::raft::v1 as wire;
+use crate::proto::holdfast::raft::v1::raft_server::{Raft, RaftServer};
+use crate::raft::append_responses::Answer;
+use crate::raft::shard::Shard;
+use crate::raft::shards::Shards;
+use crate::replica::snapshot::incoming::{ReceptionError, first_part, head_from_wire, receive};
+use crate::replica::snapshot::{SnapshotData, count_event, meta};
+use crate::storage::entry::{
+    EntryError, check_format, entry_from_wire, log_id_from_wire, log_id_to_wire, vote_from_wire,
+    vote_to_wire,
+};
+use crate::storage::error::StoreError;
+use crate::storage::history::{Lineage, Marks};
+use crate::storage::type_config::{LogId, TypeConfig};
+use crate::transport::connections::{
+    CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, TO_KEY,
+};
+use crate::transport::identity::{self, CLUSTER_KEY, Mismatch};
+use crate::transport::local_history::{Diverged, LocalHistory};
+
+mod appends;
+
+use appends::{Arriving, serve_appends};
+
+type Append = AppendEntriesRequest<TypeConfig>;
+type Answers = stream::BoxStream<'static, Answer>;
+
+/// The Raft service of this node, to be mounted on its cluster port.
+pub struct RaftService {
+    shards: Arc<Shards>,
+    arriving: Arriving,
+}
+
+/// Streams per connection: one per shard, and the calls besides.
+const STREAMS_MAX: u32 = 8192;
+/// Calls that their senders have given up before this node looked at them. A node that stood still
+/// for a second finds one for each heartbeat; by default a connection breaks at twenty.
+const GIVEN_UP_MAX: usize = 8192;
+/// Connections of senders that are gone are closed after twice this time. Nothing waits for that.
+const SENDER_PING_EVERY: Duration = Duration::from_secs(10);
+
+impl RaftService {
+    /// The service for these shards, ready to be added to a tonic server, best to one from
+    /// [`server_builder`].
+    #[must_use]
+    pub fn new(shards: Arc<Shards>) -> RaftServer<Self> {
+        let arriving = Arriving::new();
+        RaftServer::new(Self { shards, arriving })
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Checks that a call is meant for this log.
+    fn check_receiver<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let (dialer, own) = (self.shards.dialer(), self.shards.own());
+        if !request.metadata().contains_key(CLUSTER_KEY) {
+            return Err(dialer.refuse(request, Mismatch::Cluster));
+        }
+        dialer.admit_identity(request)?;
+        match identity::value(request.metadata(), TO_KEY).map(ReplicaId) {
+            Some(to) if to == own && self.shards.is_stopping() => {
+                Err(Status::unavailable("this node is stopping"))
+            }
+            Some(to) if to == own => Ok(()),
+            // Until the cluster has replaced the log that is meant.
+            Some(to) if to.node() == own.node() => Err(Status::unavailable(format!(
+                "log {to} of node {} is gone; its log is {own} now",
+                own.node()
+            ))),
+            Some(_) | None => Err(dialer.refuse(request, Mismatch::Node)),
+        }
+    }
+
+    fn check_sender<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        self.check_receiver(request)?;
+        self.shards.dialer().admit_history(request)
+    }
+
+    /// Reads a request for a vote. A candidate that lacks an entry which this node has committed,
+    /// or has committed a different one, never gets a vote, however long its log is.
+    fn candidacy(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Result<(&Shard, VoteRequest<TypeConfig>), Status> {
+        self.check_sender(&request)?;
+        let request = request.into_inner();
+        let shard = self.shard(request.shard)?;
+        let committed = request.committed.map(|last| {
+            let leaders = request.leaders.iter().map(|id| (*id).into()).collect();
+            Lineage::new(leaders, Marks::from_wire(&request.marks), last.into())
+        });
+        let vote = vote_request_from_wire(request).map_err(malformed)?;
+        let history = self.shards.history();
+        let committed = committed.unwrap_or_default();
+        if history.with_lineage(shard.id(), |own| own.diverges_from(&committed)) {
+            return Err(Status::aborted("the candidate has another history"));
+        }
+        if vote
+            .last_log_id
+            .is_some_and(|last| history.contradicts(shard.id(), last.into()))
+        {
+            return Err(Status::aborted("the candidate lacks committed entries"));
+        }
+        Ok((shard, vote))
+    }
+
+    fn shard(&self, shard: u32) -> Result<&Shard, Status> {
+        let id = u16::try_from(shard).ok().map(ShardId);
+        id.and_then(|id| self.shards.shard(id))
+            .ok_or_else(|| Status::not_found(format!("no shard {shard} here")))
+    }
+}
+
+/// A server with the limits and windows that Raft traffic wants.
+#[must_use]
+pub fn server_builder() -> Server {
+    Server::builder()
+        .tcp_nodelay(true)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        // One append stream per shard shares a connection; hyper's default of 200 would stop the
+        // rest.
+        .max_concurrent_streams(STREAMS_MAX)
+        .http2_max_pending_accept_reset_streams(Some(GIVEN_UP_MAX))
+        .http2_keepalive_interval(Some(SENDER_PING_EVERY))
+        .http2_keepalive_timeout(Some(SENDER_PING_EVERY))
+}
+
+fn malformed(error: EntryError) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn stopped(error: &Fatal<TypeConfig>) -> Status {
+    Status::unavailable(format!("the shard stopped: {error}"))
+}
+
+fn raft_stopped(error: &RaftError<TypeConfig>) -> Status {
+    Status::unavailable(format!("the shard stopped: {error}"))
+}
+
+/// What a leader sends, in openraft's words: entries without a gap, from the one after `previous`
+/// on. openraft writes them as they come.
+///
+/// # Errors
+/// What is broken, or a format that only newer versions know.
+pub fn append_from_wire(append: wire::AppendRequest) -> Result<Append, EntryError> {
+    check_format(append.format)?;
+    let previous = append.previous.map(log_id_from_wire);
+    let mut expected = previous.map_or(0, |previous| previous.index.saturating_add(1));
+    let mut entries = Vec::with_capacity(append.entries.len());
+    for entry in append.entries {
+        let entry = entry_from_wire(entry)?;
+        let found = entry.log_id.index;
+        if found != expected {
+            return Err(EntryError::Gap { expected, found });
+        }
+        expected = expected.saturating_add(1);
+        entries.push(entry);
+    }
+    Ok(Append {
+        vote: vote_from_wire(append.vote)?,
+        prev_log_id: previous,
+        entries,
+        leader_commit: append.committed.map(log_id_from_wire),
+    })
+}
+
+/// What a candidate sends, in openraft's words.
+///
+/// # Errors
+/// As [`append_from_wire`].
+pub fn vote_request_from_wire(
+    vote: wire::VoteRequest,
+) -> Result<VoteRequest<TypeConfig>, EntryError> {
+    check_format(vote.format)?;
+    Ok(VoteRequest {
+        vote: vote_from_wire(vote.vote)?,
+        last_log_id: vote.last_log_id.map(log_id_from_wire),
+        leadership_transfer: vote.leadership_transfer,
+    })
+}
+
+fn vote_answer(answer: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
+    wire::VoteResponse {
+        vote: Some(vote_to_wire(&answer.vote)),
+        granted: answer.vote_granted,
+        last_log_id: answer.last_log_id.as_ref().map(log_id_to_wire),
+    }
+}
+
+fn append_answer(result: &StreamAppendResult<TypeConfig>) -> wire::AppendResponse {
+    use wire::append_response::Result;
+    let result = match result {
+        Ok(matching) => Result::Matching(wire::Matching {
+            log_id: matching.as_ref().map(log_id_to_wire),
+        }),
+        Err(StreamAppendError::Conflict(at)) => Result::Conflict(log_id_to_wire(at)),
+        Err(StreamAppendError::HigherVote(vote)) => Result::HigherVote(vote_to_wire(vote)),
+    };
+    wire::AppendResponse {
+        result: Some(result),
+        applied: 0,
+        declines_leadership: false,
+    }
+}
+
+/// openraft assumes that a leader's log agrees with everything that this node has committed.
+fn check_append(
+    history: &LocalHistory,
+    shard: ShardId,
+    append: &Append,
+    marks: Marks,
+) -> Result<(), Diverged> {
+    let committed = append
+        .leader_commit
+        .map(|last| Lineage::new(Vec::new(), marks, last.into()));
+    history.check_leader(
+        (shard, append.vote.leader_id),
+        &committed.unwrap_or_default(),
+        (append.prev_log_id.map(Into::into), &append.entries),
+    )
+}
+
+impl From<Diverged> for Status {
+    fn from(diverged: Diverged) -> Self {
+        Self::permission_denied(diverged.to_string())
+    }
+}
+
+/// The last entry that an append covers.
+fn last_of(append: &Append) -> Option<LogId> {
+    append
+        .entries
+        .last()
+        .map(|entry| entry.log_id)
+        .or(append.prev_log_id)
+}
+
+#[tonic::async_trait]
+impl Raft for RaftService {
+    type AppendStreamStream = Answers;
+
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<wire::AppendRequest>>,
+    ) -> Result<Response<Answers>, Status> {
+        self.check_sender(&request)?;
+        let (shards, arriving) = (Arc::clone(&self.shards), self.arriving.clone());
+        let served = serve_appends(shards, request.into_inner(), arriving);
+        Ok(Response::new(served.flatten_stream().boxed()))
+    }
+
+    async fn heartbeat(
+        &self,
+        request: Request<wire::AppendRequest>,
+    ) -> Result<Response<wire::AppendResponse>, Status> {
+        self.check_receiver(&request)?;
+        let shard = self.shard(request.get_ref().shard)?;
+        let append = append_from_wire(request.get_ref().clone()).map_err(malformed)?;
+        // In this order, so that the history notices for how long a refused leader keeps calling.
+        check_append(self.shards.history(), shard.id(), &append, Marks::default())?;
+        self.shards.dialer().admit_history(&request)?;
+        let (previous, last) = (append.prev_log_id, last_of(&append));
+        let answer = shard
+            .raft()
+            .append_entries(append)
+            .await
+            .map_err(|error| raft_stopped(&error))?;
+        let result = match answer {
+            AppendEntriesResponse::Success => Ok(last),
+            AppendEntriesResponse::PartialSuccess(matching) => Ok(matching),
+            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+            AppendEntriesResponse::Conflict => {
+                let at = previous
+                    .ok_or_else(|| Status::internal("a conflict before the start of the log"))?;
+                Err(StreamAppendError::Conflict(at))
+            }
+        };
+        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            shard.heard_from_leader().now();
+        }
+        let applied = shard.applied_index();
+        Ok(Response::new(wire::AppendResponse {
+            applied,
+            declines_leadership: self.shards.declines_leadership(),
+            ..append_answer(&result)
+        }))
+    }
+
+    async fn vote(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Result<Response<wire::VoteResponse>, Status> {
+        let (shard, vote) = self.candidacy(request)?;
+        let answer = shard
+            .raft()
+            .vote(vote)
+            .await
+            .map_err(|error| raft_stopped(&error))?;
+        Ok(Response::new(vote_answer(&answer)))
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Result<Response<wire::VoteResponse>, Status> {
+        let (shard, vote) = self.candidacy(request)?;
+        let answer = shard
+            .raft()
+            .pre_vote(vote)
+            .await
+            .map_err(|error| raft_stopped(&error))?;
+        Ok(Response::new(vote_answer(&answer)))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<wire::SnapshotPart>>,
+    ) -> Result<Response<wire::SnapshotInstalled>, Status> {
+        self.check_sender(&request)?;
+        let mut parts = request.into_inner();
+        let head = first_part(&mut parts).await?;
+        let shard = self.shard(head.shard)?;
+        let head = head_from_wire(head).map_err(malformed)?;
+        let vote = head.vote;
+        let (history, leader) = (self.shards.history(), (shard.id(), vote.leader_id));
+        history.check_leader(leader, &head.lineage, (None, &[]))?;
+        let received = match receive(shard.replica(), head, parts).await {
+            Ok(received) => received,
+            Err(error) => return Err(not_received(shard, &error)),
+        };
+        let snapshot = Snapshot {
+            meta: meta(&received.state),
+            snapshot: SnapshotData::Received(Box::new(received)),
+        };
+        let answer = shard.raft().install_full_snapshot(vote, snapshot).await;
+        let answer = answer.map_err(|error| stopped(&error))?;
+        Ok(Response::new(wire::SnapshotInstalled {
+            vote: Some(vote_to_wire(&answer.vote)),
+        }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<wire::TransferLeaderRequest>,
+    ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
+        self.check_sender(&request)?;
+        let request = request.into_inner();
+        let shard = self.shard(request.shard)?;
+        check_format(request.format).map_err(malformed)?;
+        let from = vote_from_wire(request.from).map_err(malformed)?;
+        let last_log_id = request.last_log_id.map(log_id_from_wire);
+        let transfer = TransferLeaderRequest::new(from, request.to, last_log_id);
+        let answer = shard
+            .raft()
+            .handle_transfer_leader(transfer)
+            .await
+            .map_err(|error| stopped(&error))?;
+        Ok(Response::new(transfer_answer(answer)))
+    }
+}
+
+fn not_received(shard: &Shard, error: &ReceptionError) -> Status {
+    let id = shard.id().0;
+    match error {
+        ReceptionError::Busy | ReceptionError::Stopped => {
+            return Status::unavailable(error.to_string());
+        }
+        ReceptionError::Store(StoreError::Write { .. } | StoreError::Read { .. }) => {
+            shard.replica().fail(error.to_string());
+        }
+        ReceptionError::Ended(_) => {
+            tracing::info!(shard = id, %error, "a snapshot was not received");
+        }
+        ReceptionError::Damaged(_) | ReceptionError::Malformed(_) | ReceptionError::Store(_) => {
+            tracing::error!(shard = id, %error, "refused a snapshot");
+        }
+    }
+    count_event("refused");
+    Status::data_loss(error.to_string())
+}
+
+fn transfer_answer(
+    answer: Result<(), TransferLeaderError<TypeConfig>>,
+) -> wire::TransferLeaderResponse {
+    use wire::transfer_leader_response::Refused;
+    let refused = answer.err().map(|error| match error {
+        TransferLeaderError::VoteChanged { expected, actual } => {
+            Refused::VoteChanged(wire::VoteChanged {
+                expected: Some(vote_to_wire(&expected)),
+                actual: Some(vote_to_wire(&actual)),
+            })
+        }
+        TransferLeaderError::LogNotFlushed { expected, actual } => {
+            Refused::LogNotFlushed(wire::LogNotFlushed {
+                expected: expected.as_ref().map(log_id_to_wire),
+                actual: actual.as_ref().map(log_id_to_wire),
+            })
+        }
+    });
+    wire::TransferLeaderResponse { refused }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use tonic::Code;
+
+    use super::*;
+    use crate::model::ids::NodeId;
+    use crate::raft::shards::StoreConfig;
+    use crate::storage::entry::FORMAT;
+    use crate::storage::type_config::Vote;
+    use crate::transport::identity::FROM_KEY;
+
+    async fn single_node(folder: &std::path::Path) -> Arc<Shards> {
+        let config = StoreConfig {
+            node: NodeId(1),
+            cluster_name: "test".to_owned(),
+            peers: BTreeMap::from([(NodeId(1), "127.0.0.1:7400".to_owned())]),
+            shards: 1,
+            data_dir: folder.to_owned(),
+            heartbeat: Duration::from_millis(100),
+            election_timeout: (Duration::from_millis(500), Duration::from_millis(1000)),
+            block_cache_bytes: 1 << 20,
+            snapshot_after: 100_000,
+            security: crate::PeerSecurity::Open,
+        };
+        Shards::start(config, Arc::new(|_, _, _| {})).await.unwrap()
+    }
+
+    fn vote(cluster: &'static str, to: u16) -> Request<wire::VoteRequest> {
+        let mut request = Request::new(wire::VoteRequest::default());
+        request
+            .metadata_mut()
+            .insert(CLUSTER_KEY, cluster.parse().unwrap());
+        request.metadata_mut().insert(FROM_KEY, 2.into());
+        request.metadata_mut().insert(TO_KEY, to.into());
+        request
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn messages_for_another_cluster_or_node_are_refused_and_bad_ones_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let shards = single_node(folder.path()).await;
+        let service = RaftService {
+            shards: Arc::clone(&shards),
+            arriving: Arriving::new(),
+        };
+        for request in [
+            vote("other", 1),
+            vote("test", 2),
+            Request::new(wire::VoteRequest::default()),
+        ] {
+            assert_eq!(
+                service.vote(request).await.unwrap_err().code(),
+                Code::PermissionDenied
+            );
+        }
+        // Ours, but of no known format.
+        assert_eq!(
+            service.vote(vote("test", 1)).await.unwrap_err().code(),
+            Code::InvalidArgument
+        );
+        shards.shutdown().await.unwrap();
+    }
+
+    /// The last entry of the candidate alone does not show that: it could follow the voter's.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_candidate_that_has_committed_other_entries_gets_no_vote() {
+        let folder = tempfile::tempdir().unwrap();
+        let shards = single_node(folder.path()).await;
+        let service = RaftService {
+            shards: Arc::clone(&shards),
+            arriving: Arriving::new(),
+        };
+        let raft = shards.shard(ShardId::ZERO).unwrap().raft();
+        let wait = raft.wait(Some(Duration::from_secs(60)));
+        let applied = wait.applied_index_at_least(Some(1), "the leader's first entry");
+        applied.await.unwrap();
+        let own = shards.history().with_lineage(ShardId::ZERO, Lineage::clone);
+        let last = wire::LogId::from(own.last().unwrap());
+        let next_term = |index| wire::LogId {
+            term: last.term + 1,
+            leader: 2,
+            index,
+        };
+        let request = |mut leaders: Vec<wire::LogId>, elected_at| {
+            leaders.push(next_term(elected_at));
+            let mut request = vote("test", 1);
+            *request.get_mut() = wire::VoteRequest {
+                format: FORMAT,
+                vote: Some(vote_to_wire(&Vote::new(last.term + 2, 2))),
+                last_log_id: Some(next_term(1_000)),
+                committed: Some(next_term(1_000)),
+                leaders,
+                ..wire::VoteRequest::default()
+            };
+            request
+        };
+        let leaders = own.leaders().iter().map(|id| (*id).into()).collect();
+        assert!(service.candidacy(request(leaders, 999)).is_ok());
+        let refused = service.candidacy(request(Vec::new(), last.index));
+        assert_eq!(refused.err().unwrap().code(), Code::Aborted);
+        shards.shutdown().await.unwrap();
+    }
+}

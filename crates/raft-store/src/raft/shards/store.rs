@@ -1,0 +1,338 @@
+//! The databases of a node while its shards do not run yet.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+
+use crate::model::ids::{NodeId, ReplicaId, ShardId};
+use crate::storage::db::{self, Budget, LogDb, Owner, StateDb};
+use crate::storage::error::StoreError;
+use crate::storage::history::{Activity, DirectoryId, History, HistoryReport, Origin, Provenance};
+use crate::transport::dialer::Dialer;
+use crate::transport::identify::{Answer, Confirmed, Inquiry, Introduction, NoAnswer};
+use crate::transport::identity::Identity;
+use crate::transport::local_history::LocalHistory;
+
+use super::config::{StoreConfig, check, raft_config};
+
+/// The open databases of a node.
+pub struct Store {
+    pub(crate) config: StoreConfig,
+    pub(crate) log: Arc<LogDb>,
+    pub(crate) state: Arc<StateDb>,
+    pub(super) dialer: Dialer,
+    pub(super) history: Arc<LocalHistory>,
+}
+
+impl Store {
+    /// Opens the databases of a node, making them at the first start.
+    ///
+    /// # Errors
+    /// See [`StoreError`]; in particular a folder of another node or cluster is refused.
+    pub async fn open(config: StoreConfig) -> Result<Self, StoreError> {
+        check(&config)?;
+        raft_config(&config)?;
+        let opened = tokio::task::spawn_blocking(move || Self::open_databases(config)).await;
+        opened.map_err(|error| StoreError::Configuration(error.to_string()))?
+    }
+
+    /// Opens the log and state databases. Blocks.
+    pub(crate) fn open_databases(config: StoreConfig) -> Result<Self, StoreError> {
+        let owner = Owner {
+            cluster: config.cluster_name.clone(),
+            node: config.node,
+            shards: config.shards,
+        };
+        let budget = Budget::new(config.block_cache_bytes);
+        let (log, state) = db::open(&config.data_dir, budget, &owner)?;
+        let (log, state) = (Arc::new(log), Arc::new(state));
+        let provenance = match log.provenance()? {
+            // Stored only when the shards start: the directory may belong to another history.
+            Provenance::Unknown => Provenance::Pending(DirectoryId::random()),
+            stored @ (Provenance::Pending(_) | Provenance::Known(_)) => stored,
+        };
+        let identity = Identity::new(&config.cluster_name, log.replica()?.0, provenance);
+        let identity = Arc::new(identity);
+        let history = LocalHistory::read(Arc::clone(&identity), (&log, &state), config.shards)?;
+        let dialer = Dialer::new(&config, identity);
+        for (node, address) in history.members().addresses() {
+            dialer.add(node, &address);
+        }
+        Ok(Self {
+            config,
+            log,
+            state,
+            dialer,
+            history: Arc::new(history),
+        })
+    }
+
+    /// Opens connections to the peers.
+    #[must_use]
+    pub fn dialer(&self) -> &Dialer {
+        &self.dialer
+    }
+
+    /// The history in the data directory.
+    #[must_use]
+    pub fn history(&self) -> &Arc<LocalHistory> {
+        &self.history
+    }
+
+    /// Asks the other configured nodes, and the members that the log names, who they are. Where the
+    /// configuration and the log have different addresses, it asks at both.
+    pub async fn identify_peers(&self) -> BTreeMap<NodeId, Answer> {
+        let stored = &self.history.members().addresses();
+        let peers: BTreeSet<NodeId> = stored
+            .keys()
+            .chain(self.config.peers.keys())
+            .copied()
+            .collect();
+        let identify = async |peer: NodeId| {
+            let listed = self.dialer.identify(peer, None, &self.history).await;
+            let is_found = |who: &Result<Introduction, NoAnswer>| {
+                who.as_ref().is_ok_and(|who| who.node == peer)
+            };
+            let Some(address) = stored
+                .get(&peer)
+                .filter(|address| **address != listed.address && !is_found(&listed.who))
+            else {
+                return (peer, listed);
+            };
+            let who = Inquiry::new(&self.dialer, address).ask(&self.history).await;
+            let address = address.clone();
+            (
+                peer,
+                if is_found(&who) {
+                    Answer { address, who }
+                } else {
+                    listed
+                },
+            )
+        };
+        let asked = peers
+            .into_iter()
+            .filter(|peer| *peer != self.config.node)
+            .map(identify);
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// Whether the log has a vote. Every member has one in each shard from the moment on at which
+    /// it elected or followed a leader there: without any, the node is new, or has lost its log.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn has_voted(&self) -> Result<bool, StoreError> {
+        for shard in (0..self.config.shards).map(ShardId) {
+            if self.log.vote(shard)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Records that this node may participate, since all of its peers are as new as it is, and the
+    /// history that it proposes for the new cluster. Blocks for two fsyncs.
+    ///
+    /// # Errors
+    /// The log cannot be read or written.
+    pub fn admit(&self) -> Result<(), StoreError> {
+        self.adopt(Some(History::new(Origin::Bootstrap)))?;
+        self.log.admit()
+    }
+
+    /// Makes this empty log part of a history; `None`: of a cluster that has no id yet. Blocks for
+    /// one fsync.
+    ///
+    /// # Errors
+    /// The log cannot be read or written.
+    pub fn adopt(&self, history: Option<History>) -> Result<(), StoreError> {
+        let provenance = match (history, self.history.provenance()) {
+            (Some(history), _) => Provenance::Known(history),
+            (None, pending @ Provenance::Pending(_)) => pending,
+            (None, Provenance::Unknown | Provenance::Known(_)) => {
+                Provenance::Pending(DirectoryId::random())
+            }
+        };
+        self.log.set_provenance(&provenance)?;
+        self.dialer.identity().set_provenance(provenance);
+        Ok(())
+    }
+
+    /// What a node that does not take part yet says to whoever asks who it is.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn introduction(&self) -> Result<Introduction, StoreError> {
+        let (replica, _) = self.log.replica()?;
+        let (cluster, shards) = (&self.config.cluster_name, self.config.shards);
+        let has_voted = self.has_voted()?;
+        Ok(Introduction {
+            admitted: self.log.is_admitted()?,
+            joins: !replica.is_first() && !has_voted,
+            has_voted,
+            history: HistoryReport::new(
+                self.history.provenance(),
+                self.history.members().voters(),
+                Activity::Starting,
+            ),
+            ..Introduction::of_newcomer(cluster, replica, shards)
+        })
+    }
+
+    /// The log whose place this one takes, unless it is its node's first one.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn instead_of(&self) -> Result<Option<ReplicaId>, StoreError> {
+        Ok(self.log.replica()?.1)
+    }
+
+    /// Makes this empty log a new one of its node, which may take the place of `instead_of`. A state
+    /// that has outlived the lost log goes with it. Blocks for two fsyncs.
+    ///
+    /// # Errors
+    /// The log cannot be read or written.
+    pub fn begin_again(&self, instead_of: ReplicaId) -> Result<(), StoreError> {
+        self.state.clear_all().map_err(|error| StoreError::Write {
+            path: self.state.path().to_owned(),
+            reason: error.into_string(),
+        })?;
+        let replica = ReplicaId::later(self.config.node, rand::random());
+        self.log.begin_again(replica, instead_of)?;
+        self.dialer.identity().set_replica(replica);
+        Ok(())
+    }
+
+    /// A shard in which the log lacks something that it once confirmed: it is an old copy.
+    ///
+    /// # Errors
+    /// The log or the state cannot be read.
+    pub fn lacks(&self, confirmed: &[Confirmed]) -> Result<Option<ShardId>, StoreError> {
+        for Confirmed {
+            shard,
+            term,
+            leader,
+            index,
+        } in confirmed
+        {
+            let vote = self.log.vote(*shard)?;
+            let followed = vote.map(|vote| (vote.leader_id.term, vote.leader_id.node_id));
+            let has_it = match followed.cmp(&Some((*term, leader.0))) {
+                Ordering::Less => false,
+                Ordering::Equal => self.last_index(*shard)? >= *index,
+                // It has followed another leader since, which may have cut its log off.
+                Ordering::Greater => true,
+            };
+            if !has_it {
+                return Ok(Some(*shard));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Up to where it has the entries of a shard, or their effects.
+    fn last_index(&self, shard: ShardId) -> Result<u64, StoreError> {
+        let logged = self.log.last_entry(shard)?.map(|entry| entry.log_id);
+        let applied = self.state.applied(shard)?.map(|saved| saved.applied);
+        let ends = [logged, self.log.purged(shard)?, applied];
+        Ok(ends
+            .iter()
+            .flatten()
+            .map(|end| end.index)
+            .max()
+            .unwrap_or(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::Shards;
+    use crate::transport::security::PeerSecurity;
+
+    fn config(folder: &std::path::Path) -> StoreConfig {
+        StoreConfig {
+            node: NodeId(1),
+            cluster_name: "test".to_owned(),
+            peers: BTreeMap::from([(NodeId(1), "127.0.0.1:7400".to_owned())]),
+            shards: 2,
+            data_dir: folder.to_owned(),
+            heartbeat: Duration::from_millis(100),
+            election_timeout: (Duration::from_millis(500), Duration::from_secs(1)),
+            block_cache_bytes: 1 << 20,
+            snapshot_after: 100_000,
+            security: PeerSecurity::Open,
+        }
+    }
+
+    /// Opens the databases as soon as an earlier incarnation in this process has let go of them.
+    async fn open(folder: &std::path::Path) -> Store {
+        loop {
+            match Store::open(config(folder)).await {
+                Ok(store) => return store,
+                Err(StoreError::InUse { .. }) => tokio::task::yield_now().await,
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_log_says_whether_its_node_was_admitted_and_whether_it_voted() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(folder.path()).await;
+        assert!(!store.introduction().unwrap().admitted && !store.has_voted().unwrap());
+        store.admit().unwrap();
+        drop(store);
+        let store = open(folder.path()).await;
+        assert!(store.introduction().unwrap().admitted && !store.has_voted().unwrap());
+        let shards = Shards::start_in(store, Arc::new(|_, _, _| {}))
+            .await
+            .unwrap();
+        while shards.introduction(NodeId(1)).members != [NodeId(1)] {
+            tokio::task::yield_now().await;
+        }
+        shards.shutdown().await.unwrap();
+        drop(shards);
+        let store = open(folder.path()).await;
+        assert!(store.has_voted().unwrap() && store.introduction().unwrap().has_voted);
+
+        let confirmed = |term, index| {
+            let (shard, leader) = (ShardId(0), ReplicaId(1));
+            [Confirmed {
+                shard,
+                term,
+                leader,
+                index,
+            }]
+        };
+        let term = store.log.vote(ShardId(0)).unwrap().unwrap().leader_id.term;
+        let last = store.last_index(ShardId(0)).unwrap();
+        let lacks = |term, index| store.lacks(&confirmed(term, index)).unwrap();
+        assert_eq!(lacks(term, last), None);
+        assert_eq!(lacks(term, last + 1), Some(ShardId(0)));
+        assert_eq!(lacks(term + 1, 0), Some(ShardId(0)));
+        assert_eq!(lacks(term - 1, last + 1), None);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_log_that_begins_again_keeps_its_new_id() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(folder.path()).await;
+        let first = store.introduction().unwrap();
+        assert!(first.replica.is_first() && !first.joins);
+        store.begin_again(first.replica).unwrap();
+        let later = store.introduction().unwrap();
+        assert!(later.joins && later.admitted && later.replica != first.replica);
+        assert_eq!(later.replica.node(), NodeId(1));
+        drop(store);
+        let store = open(folder.path()).await;
+        let reopened = store.introduction().unwrap();
+        assert!(reopened.joins && reopened.admitted && reopened.replica == later.replica);
+        assert_eq!(store.instead_of().unwrap(), Some(first.replica));
+    }
+}

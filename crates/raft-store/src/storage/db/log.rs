@@ -1,0 +1,457 @@
+//! The database of the Raft logs, votes and purge marks of all shards.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+use rocksdb::{
+    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, Range, ReadOptions,
+    WriteBatch, WriteOptions, properties,
+};
+
+use super::{
+    Budget, Item, Owner, WritePressure, make_folder, open_error, size_property, write_pressure,
+};
+use crate::model::ids::ShardId;
+use crate::proto::holdfast::raft::v1 as wire;
+use crate::storage::entry::{
+    EntryError, decode_entry, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
+};
+use crate::storage::error::StoreError;
+use crate::storage::type_config::{Entry, LogId, Vote};
+use crate::storage::wal;
+
+mod identity;
+
+const VOTE: u8 = 1;
+const PURGED: u8 = 2;
+const ENTRY: u8 = 3;
+
+/// Flushed files beyond which writes are slowed down, and stopped: more than there ever are, also while
+/// a log is kept for a follower.
+const FILES_MAX: (i32, i32) = (128, 192);
+/// Bytes of flushed files that alone are no reason to merge them.
+const UNMERGED_BYTES: u64 = 4 << 30;
+/// Write buffers that may be full: what the log grows by in a moment faster than it is flushed.
+const WRITE_BUFFERS_MAX: i32 = 5;
+/// What flushes may write in a second: more than the log grows by under any load that we have seen.
+/// Without a limit a flush takes the whole disk, and what the log syncs meanwhile waits for a tenth of a
+/// second. Not RocksDB's limiter that tunes itself: it falls to its lowest rate with each pause, and then
+/// writes stop for seconds.
+const FLUSHED_BYTES_PER_S: i64 = 128 << 20;
+/// The disk gets a part of that so often.
+const FLUSHED_PART_US: i64 = 5_000;
+/// RocksDB's default: one of so many merges goes before the flushes.
+const FLUSH_FAIRNESS: i32 = 10;
+
+/// The key of a record in the log database.
+fn log_key(shard: ShardId, kind: u8, index: u64) -> [u8; 11] {
+    let mut key = [0; 11];
+    let parts = shard
+        .0
+        .to_be_bytes()
+        .into_iter()
+        .chain([kind])
+        .chain(index.to_be_bytes());
+    for (place, byte) in key.iter_mut().zip(parts) {
+        *place = byte;
+    }
+    key
+}
+
+/// Asks RocksDB what the manifest says, without changing a file or replaying the write-ahead log.
+fn flushed(path: &Path, options: &Options) -> Result<wal::Flushed, StoreError> {
+    if !path.join("CURRENT").exists() {
+        return Ok(wal::Flushed::default());
+    }
+    let mut options = options.clone();
+    options.create_if_missing(false);
+    // Without log files, the sequence number is that of the tables.
+    let empty = path.join("no-wal");
+    let directory_error = |source| StoreError::Folder {
+        path: empty.clone(),
+        source,
+    };
+    std::fs::create_dir_all(&empty).map_err(directory_error)?;
+    options.set_wal_dir(&empty);
+    let error_if_log_file_exists = true;
+    let read = DB::open_for_read_only(&options, path, error_if_log_file_exists).and_then(|db| {
+        let first_live_file = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP)?;
+        Ok(wal::Flushed {
+            last_sequence: db.latest_sequence_number(),
+            first_live_file: first_live_file.unwrap_or(0),
+        })
+    });
+    std::fs::remove_dir(&empty).map_err(directory_error)?;
+    read.map_err(|source| open_error(path, source))
+}
+
+/// The RocksDB database with the Raft logs and votes of all shards.
+pub struct LogDb {
+    db: DB,
+    path: PathBuf,
+    tail_bytes_max: usize,
+}
+
+impl LogDb {
+    pub(super) fn open(
+        path: PathBuf,
+        options: &Options,
+        budget: Budget,
+        owner: &Owner,
+    ) -> Result<Self, StoreError> {
+        make_folder(&path)?;
+        let folder_error = |source| StoreError::Folder {
+            path: path.clone(),
+            source,
+        };
+        let flushed = flushed(&path, options)?;
+        if let Some(damage) = wal::find_corruption(&path, flushed).map_err(folder_error)? {
+            return Err(StoreError::CorruptLog {
+                path,
+                damage,
+                node: owner.node,
+            });
+        }
+        wal::note_opening(&path).map_err(folder_error)?;
+        let mut options = options.clone();
+        // A file that was written before is synced three times as fast as one that grows.
+        options.set_recycle_log_file_num(4);
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+        options.set_level_zero_file_num_compaction_trigger(budget.log_files_before_merge);
+        options.set_level_zero_slowdown_writes_trigger(FILES_MAX.0);
+        options.set_level_zero_stop_writes_trigger(FILES_MAX.1);
+        options.set_max_bytes_for_level_base(UNMERGED_BYTES);
+        options.set_ratelimiter(FLUSHED_BYTES_PER_S, FLUSHED_PART_US, FLUSH_FAIRNESS);
+        options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
+        let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
+        wal::note_opened(&path).map_err(folder_error)?;
+        let tail_bytes_max = budget.log_tail_bytes / usize::from(owner.shards.max(1));
+        let db = Self {
+            db,
+            path,
+            tail_bytes_max,
+        };
+        db.check_owner(owner)?;
+        Ok(db)
+    }
+
+    /// Writes and syncs before the log writer has anything to write.
+    pub(crate) fn write_at_start(&self, batch: LogBatch) -> Result<(), StoreError> {
+        let written = self.write_synced(batch);
+        written.map_err(|source| StoreError::Write {
+            path: self.path.clone(),
+            reason: source.into_string(),
+        })
+    }
+
+    /// Folder that holds the log database.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Writes and syncs. Blocks for as long as the disk takes; must not be called again after an
+    /// error.
+    pub(crate) fn write_synced(&self, batch: LogBatch) -> Result<(), rocksdb::Error> {
+        let mut synced = WriteOptions::default();
+        synced.set_sync(true);
+        self.db.write_opt(batch.0, &synced)
+    }
+
+    pub(crate) fn vote(&self, shard: ShardId) -> Result<Option<Vote>, StoreError> {
+        let Some(bytes) = self.get(shard, VOTE)? else {
+            return Ok(None);
+        };
+        let vote = wire::BallotVote::decode(bytes.as_ref()).map_err(EntryError::from);
+        let vote = vote.and_then(|vote| vote_from_wire(Some(vote)));
+        vote.map(Some)
+            .map_err(|source| self.record_error("vote", shard, source))
+    }
+
+    pub(crate) fn purged(&self, shard: ShardId) -> Result<Option<LogId>, StoreError> {
+        let Some(bytes) = self.get(shard, PURGED)? else {
+            return Ok(None);
+        };
+        let log_id = wire::LogId::decode(bytes.as_ref()).map_err(EntryError::from);
+        let log_id = log_id.map_err(|source| self.record_error("purge mark", shard, source))?;
+        Ok(Some(log_id_from_wire(log_id)))
+    }
+
+    fn last_item(&self, shard: ShardId) -> Option<Result<Item, rocksdb::Error>> {
+        let end = log_key(shard, ENTRY, u64::MAX);
+        let mut options = ReadOptions::default();
+        options.set_iterate_lower_bound(log_key(shard, ENTRY, 0));
+        let from_end = IteratorMode::From(&end, Direction::Reverse);
+        self.db.iterator_opt(from_end, options).next()
+    }
+
+    /// The last entry of a shard's log.
+    pub(crate) fn last_entry(&self, shard: ShardId) -> Result<Option<Entry>, StoreError> {
+        let item = self.last_item(shard);
+        item.map(|item| self.entry_of(shard, item)).transpose()
+    }
+
+    /// The highest index that was known to be committed when the last entry was written.
+    pub(crate) fn committed(&self, shard: ShardId) -> Result<Option<u64>, StoreError> {
+        let Some(item) = self.last_item(shard) else {
+            return Ok(None);
+        };
+        let (_, value) = item.map_err(|source| self.read_error(shard, source))?;
+        let entry = wire::Entry::decode(Bytes::from(value));
+        let entry = entry.map_err(|source| self.record_error("log entry", shard, source.into()))?;
+        Ok(entry.committed)
+    }
+
+    /// The first entry of a shard's log at or after `start`.
+    pub(crate) fn first_entry(
+        &self,
+        shard: ShardId,
+        start: u64,
+    ) -> Result<Option<Entry>, StoreError> {
+        let first = log_key(shard, ENTRY, start);
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(log_key(shard, ENTRY + 1, 0));
+        let mut items = self
+            .db
+            .iterator_opt(IteratorMode::From(&first, Direction::Forward), options);
+        items
+            .next()
+            .map(|item| self.entry_of(shard, item))
+            .transpose()
+    }
+
+    /// Entries from `start`, without a gap, up to before `end`, but no more once they take
+    /// `bytes_max`. Stops at the first missing entry. O(entries read); blocks while it reads.
+    pub(crate) fn entries(
+        &self,
+        shard: ShardId,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let first = log_key(shard, ENTRY, start);
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        options.set_iterate_upper_bound(log_key(shard, ENTRY, end));
+        let items = self
+            .db
+            .iterator_opt(IteratorMode::From(&first, Direction::Forward), options);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for (item, index) in items.zip(start..) {
+            bytes += item.as_ref().map_or(0, |(_, value)| value.len());
+            let entry = self.entry_of(shard, item)?;
+            if entry.log_id.index != index {
+                break;
+            }
+            entries.push(entry);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// About how many bytes the entries of a shard take on disk, without those of the last minutes.
+    pub(crate) fn flushed_bytes(&self, shard: ShardId) -> u64 {
+        let (start, end) = (log_key(shard, ENTRY, 0), log_key(shard, ENTRY + 1, 0));
+        let sizes = self.db.get_approximate_sizes(&[Range::new(&start, &end)]);
+        sizes.first().copied().unwrap_or(0)
+    }
+
+    /// Removes the files that hold nothing but entries up to `upto`, inclusive. To be called once
+    /// their purge is durable. Blocks a little.
+    ///
+    /// RocksDB counts the end of this range as part of it, unlike that of `delete_range`: a file
+    /// whose last key is the first entry that stays must not lie within it.
+    ///
+    /// It may bring back what a removed file had deleted from an older one; all that is purged,
+    /// too, and never read.
+    pub(crate) fn drop_purged_files(
+        &self,
+        shard: ShardId,
+        upto: u64,
+    ) -> Result<(), rocksdb::Error> {
+        self.db
+            .delete_file_in_range(log_key(shard, ENTRY, 0), log_key(shard, ENTRY, upto))
+    }
+
+    /// Merges the purged part of a shard's log away. Blocks for as long as that takes.
+    pub(crate) fn reclaim(&self, shard: ShardId, upto: u64) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.db.compact_range_opt(
+            Some(log_key(shard, ENTRY, 0)),
+            Some(log_key(shard, ENTRY, upto)),
+            &options,
+        );
+    }
+
+    /// Bytes of its table files.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        size_property(&self.db)
+    }
+
+    /// Copies its files as a kill at this moment would leave them.
+    #[cfg(test)]
+    pub(crate) fn copy_files(&self, to: &Path) {
+        super::copy_files(&self.db, &self.path, to);
+    }
+
+    /// How it copes with what is written.
+    pub(crate) fn pressure(&self) -> WritePressure {
+        write_pressure(&self.db)
+    }
+
+    /// Stops merging files. Nothing can be written afterwards.
+    pub(crate) fn cancel_background_work(&self) {
+        self.db.cancel_all_background_work(false);
+    }
+
+    /// Memory for the tail of one shard's log.
+    pub(crate) fn tail_bytes_max(&self) -> usize {
+        self.tail_bytes_max
+    }
+
+    fn entry_of(
+        &self,
+        shard: ShardId,
+        item: Result<Item, rocksdb::Error>,
+    ) -> Result<Entry, StoreError> {
+        let (_, value) = item.map_err(|source| self.read_error(shard, source))?;
+        decode_entry(Bytes::from(value))
+            .map_err(|source| self.record_error("log entry", shard, source))
+    }
+
+    fn get(&self, shard: ShardId, kind: u8) -> Result<Option<Vec<u8>>, StoreError> {
+        self.db
+            .get(log_key(shard, kind, 0))
+            .map_err(|source| self.read_error(shard, source))
+    }
+
+    fn read_error(&self, shard: ShardId, source: rocksdb::Error) -> StoreError {
+        StoreError::Read {
+            path: self.path.clone(),
+            shard,
+            source,
+        }
+    }
+
+    fn record_error(&self, what: &str, shard: ShardId, source: EntryError) -> StoreError {
+        StoreError::Record {
+            path: self.path.clone(),
+            what: what.to_owned(),
+            shard,
+            source,
+        }
+    }
+}
+
+/// Changes of any shards' logs that become durable together.
+#[derive(Default)]
+pub(crate) struct LogBatch(WriteBatch);
+
+impl LogBatch {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn put_entry(&mut self, shard: ShardId, index: u64, bytes: &[u8]) {
+        self.0.put(log_key(shard, ENTRY, index), bytes);
+    }
+
+    pub(crate) fn put_vote(&mut self, shard: ShardId, vote: &Vote) {
+        self.0
+            .put(log_key(shard, VOTE, 0), vote_to_wire(vote).encode_to_vec());
+    }
+
+    /// Removes all entries from `from` on.
+    pub(crate) fn truncate(&mut self, shard: ShardId, from: u64) {
+        self.0
+            .delete_range(log_key(shard, ENTRY, from), log_key(shard, ENTRY + 1, 0));
+    }
+
+    /// Removes all entries up to `upto`, inclusive.
+    pub(crate) fn purge(&mut self, shard: ShardId, upto: &LogId) {
+        self.0.put(
+            log_key(shard, PURGED, 0),
+            log_id_to_wire(upto).encode_to_vec(),
+        );
+        self.0.delete_range(
+            log_key(shard, ENTRY, 0),
+            log_key(shard, ENTRY, upto.index.saturating_add(1)),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::Timestamp;
+    use openraft::EntryPayload;
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+    use crate::model::batch::{Batch, ProposerId};
+    use crate::model::ids::NodeId;
+    use crate::storage::entry::{EncodedBatch, Proposal, encode_entry};
+    use crate::storage::type_config::LeaderId;
+
+    const SHARD: ShardId = ShardId(0);
+
+    fn entry(index: u64, bytes: usize) -> Entry {
+        let batch = Batch {
+            proposer: ProposerId::Idempotent,
+            sequence: 0,
+            leader_time: Timestamp::ZERO,
+            commands: vec![Bytes::from(vec![7; bytes])],
+        };
+        let proposal = Proposal::new(Timestamp::ZERO, vec![EncodedBatch::new(batch)]);
+        Entry {
+            log_id: LogId {
+                leader_id: LeaderId::new(1, 1),
+                index,
+            },
+            payload: EntryPayload::Normal(proposal),
+        }
+    }
+
+    /// Merged files end at any entry, also at the first one that stays.
+    #[test]
+    fn the_first_entry_that_stays_outlives_the_files_of_those_before_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let owner = Owner {
+            cluster: "test".to_owned(),
+            node: NodeId(1),
+            shards: 1,
+        };
+        let budget = Budget {
+            write_buffer_bytes: 64 << 10,
+            table_file_bytes: 32 << 10,
+            log_files_before_merge: 4,
+            ..Budget::new(1 << 20)
+        };
+        let (log, _state) = crate::storage::db::open(folder.path(), budget, &owner).unwrap();
+        for index in 0..100 {
+            let mut batch = LogBatch::default();
+            batch.put_entry(SHARD, index, &encode_entry(&entry(index, 10_000)));
+            log.write_synced(batch).unwrap();
+        }
+        log.reclaim(SHARD, 99);
+        let files = log.db.live_files().unwrap();
+        let merged = files.iter().filter(|file| file.level > 0).count();
+        assert!(merged > 10, "{merged} merged files");
+
+        for upto in 0..99 {
+            let mut batch = LogBatch::default();
+            batch.purge(SHARD, &entry(upto, 0).log_id);
+            log.write_synced(batch).unwrap();
+            log.drop_purged_files(SHARD, upto).unwrap();
+            let first = log.first_entry(SHARD, upto + 1).unwrap();
+            assert_eq!(first, Some(entry(upto + 1, 10_000)));
+        }
+        let left = log.disk_bytes();
+        assert!(left < 200_000, "{left} bytes of a million");
+    }
+}

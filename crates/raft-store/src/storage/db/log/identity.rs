@@ -1,0 +1,171 @@
+//! The record that identifies a log: its cluster, node, replica id and history.
+
+use prost::Message;
+
+use super::{LogBatch, LogDb, log_key};
+use crate::model::ids::{NodeId, ReplicaId, ShardId};
+use crate::proto::holdfast::raft::v1 as wire;
+use crate::storage::db::Owner;
+use crate::storage::entry::{EntryError, FORMAT, check_format};
+use crate::storage::error::StoreError;
+use crate::storage::history::{DirectoryId, History, Provenance};
+
+const NODE_SPACE: u16 = u16::MAX;
+const IDENTITY: u8 = 0;
+/// Format of the identity of a log that is not its node's first one. The first release refuses it:
+/// it would participate under the id of the first one.
+const FORMAT_OF_LATER_LOG: u32 = 2;
+/// Format of an identity with a cluster id. Releases that would not check the id refuse it.
+const FORMAT_WITH_HISTORY: u32 = 3;
+
+impl LogDb {
+    fn identity(&self) -> Result<Option<wire::Identity>, StoreError> {
+        let node_space = ShardId(NODE_SPACE);
+        let Some(bytes) = self.get(node_space, IDENTITY)? else {
+            return Ok(None);
+        };
+        let identity = wire::Identity::decode(bytes.as_ref()).map_err(EntryError::from);
+        let record_error = |source| self.record_error("identity", node_space, source);
+        let identity = identity.map_err(record_error)?;
+        if ![FORMAT_OF_LATER_LOG, FORMAT_WITH_HISTORY].contains(&identity.format) {
+            check_format(identity.format).map_err(record_error)?;
+        }
+        Ok(Some(identity))
+    }
+
+    pub(super) fn check_owner(&self, owner: &Owner) -> Result<(), StoreError> {
+        let Some(identity) = self.identity()? else {
+            return self.write_identity(wire::Identity {
+                cluster: owner.cluster.clone(),
+                node: u64::from(owner.node.0),
+                shards: u32::from(owner.shards),
+                ..wire::Identity::default()
+            });
+        };
+        if identity.cluster != owner.cluster || identity.node != u64::from(owner.node.0) {
+            return Err(StoreError::Foreign {
+                path: self.path.clone(),
+                found: format!("node {} of cluster {:?}", identity.node, identity.cluster),
+                expected: format!("node {} of cluster {:?}", owner.node, owner.cluster),
+            });
+        }
+        if identity.shards != u32::from(owner.shards) {
+            let path = self.path.clone();
+            return Err(StoreError::ShardCount {
+                path,
+                configured: owner.shards,
+                stored: identity.shards,
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether the node may take part with this log; see [`Self::admit`].
+    pub(crate) fn is_admitted(&self) -> Result<bool, StoreError> {
+        Ok(self.identity()?.is_some_and(|identity| identity.admitted))
+    }
+
+    /// From now on the log has all that the node confirms. To be called before its first vote, and
+    /// before anything else writes. Blocks for one fsync.
+    pub(crate) fn admit(&self) -> Result<(), StoreError> {
+        match self.identity()? {
+            Some(identity) if !identity.admitted => self.write_identity(wire::Identity {
+                admitted: true,
+                ..identity
+            }),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Which log of its node this is, and, unless it is the first one, whose place it takes.
+    pub(crate) fn replica(&self) -> Result<(ReplicaId, Option<ReplicaId>), StoreError> {
+        let identity = self.identity()?.unwrap_or_default();
+        if identity.replica != 0 {
+            let instead_of = ReplicaId(identity.instead_of);
+            return Ok((ReplicaId(identity.replica), Some(instead_of)));
+        }
+        let node = u16::try_from(identity.node).unwrap_or(0);
+        Ok((ReplicaId::first(NodeId(node)), None))
+    }
+
+    /// Makes this empty log a new one of its node, which may take the place of an earlier one. To
+    /// be called like [`Self::admit`].
+    pub(crate) fn begin_again(
+        &self,
+        replica: ReplicaId,
+        instead_of: ReplicaId,
+    ) -> Result<(), StoreError> {
+        let mut batch = LogBatch::default();
+        self.put_replica(&mut batch, replica, instead_of, None)?;
+        self.write_at_start(batch)
+    }
+
+    /// Puts a new log id into a batch, for a log that continues under it, optionally as a new history.
+    pub(crate) fn put_replica(
+        &self,
+        batch: &mut LogBatch,
+        replica: ReplicaId,
+        instead_of: ReplicaId,
+        history: Option<&History>,
+    ) -> Result<(), StoreError> {
+        let identity = wire::Identity {
+            admitted: true,
+            replica: replica.0,
+            instead_of: instead_of.0,
+            ..self.identity()?.unwrap_or_default()
+        };
+        batch.put_identity(match history {
+            Some(history) => wire::Identity {
+                history: Some(history.to_wire()),
+                ..identity
+            },
+            None => identity,
+        });
+        Ok(())
+    }
+
+    /// The history that the log belongs to; `Unknown` if only earlier releases have used it.
+    pub(crate) fn provenance(&self) -> Result<Provenance, StoreError> {
+        let identity = self.identity()?.unwrap_or_default();
+        let invalid = |source| self.record_error("identity", ShardId(NODE_SPACE), source);
+        Ok(match (identity.history, identity.directory) {
+            (Some(history), _) => Provenance::Known(History::from_wire(history).map_err(invalid)?),
+            (None, 0) => Provenance::Unknown,
+            (None, directory) => Provenance::Pending(DirectoryId(directory)),
+        })
+    }
+
+    /// Records the history that the log belongs to. Blocks for one fsync if that changes it.
+    pub(crate) fn set_provenance(&self, provenance: &Provenance) -> Result<(), StoreError> {
+        if self.provenance()? == *provenance {
+            return Ok(());
+        }
+        self.write_identity(wire::Identity {
+            history: provenance.history().map(History::to_wire),
+            directory: match provenance {
+                Provenance::Pending(directory) => directory.0,
+                Provenance::Unknown | Provenance::Known(_) => 0,
+            },
+            ..self.identity()?.unwrap_or_default()
+        })
+    }
+
+    fn write_identity(&self, identity: wire::Identity) -> Result<(), StoreError> {
+        let mut batch = LogBatch::default();
+        batch.put_identity(identity);
+        self.write_at_start(batch)
+    }
+}
+
+impl LogBatch {
+    /// Uses the oldest format that can hold the identity, so that a rollback stays possible.
+    fn put_identity(&mut self, mut identity: wire::Identity) {
+        identity.format = match (&identity.history, identity.replica) {
+            (Some(_), _) => FORMAT_WITH_HISTORY,
+            (None, 0) => FORMAT,
+            (None, _) => FORMAT_OF_LATER_LOG,
+        };
+        let key = log_key(ShardId(NODE_SPACE), IDENTITY, 0);
+        self.0.put(key, identity.encode_to_vec());
+    }
+}

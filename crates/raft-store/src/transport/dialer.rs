@@ -1,0 +1,334 @@
+//! Connections to peers, wherever they are now.
+//!
+//! A channel names a node, not an address: each connection attempt looks the address up again. A
+//! peer that is listed by host name can also be at an IP address that DNS does not return yet, so
+//! [`Dialer::identify`] tries where its calls came from and where other members reach it. Such an
+//! address is used only after the right node has answered there.
+
+mod cache;
+mod route;
+pub(crate) mod socket;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+use self::cache::AddressCache;
+use self::route::Route;
+use self::socket::{Dialed, HostPort};
+use crate::machine::MemberTable;
+use crate::model::ids::{NodeId, ReplicaId};
+use crate::raft::shards::StoreConfig;
+use crate::transport::identify::{Answer, Inquiry, Introduction, NoAnswer};
+use crate::transport::identity::{Identity, Mismatch, caller};
+use crate::transport::local_history::LocalHistory;
+use crate::transport::security::{PeerSecurity, refuse_peer};
+
+/// How long the address in use may take to respond before other candidates are tried as well.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// A gRPC channel to one peer. It connects when first used and again after each failure.
+pub type PeerChannel = InterceptedService<Channel, Stamp>;
+
+/// Adds this node's identity to each call.
+#[derive(Clone, Debug)]
+pub struct Stamp {
+    identity: Arc<Identity>,
+    peer: NodeId,
+}
+
+impl Interceptor for Stamp {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        self.identity.stamp(self.peer, request.metadata_mut());
+        Ok(request)
+    }
+}
+
+/// Knows where the peers are, and opens connections to them. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct Dialer(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    identity: Arc<Identity>,
+    security: PeerSecurity,
+    routes: Mutex<BTreeMap<NodeId, Route>>,
+    cache: Mutex<AddressCache>,
+}
+
+impl Dialer {
+    /// Reads the addresses that the previous process cached. Blocks.
+    pub(crate) fn new(config: &StoreConfig, identity: Arc<Identity>) -> Self {
+        let cache = AddressCache::read(&config.data_dir);
+        let peers = config.peers.iter();
+        let routes = peers.map(|(node, address)| {
+            let mut route = Route::new(address);
+            if let Some(ip) = cache.get(*node) {
+                route.hint(ip);
+            }
+            (*node, route)
+        });
+        Self(Arc::new(Shared {
+            identity,
+            security: config.security.clone(),
+            routes: Mutex::new(routes.collect()),
+            cache: Mutex::new(cache),
+        }))
+    }
+
+    pub(crate) fn identity(&self) -> &Arc<Identity> {
+        &self.0.identity
+    }
+
+    /// Peer authentication on both ends of each connection.
+    #[must_use]
+    pub fn security(&self) -> &PeerSecurity {
+        &self.0.security
+    }
+
+    fn routes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Route>> {
+        self.0.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with_route<R>(&self, node: NodeId, change: impl FnOnce(&mut Route) -> R) -> Option<R> {
+        self.routes().get_mut(&node).map(change)
+    }
+
+    /// A new channel to a peer, with a connection of its own.
+    #[must_use]
+    pub fn channel(&self, peer: NodeId) -> PeerChannel {
+        let dialer = self.clone();
+        let channel = socket::channel(move || {
+            let dialer = dialer.clone();
+            async move { dialer.dial(peer).await }
+        });
+        let identity = Arc::clone(&self.0.identity);
+        InterceptedService::new(channel, Stamp { identity, peer })
+    }
+
+    async fn dial(&self, peer: NodeId) -> io::Result<Dialed> {
+        let route = self.with_route(peer, |route| {
+            (route.address(), route.pinned, route.reset.clone())
+        });
+        let (address, pinned, reset) =
+            route.ok_or_else(|| io::Error::other("no address is known"))?;
+        let dialed = socket::dial(&self.0.security, &HostPort::parse(&address)?, pinned).await;
+        self.with_route(peer, |route| match &dialed {
+            // The route has changed meanwhile.
+            _ if reset.is_cancelled() => {}
+            Ok((_, at)) => route.connected(*at),
+            Err(_) => route.failed(pinned),
+        });
+        Ok(Dialed::new(dialed?.0, reset))
+    }
+
+    /// Where the cluster port of a node is, as `host:port`.
+    #[must_use]
+    pub fn address_of(&self, node: NodeId) -> Option<String> {
+        self.with_route(node, |route| route.address())
+    }
+
+    /// Sets the address of a node, unless one is known.
+    pub(crate) fn add(&self, node: NodeId, address: &str) {
+        self.routes()
+            .entry(node)
+            .or_insert_with(|| Route::new(address));
+    }
+
+    /// Follows the table of members.
+    pub fn set_members(&self, table: &MemberTable) {
+        let mut routes = self.routes();
+        for (node, member) in &table.members {
+            let route = routes
+                .entry(*node)
+                .or_insert_with(|| Route::new(&member.address));
+            route.set_address(&route.now_at(&member.address));
+        }
+    }
+
+    /// Where a node is that the table of members has at `listed`.
+    #[must_use]
+    pub fn now_at(&self, node: NodeId, listed: &str) -> String {
+        let found = self.with_route(node, |route| route.now_at(listed));
+        found.unwrap_or_else(|| listed.to_owned())
+    }
+
+    /// A node that the table of members has at `listed` responds at another address.
+    pub fn found_at(&self, node: NodeId, listed: String, address: String) {
+        self.with_route(node, |route| route.found_at(listed, address));
+    }
+
+    /// The IP address at which a peer that is listed by host name was last reached.
+    #[must_use]
+    pub fn resolved(&self, node: NodeId) -> Option<IpAddr> {
+        self.with_route(node, |route| route.resolved())?
+    }
+
+    /// A peer may be at this IP address.
+    pub fn hint(&self, node: NodeId, ip: IpAddr) {
+        self.with_route(node, |route| route.hint(ip));
+    }
+
+    /// Returns when [`Self::identify`] may find a peer that it did not find before.
+    pub async fn hinted(&self, node: NodeId) {
+        match self.with_route(node, |route| Arc::clone(&route.hinted)) {
+            Some(hinted) => hinted.notified().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// For how long every attempt to open a connection to a peer has failed.
+    #[must_use]
+    pub fn failing_for(&self, node: NodeId) -> Option<Duration> {
+        self.with_route(node, |route| route.failing_for())?
+    }
+
+    /// Whether the peer's host refuses connections: unless a firewall does so, the process is dead.
+    pub async fn is_refused(&self, node: NodeId, timeout: Duration) -> bool {
+        let Some((address, last)) = self.with_route(node, |route| (route.address(), route.last))
+        else {
+            return false;
+        };
+        tokio::time::timeout(timeout, socket::is_refused(&address, last)).await == Ok(true)
+    }
+
+    /// Asks a peer who it is: where it last responded, then wherever else it may be. `replica`: the
+    /// log that it should have, if known. Later connections go to the address where it responded.
+    pub async fn identify(
+        &self,
+        peer: NodeId,
+        replica: Option<ReplicaId>,
+        history: &LocalHistory,
+    ) -> Answer {
+        let route = self.with_route(peer, |route| {
+            (route.address(), route.inquiry(self), route.candidates())
+        });
+        let mut who = Err(NoAnswer::Silent("no address is known".to_owned()));
+        let Some((address, first, candidates)) = route else {
+            return Answer {
+                address: String::new(),
+                who,
+            };
+        };
+        // What is reported if the peer is not found: the response at its listed address.
+        let has_candidates = !candidates.is_empty();
+        let others = candidates
+            .into_iter()
+            .map(|at| (Inquiry::at(self, &address, at), HEAD_START, at.is_none()));
+        let ask = async |(inquiry, delay, is_listed): (Inquiry, Duration, bool)| {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            (inquiry.ask(history).await, inquiry, is_listed)
+        };
+        let all = others.chain([(first, Duration::ZERO, !has_candidates)]);
+        let mut asked: FuturesUnordered<_> = all.map(ask).collect();
+        while let Some((response, inquiry, is_listed)) = asked.next().await {
+            let is_found = match &response {
+                Ok(who) => self.is_expected(peer, replica, who),
+                Err(NoAnswer::FirstRelease) => is_listed,
+                Err(NoAnswer::Stranger(_) | NoAnswer::Silent(_)) => false,
+            };
+            if is_found {
+                self.with_route(peer, |route| route.found(&address, inquiry));
+                who = response;
+                break;
+            }
+            if is_listed {
+                who = response;
+            }
+        }
+        drop(asked);
+        Answer { address, who }
+    }
+
+    fn is_expected(&self, peer: NodeId, replica: Option<ReplicaId>, who: &Introduction) -> bool {
+        let own = &self.0.identity;
+        let is_same = own
+            .provenance()
+            .is_compatible(own.node(), (peer, &who.history.provenance));
+        // An empty node, on either side, belongs to no history yet.
+        let is_member = replica.is_none_or(|replica| is_same && replica == who.replica);
+        who.node == peer && (!who.has_data() || is_member)
+    }
+
+    /// Sets whether calls from a peer are refused because its committed entries differ from this
+    /// node's.
+    pub fn set_diverged(&self, node: NodeId, diverged: bool) {
+        self.with_route(node, |route| route.is_diverged = diverged);
+    }
+
+    /// Checks that a call comes from this node's history and is meant for this node, and learns
+    /// where its caller is.
+    ///
+    /// # Errors
+    /// `PermissionDenied`; the refusal is counted and logged.
+    pub fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        self.admit_identity(request)?;
+        self.admit_history(request)
+    }
+
+    /// The part of [`Self::admit`] that depends on the metadata alone.
+    pub(crate) fn admit_identity<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let checked = self.0.identity.check(request.metadata());
+        checked.map_err(|mismatch| self.refuse(request, mismatch))?;
+        if let Some((from, source)) = caller(request.metadata()).zip(request.remote_addr()) {
+            self.hint(from.node(), source.ip());
+        }
+        Ok(())
+    }
+
+    /// The part of [`Self::admit`] that depends on [`Self::set_diverged`].
+    pub(crate) fn admit_history<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let from = caller(request.metadata());
+        match from.and_then(|from| self.with_route(from.node(), |route| route.is_diverged)) {
+            Some(true) => Err(self.refuse(request, Mismatch::History)),
+            Some(false) | None => Ok(()),
+        }
+    }
+
+    pub(crate) fn refuse<T>(&self, request: &Request<T>, mismatch: Mismatch) -> Status {
+        let (node, cluster) = (self.0.identity.node(), self.0.identity.cluster());
+        let peer = match (caller(request.metadata()), request.remote_addr()) {
+            (Some(from), _) => format!("node {}", from.node()),
+            (None, source) => source
+                .as_ref()
+                .map(SocketAddr::ip)
+                .map_or_else(String::new, |ip| ip.to_string()),
+        };
+        let detail = match mismatch {
+            Mismatch::Cluster | Mismatch::Node => {
+                format!("this is node {node} of cluster {cluster:?}")
+            }
+            Mismatch::History => format!("node {node} has another history of cluster {cluster:?}"),
+        };
+        refuse_peer(&peer, mismatch.reason(), &detail);
+        Status::permission_denied(detail)
+    }
+
+    /// Caches where the peers are for the next start, if that has changed. Blocks.
+    pub(crate) fn save(&self) {
+        let resolved = |(node, route): (&NodeId, &Route)| Some((*node, route.resolved()?));
+        let resolved = self.routes().iter().filter_map(resolved).collect();
+        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(error) = cache.update(resolved) {
+            tracing::warn!(%error, "failed to cache the addresses of the peers");
+        }
+    }
+}
+
+/// Applies [`Dialer::admit`] to every call of a service.
+impl Interceptor for Dialer {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        self.admit(&request).map(|()| request)
+    }
+}

@@ -1,0 +1,192 @@
+//! One authenticated connection to a peer, and the gRPC channel on top of such connections.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, select_ok};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::codegen::Service;
+use tonic::codegen::http::Uri;
+use tonic::codegen::http::uri::Authority;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::transport::security::{PeerIo, PeerSecurity};
+
+/// For the name lookup, the TCP connection and the handshake together.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Between the attempts for the addresses of one name.
+const STAGGER: Duration = Duration::from_millis(100);
+/// A peer that responds to no ping (stopped, partitioned) loses its connection after twice this.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// Unread response bytes that a peer may have in flight, per stream and per connection.
+const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+/// The address of a cluster port.
+#[derive(Clone, Debug)]
+pub(crate) struct HostPort {
+    /// A name, or an IP address without brackets.
+    host: String,
+    pub(super) port: u16,
+}
+
+impl HostPort {
+    pub(crate) fn parse(address: &str) -> io::Result<Self> {
+        let invalid = || io::Error::other(format!("{address:?} is not host:port"));
+        let authority: Authority = address.parse().map_err(|_syntax| invalid())?;
+        Ok(Self {
+            host: authority.host().trim_matches(['[', ']']).to_owned(),
+            port: authority.port_u16().ok_or_else(invalid)?,
+        })
+    }
+
+    pub(super) fn is_name(&self) -> bool {
+        self.host.parse::<IpAddr>().is_err()
+    }
+}
+
+/// Connects `at` a location, or to the first address of the host that accepts.
+async fn connect(address: &HostPort, at: Option<SocketAddr>) -> io::Result<TcpStream> {
+    if let Some(at) = at {
+        return TcpStream::connect(at).await;
+    }
+    let resolved = lookup_host((address.host.as_str(), address.port)).await?;
+    let attempt = |(turn, at): (u32, SocketAddr)| {
+        Box::pin(async move {
+            if turn > 0 {
+                sleep(STAGGER * turn).await;
+            }
+            TcpStream::connect(at).await
+        })
+    };
+    let attempts: Vec<_> = (0..).zip(resolved).map(attempt).collect();
+    if attempts.is_empty() {
+        return Err(io::Error::other("the host name has no address"));
+    }
+    Ok(select_ok(attempts).await?.0)
+}
+
+/// Opens an authenticated connection and returns where it leads. A certificate must name the host
+/// of `address`, also when the connection goes to `at`.
+pub(crate) async fn dial(
+    security: &PeerSecurity,
+    address: &HostPort,
+    at: Option<SocketAddr>,
+) -> io::Result<(PeerIo, SocketAddr)> {
+    let dialed = async {
+        let socket = connect(address, at).await?;
+        socket.set_nodelay(true)?;
+        let at = socket.peer_addr()?;
+        Ok((security.connect(&address.host, socket).await?, at))
+    };
+    timeout(DIAL_TIMEOUT, dialed).await?
+}
+
+pub(super) async fn is_refused(address: &str, at: Option<SocketAddr>) -> bool {
+    let Ok(address) = HostPort::parse(address) else {
+        return false;
+    };
+    let connected = connect(&address, at).await;
+    connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// A channel that calls `dial` when it is first used, and again after each failure.
+pub(crate) fn channel<F, Io>(dial: impl FnMut() -> F + Send + 'static) -> Channel
+where
+    F: Future<Output = io::Result<Io>> + Send + 'static,
+    Io: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    // The connector decides where a connection goes; peers ignore the authority.
+    Endpoint::from_static("http://localhost")
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL)
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .connect_with_connector_lazy(Connector(dial))
+}
+
+struct Connector<D>(D);
+
+impl<D, F, Io> Service<Uri> for Connector<D>
+where
+    D: FnMut() -> F,
+    F: Future<Output = io::Result<Io>> + Send + 'static,
+{
+    type Response = TokioIo<Io>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _uri: Uri) -> Self::Future {
+        let dialed = (self.0)();
+        Box::pin(async move { dialed.await.map(TokioIo::new) })
+    }
+}
+
+/// A connection that fails once its peer has been found at another location.
+pub(super) struct Dialed {
+    io: PeerIo,
+    reset: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl Dialed {
+    pub(super) fn new(io: PeerIo, reset: CancellationToken) -> Self {
+        let reset = Box::pin(reset.cancelled_owned());
+        Self { io, reset }
+    }
+}
+
+impl AsyncRead for Dialed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.io).poll_read(context, buffer);
+        if read.is_pending() && self.reset.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Dialed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(context)
+    }
+}

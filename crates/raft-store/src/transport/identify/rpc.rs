@@ -1,0 +1,266 @@
+//! `Identify` on the wire: its server, its client, and the conversion of its messages.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use super::{Confirmed, Introduction, NoAnswer};
+use crate::model::ids::{NodeId, ReplicaId, ShardId};
+use crate::proto::holdfast::membership::v1::membership_client::MembershipClient;
+use crate::proto::holdfast::membership::v1::membership_server::{Membership, MembershipServer};
+use crate::proto::holdfast::membership::v1::{
+    Confirmed as WireConfirmed, IdentifyReply, IdentifyRequest,
+};
+use crate::storage::history::{Activity, HistoryReport, Provenance};
+use crate::transport::dialer::Dialer;
+use crate::transport::dialer::socket::{self, HostPort};
+use crate::transport::identity::Identity;
+use crate::transport::local_history::LocalHistory;
+use crate::transport::security::refuse_peer;
+
+/// How long a node may take to identify itself.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Identifies this node to any peer that asks, whichever history that belongs to.
+pub struct IdentifyService<F> {
+    dialer: Dialer,
+    history: Arc<LocalHistory>,
+    introduction: F,
+}
+
+impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> IdentifyService<F> {
+    /// The tonic service to mount on the cluster port. `introduction` is given the calling node, and
+    /// must not block.
+    #[must_use]
+    pub fn server(
+        dialer: &Dialer,
+        history: &Arc<LocalHistory>,
+        introduction: F,
+    ) -> MembershipServer<Self> {
+        MembershipServer::new(Self {
+            dialer: dialer.clone(),
+            history: Arc::clone(history),
+            introduction,
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> Membership for IdentifyService<F> {
+    async fn identify(
+        &self,
+        request: Request<IdentifyRequest>,
+    ) -> Result<Response<IdentifyReply>, Status> {
+        let source = request.remote_addr();
+        let IdentifyRequest {
+            cluster,
+            node,
+            committed,
+        } = request.into_inner();
+        let caller = NodeId(id(node));
+        let mut own = (self.introduction)(caller);
+        if cluster != own.cluster {
+            let detail = format!("it looks for cluster {cluster:?}");
+            refuse_peer(&format!("node {node}"), "cluster", &detail);
+            return Err(Status::failed_precondition(format!(
+                "this is node {} of cluster {:?}",
+                own.node, own.cluster
+            )));
+        }
+        if let Some(source) = source {
+            self.dialer.hint(caller, source.ip());
+        }
+        let history = Arc::clone(&self.history);
+        let reply = spawn_blocking(move || {
+            own.history = history.report(own.history, &committed);
+            IdentifyReply::from(own)
+        });
+        let reply = reply
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(reply))
+    }
+}
+
+/// Asks who is at an address. Clones share one connection, which is opened when first needed.
+#[derive(Clone, Debug)]
+pub struct Inquiry {
+    identity: Arc<Identity>,
+    channel: Channel,
+    /// Where the connection leads.
+    reached: Arc<Mutex<Option<SocketAddr>>>,
+}
+
+impl Inquiry {
+    /// Prepares a call to the node at `address`, given as `host:port`.
+    #[must_use]
+    pub fn new(dialer: &Dialer, address: &str) -> Self {
+        Self::at(dialer, address, None)
+    }
+
+    /// Connects `at` a location, if given, instead of resolving the host.
+    pub(crate) fn at(dialer: &Dialer, address: &str, at: Option<SocketAddr>) -> Self {
+        let reached = Arc::<Mutex<_>>::default();
+        let shared = (
+            dialer.security().clone(),
+            address.to_owned(),
+            Arc::clone(&reached),
+        );
+        let channel = socket::channel(move || {
+            let (security, address, reached) = shared.clone();
+            async move {
+                let (io, at) = socket::dial(&security, &HostPort::parse(&address)?, at).await?;
+                *reached.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+                Ok(io)
+            }
+        });
+        Self {
+            identity: Arc::clone(dialer.identity()),
+            channel,
+            reached,
+        }
+    }
+
+    /// Where its last connection was opened.
+    pub(crate) fn reached(&self) -> Option<SocketAddr> {
+        *self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks once. Takes a second at most.
+    ///
+    /// # Errors
+    /// [`NoAnswer`].
+    pub async fn ask(&self, history: &LocalHistory) -> Result<Introduction, NoAnswer> {
+        let own = &self.identity;
+        let request = IdentifyRequest {
+            cluster: own.cluster().to_owned(),
+            node: own.node().0.into(),
+            committed: history.committed_indexes(),
+        };
+        let mut client = MembershipClient::new(self.channel.clone());
+        match timeout(RESPONSE_TIMEOUT, client.identify(request)).await {
+            Ok(Ok(reply)) => Ok(reply.into_inner().into()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(NoAnswer::FirstRelease),
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+                Err(NoAnswer::Stranger(status.message().to_owned()))
+            }
+            Ok(Err(status)) => Err(NoAnswer::Silent(root_cause(&status))),
+            Err(_) => Err(NoAnswer::Silent("no answer in time".to_owned())),
+        }
+    }
+}
+
+fn id(number: u32) -> u16 {
+    u16::try_from(number).unwrap_or(0)
+}
+
+impl From<Introduction> for IdentifyReply {
+    fn from(own: Introduction) -> Self {
+        Self {
+            cluster: own.cluster,
+            node: u32::from(own.node.0),
+            shards: u32::from(own.shards),
+            members: own.members.iter().map(|node| u32::from(node.0)).collect(),
+            admitted: own.admitted,
+            idle: own.idle,
+            process: own.process,
+            replica: own.replica.0,
+            joins: own.joins,
+            batch_format: own.batch_format,
+            yours: own.yours.map_or(0, |yours| yours.0),
+            yours_since: own.yours_since,
+            confirmed: own.confirmed.into_iter().map(Confirmed::to_wire).collect(),
+            has_voted: own.has_voted,
+            history: Some(own.history.to_wire()),
+        }
+    }
+}
+
+impl From<IdentifyReply> for Introduction {
+    fn from(reply: IdentifyReply) -> Self {
+        let node = NodeId(id(reply.node));
+        let members: Vec<_> = reply
+            .members
+            .into_iter()
+            .map(|node| NodeId(id(node)))
+            .collect();
+        let known = |replica: u64| (replica != 0).then_some(ReplicaId(replica));
+        // An earlier release lists members only while it runs Raft.
+        let of_earlier_release = || {
+            let activity = if members.is_empty() {
+                Activity::Starting
+            } else {
+                Activity::Running
+            };
+            HistoryReport::new(
+                Provenance::Unknown,
+                members.iter().copied().collect(),
+                activity,
+            )
+        };
+        Self {
+            history: reply
+                .history
+                .map_or_else(of_earlier_release, HistoryReport::from_wire),
+            cluster: reply.cluster,
+            node,
+            shards: id(reply.shards),
+            members,
+            admitted: reply.admitted,
+            idle: reply.idle,
+            process: reply.process,
+            // A number that is no log of that node must not get into the members.
+            replica: known(reply.replica)
+                .filter(|replica| replica.node() == node)
+                .unwrap_or_else(|| ReplicaId::first(node)),
+            joins: reply.joins,
+            batch_format: reply.batch_format,
+            yours: known(reply.yours),
+            yours_since: reply.yours_since,
+            confirmed: reply
+                .confirmed
+                .iter()
+                .filter_map(Confirmed::from_wire)
+                .collect(),
+            has_voted: reply.has_voted,
+        }
+    }
+}
+
+impl Confirmed {
+    fn to_wire(self) -> WireConfirmed {
+        WireConfirmed {
+            shard: u32::from(self.shard.0),
+            term: self.term,
+            leader: self.leader.0,
+            index: self.index,
+        }
+    }
+
+    fn from_wire(wire: &WireConfirmed) -> Option<Self> {
+        Some(Self {
+            shard: ShardId(u16::try_from(wire.shard).ok()?),
+            term: wire.term,
+            leader: ReplicaId(wire.leader),
+            index: wire.index,
+        })
+    }
+}
+
+/// "Connection refused" instead of "transport error".
+fn root_cause(status: &Status) -> String {
+    let mut cause: &dyn Error = status;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    match cause.downcast_ref::<Status>() {
+        Some(status) => status.message().to_owned(),
+        None => cause.to_string(),
+    }
+}
