@@ -64,9 +64,8 @@ pub mod proto {
 }
 
 pub use machine::{
-    Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, Member,
-    MemberTable, OutboxMarks, RetainedPage, SessionTally, SessionView, Setting, Settings,
-    StateError, StoredSession, SubscriberView,
+    Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, OutboxMarks,
+    RetainedPage, SessionTally, SessionView, StateError, StoredSession, SubscriberView,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{
@@ -76,7 +75,9 @@ pub use model::command::{
 };
 pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
+pub use model::member_table::{Member, MemberTable};
 pub use model::membership::{Members, Progress};
+pub use model::settings::{Setting, Settings};
 pub use model::state::{StateKey, StateRecord};
 pub use propose::proposer_core::ProposerCore;
 

@@ -37,6 +37,8 @@ use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{Answers, Command, Effect, Refusal, Response};
 use crate::model::encoding::decode_command;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
+use crate::model::member_table::MemberTable;
+use crate::model::settings::Settings;
 use crate::model::state::StateKey;
 
 mod applied;
@@ -69,10 +71,9 @@ mod tests;
 
 pub use applied::Applied;
 pub use bodies::BodyLookup;
-pub use members::{LaterReplica, Member, MemberTable};
+pub use members::LaterReplica;
 pub use order::OutboxMarks;
 pub use retained::RetainedPage;
-pub use settings::{Setting, Settings};
 pub use storage::StateError;
 pub use tally::SessionTally;
 pub use view::{SessionView, StoredSession, SubscriberView};

@@ -4,5 +4,7 @@ pub mod batch;
 pub mod command;
 pub mod encoding;
 pub mod ids;
+pub mod member_table;
 pub mod membership;
+pub mod settings;
 pub mod state;

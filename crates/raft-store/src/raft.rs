@@ -5,6 +5,7 @@ pub(crate) mod group_commit;
 pub mod leadership;
 pub(crate) mod linger;
 pub mod network;
+mod send_snapshot;
 pub mod service;
 pub mod shard;
 pub mod shards;

@@ -84,7 +84,7 @@ const KEPT: &[(&str, &str)] = &[
         "raft_store::snapshot::incoming",
     ),
     (
-        "raft_store::replica::snapshot::outgoing",
+        "raft_store::raft::send_snapshot",
         "raft_store::snapshot::outgoing",
     ),
     ("raft_store::storage::log_store", "raft_store::log_store"),

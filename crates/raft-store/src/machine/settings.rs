@@ -1,7 +1,6 @@
 //! PURE. What operators set while the cluster runs, as names with values. Those of shard 0 mean
 //! something to the nodes. Each shard reads one itself: the strategies of shared subscriptions.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,22 +9,11 @@ use router::Strategies;
 
 use super::Machine;
 use crate::model::command::{Command, Effect, Refusal, Response, SettingChange};
+use crate::model::settings::{Setting, Settings};
 use crate::model::state::{StateKey, StateRecord};
 
 /// Name of the setting that says how shared subscriptions are served.
 const STRATEGIES: &str = "shared_strategy";
-
-/// A value that an operator has set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
-    /// The entry that set it; grows from value to value.
-    pub version: u64,
-    /// What it was set to.
-    pub value: Bytes,
-}
-
-/// All settings by name.
-pub type Settings = BTreeMap<Utf8, Setting>;
 
 impl Machine {
     /// What operators have set.

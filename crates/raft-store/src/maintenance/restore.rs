@@ -14,12 +14,13 @@ use openraft::EntryPayload;
 use openraft::vote::RaftLeaderId;
 use prost::Message;
 
-use crate::machine::{Machine, Member};
+use crate::machine::Machine;
 use crate::maintenance::backup::{self, BackupError};
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{Command, Lane, Recover};
 use crate::model::encoding::{BATCH_FORMAT, encode_command};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
+use crate::model::member_table::Member;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
 use crate::raft::shards::{self, Opened, Store, StoreConfig};
 use crate::replica::snapshot::incoming::Reception;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use codec::{ClientId, PacketId, ReasonCode, Timestamp, TopicFilter, Utf8};
 use session::{Body, StoredMessage};
 
-use crate::machine::Member;
 use crate::model::ids::{Epoch, Incarnation, NodeId, ReplicaId, ShardId};
+use crate::model::member_table::Member;
 
 mod effect;
 mod messages;

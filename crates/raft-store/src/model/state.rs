@@ -9,9 +9,10 @@ use std::sync::Arc;
 use codec::{ClientId, Message, PacketId, Qos, Timestamp, TopicFilter, TopicName, Utf8, Will};
 use session::{DeliveryRecord, SessionMeta, Subscription};
 
-use crate::machine::{MemberTable, Setting};
 use crate::model::command::{Answers, OutboxTarget, RetainedRest};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
+use crate::model::member_table::MemberTable;
+use crate::model::settings::Setting;
 
 /// Names one stored part of a shard's state. The order of the variants is the order on disk.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -28,9 +28,9 @@ use tonic::{Status, Streaming};
 
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
+use crate::raft::send_snapshot::send_snapshot;
 use crate::replica::Replica;
 use crate::replica::snapshot::SnapshotData;
-use crate::replica::snapshot::outgoing::send_snapshot;
 use crate::storage::entry::{
     EntryError, FORMAT, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire,
     vote_to_wire,
@@ -565,7 +565,12 @@ mod tests {
             security: PeerSecurity::Open,
         };
         let identity = Identity::new("test", ReplicaId(1), Provenance::Unknown);
-        let connections = Connections::new(Dialer::new(&config, Arc::new(identity)));
+        let connections = Connections::new(Dialer::new(
+            &config.data_dir,
+            &config.peers,
+            config.security.clone(),
+            Arc::new(identity),
+        ));
         Network {
             replica: Weak::new(),
             history: Weak::new(),

@@ -12,6 +12,7 @@ pub(crate) mod socket;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,9 +26,8 @@ use tonic::{Request, Status};
 use self::cache::AddressCache;
 use self::route::Route;
 use self::socket::{Dialed, HostPort};
-use crate::machine::MemberTable;
 use crate::model::ids::{NodeId, ReplicaId};
-use crate::raft::shards::StoreConfig;
+use crate::model::member_table::MemberTable;
 use crate::transport::identify::{Answer, Inquiry, Introduction, NoAnswer};
 use crate::transport::identity::{Identity, Mismatch, caller};
 use crate::transport::local_history::LocalHistory;
@@ -67,10 +67,14 @@ struct Shared {
 
 impl Dialer {
     /// Reads the addresses that the previous process cached. Blocks.
-    pub(crate) fn new(config: &StoreConfig, identity: Arc<Identity>) -> Self {
-        let cache = AddressCache::read(&config.data_dir);
-        let peers = config.peers.iter();
-        let routes = peers.map(|(node, address)| {
+    pub(crate) fn new(
+        data_dir: &Path,
+        peers: &BTreeMap<NodeId, String>,
+        security: PeerSecurity,
+        identity: Arc<Identity>,
+    ) -> Self {
+        let cache = AddressCache::read(data_dir);
+        let routes = peers.iter().map(|(node, address)| {
             let mut route = Route::new(address);
             if let Some(ip) = cache.get(*node) {
                 route.hint(ip);
@@ -79,7 +83,7 @@ impl Dialer {
         });
         Self(Arc::new(Shared {
             identity,
-            security: config.security.clone(),
+            security,
             routes: Mutex::new(routes.collect()),
             cache: Mutex::new(cache),
         }))

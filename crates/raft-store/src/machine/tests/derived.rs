@@ -8,8 +8,9 @@ use codec::Utf8;
 use proptest::prelude::*;
 
 use super::*;
-use crate::machine::{Member, MemberTable, Settings};
 use crate::model::command::{RouteTarget, SetMembers, SettingChange};
+use crate::model::member_table::{Member, MemberTable};
+use crate::model::settings::Settings;
 
 /// What a node keeps outside the machine.
 #[derive(Debug, Default, PartialEq, Eq)]

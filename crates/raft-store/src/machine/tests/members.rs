@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::machine::Member;
 use crate::model::command::{Refusal, SetMembers};
 use crate::model::ids::ReplicaId;
+use crate::model::member_table::Member;
 use crate::model::state::StateKey;
 
 const NODE: NodeId = NodeId(2);

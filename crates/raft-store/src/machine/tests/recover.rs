@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::machine::Member;
 use crate::model::command::{Lane, Recover};
+use crate::model::member_table::Member;
 
 const OTHER: ShardId = ShardId(2);
 

@@ -6,8 +6,9 @@ use codec::{ClientId, PacketId, ReasonCode, TopicFilter, TopicName, Utf8};
 use session::{Delivery, DropCause, Resend, Subscription};
 
 use super::{RetainedRest, WaitingItem};
-use crate::machine::{MemberTable, Settings};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
+use crate::model::member_table::MemberTable;
+use crate::model::settings::Settings;
 
 /// What follows from applying an entry. Every replica computes it; the node concerned carries it
 /// out.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::field::{node_from_proto, shard_from_proto};
 use super::{EncodingError, proto};
-use crate::machine::{Member, MemberTable};
 use crate::model::command::{Command, Lane, Recover, SetMembers};
 use crate::model::ids::{NodeId, ReplicaId};
+use crate::model::member_table::{Member, MemberTable};
 use crate::model::state::StateRecord;
 
 pub(super) fn admit_to_proto(

@@ -5,8 +5,8 @@ use codec::Utf8;
 
 use super::field::text_error;
 use super::{EncodingError, proto};
-use crate::machine::Setting;
 use crate::model::command::{Command, SettingChange};
+use crate::model::settings::Setting;
 use crate::model::state::StateRecord;
 
 pub(super) fn set_settings_to_proto(changes: &[SettingChange]) -> proto::SetSettings {

@@ -13,8 +13,8 @@ use openraft::{ChangeMembers, Instant as _, Precondition, ServerState};
 use tokio::time::{sleep, timeout};
 
 use super::Shards;
-use crate::machine::Member;
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
+use crate::model::member_table::Member;
 use crate::model::membership::{Members, Progress, Step, next_step};
 use crate::raft::leadership::{HEARD_WITHIN, LAG_MAX};
 use crate::raft::shard::{Shard, members};

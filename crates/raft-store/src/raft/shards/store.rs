@@ -56,7 +56,12 @@ impl Store {
         let identity = Identity::new(&config.cluster_name, log.replica()?.0, provenance);
         let identity = Arc::new(identity);
         let history = LocalHistory::read(Arc::clone(&identity), (&log, &state), config.shards)?;
-        let dialer = Dialer::new(&config, identity);
+        let dialer = Dialer::new(
+            &config.data_dir,
+            &config.peers,
+            config.security.clone(),
+            identity,
+        );
         for (node, address) in history.members().addresses() {
             dialer.add(node, &address);
         }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::EntryPayload;
 
 use super::Lineage;
-use crate::machine::Member;
 use crate::model::batch::ProposerId;
 use crate::model::command::Command;
 use crate::model::encoding::{decode_command, decode_record, encode_key};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
+use crate::model::member_table::Member;
 use crate::model::state::{StateKey, StateRecord};
 use crate::storage::db::{LogDb, StateDb};
 use crate::storage::entry::Proposal;

@@ -17,7 +17,6 @@ use session::{
     StoredMessage, Subscription,
 };
 
-use crate::machine::{Member, MemberTable, Setting};
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{
     self, Acknowledgement, Answers, Command, Connect, Ending, Lane, OutboxItem, OutboxTarget,
@@ -25,6 +24,8 @@ use crate::model::command::{
     SettingChange,
 };
 use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
+use crate::model::member_table::{Member, MemberTable};
+use crate::model::settings::Setting;
 use crate::model::state::{StateKey, StateRecord};
 
 fn utf8() -> impl Strategy<Value = Utf8> {
