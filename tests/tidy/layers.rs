@@ -18,7 +18,7 @@ const TOP: [&str; 9] = [
     "open_files",
 ];
 /// The layers below, from above; those in one row do not know each other.
-const LAYERS: [&[&str]; 10] = [
+const LAYERS: [&[&str]; 11] = [
     &["bridge"],
     &["connection", "admin"],
     &["cluster"],
@@ -26,6 +26,7 @@ const LAYERS: [&[&str]; 10] = [
     &["delivery"],
     &["transport"],
     &["metrics"],
+    &["trace"],
     &["error"],
     &["config"],
     &["base"],

@@ -3,8 +3,11 @@
 pub(crate) mod acl;
 pub(crate) mod bans;
 pub(crate) mod credentials;
+pub(crate) mod http_auth;
+pub(crate) mod jwt;
+pub(crate) mod jwt_signatures;
 pub(crate) mod key_file;
-pub(crate) mod logins;
+pub(crate) mod login_cache;
 pub(crate) mod passwords;
 pub(crate) mod policy;
 pub(crate) mod principal;
@@ -12,11 +15,8 @@ pub(crate) mod refused;
 pub(crate) mod rules;
 pub(crate) mod scram;
 pub(crate) mod scram_file;
-pub(crate) mod service;
-pub(crate) mod signatures;
 pub(crate) mod sys_topics;
 pub(crate) mod throttle;
-pub(crate) mod tokens;
 pub(crate) mod users;
 
 pub(crate) use passwords::hash_password;

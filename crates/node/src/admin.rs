@@ -6,20 +6,22 @@
 //! limits.
 
 mod alerts;
+mod authorization;
 mod backup;
-pub(crate) mod changes;
+mod client_scan;
+mod client_sort;
 mod clients;
+mod cluster;
+pub(crate) mod cluster_events;
 mod comparison;
-mod connection;
+mod config;
 mod cursor;
-mod encryption;
+mod dashboard;
+mod events;
 pub(crate) mod gauges;
-mod guard;
 mod import;
+mod listener;
 mod members;
-mod membership;
-mod order;
-mod page;
 mod probes;
 mod problem;
 mod publish;
@@ -29,15 +31,13 @@ mod retained;
 mod route;
 mod rules;
 mod sessions;
-mod settings;
-mod stream;
 mod subscriptions;
 pub(crate) mod sys_topics;
+mod tls;
 mod token;
-mod trail;
+mod trace;
 mod upgrade;
 mod users;
-mod walk;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,14 +48,14 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::backup::EXPLICIT_CONFIRMATION;
-pub(crate) use self::settings::Reload;
+pub(crate) use self::config::Reload;
 pub(crate) use self::token::Tokens;
 pub(crate) use self::token::digest_in;
 
-use self::connection::{BoundedListener, Remote};
-use self::guard::Guard;
+use self::listener::{BoundedListener, Remote};
+use self::authorization::Guard;
 use self::problem::Problem;
-use self::settings::Reloads;
+use self::config::Reloads;
 use crate::admin::query::Cluster;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Health;
@@ -162,7 +162,7 @@ impl Admin {
             cluster: OnceLock::new(),
             reloads: Reloads::default(),
             has_page: self.has_page,
-            listeners: Arc::new(Semaphore::new(stream::LISTENERS_MAX)),
+            listeners: Arc::new(Semaphore::new(events::LISTENERS_MAX)),
             backups: Arc::new(Semaphore::new(1)),
             stop: stop.clone(),
         });
@@ -192,7 +192,7 @@ impl Serving {
         // Only the first node of a process is shown; there is no second.
         if self.answers.cluster.set(cluster).is_ok() {
             let stop = self.answers.stop.clone();
-            let watch = changes::watch(Arc::clone(broker));
+            let watch = cluster_events::watch(Arc::clone(broker));
             tokio::spawn(async move { stop.run_until_cancelled(watch).await });
             let stop = self.answers.stop.clone();
             let comparison = comparison::run(Arc::clone(&self.answers));

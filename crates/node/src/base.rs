@@ -1,12 +1,10 @@
 //! What knows nothing of a broker: clocks, files, texts.
 
 pub(crate) mod broker_url;
-pub(crate) mod calendar;
 pub(crate) mod clock;
 pub(crate) mod data_dir;
 pub(crate) mod events;
 pub(crate) mod file_watch;
-pub(crate) mod filter;
 pub(crate) mod memory;
 pub(crate) mod pattern;
 pub(crate) mod pem;
@@ -14,5 +12,6 @@ pub(crate) mod proto;
 pub(crate) mod public_key;
 pub(crate) mod text_file;
 pub(crate) mod ticks;
+pub(crate) mod timestamp;
 pub(crate) mod token_bucket;
 pub(crate) mod version;

@@ -7,8 +7,8 @@
 //! Invariant: a publisher's session is never older than the subscriber's whose packet ids it gets. If the
 //! source has forgotten them, the target forgets them, too.
 
-mod link;
-mod passage;
+mod client;
+mod forwarder;
 
 use std::num::NonZeroU16;
 use std::path::Path;
@@ -24,8 +24,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::net::UnixStream;
 use tokio::time::{interval, sleep};
 
-use self::link::Link;
-use self::passage::{Broken, Mapping, Passage, Step};
+use self::client::Link;
+use self::forwarder::{Broken, Mapping, Passage, Step};
 use crate::base::text_file;
 use crate::cluster::broker::Broker;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};

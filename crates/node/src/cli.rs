@@ -2,24 +2,24 @@
 
 mod api;
 mod backup;
-mod carry_out;
 mod check;
 mod compare;
 mod config;
 mod drain;
+mod execute;
 mod hash_password;
 mod import;
 mod list;
 mod members;
+mod monitor;
 mod mqtt;
-mod observe;
+mod output;
 mod recover;
 mod retained;
 mod rules;
 mod run;
 mod sessions;
 mod status;
-mod table;
 mod tls;
 mod trace;
 mod trust;
@@ -34,7 +34,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(crate) use self::backup::{BackupArguments, backup};
-pub use self::carry_out::main;
+pub use self::execute::main;
 pub(crate) use self::check::{CheckArguments, check};
 pub(crate) use self::compare::{CompareArguments, compare};
 pub(crate) use self::config::{ConfigArguments, config};
@@ -43,7 +43,7 @@ pub(crate) use self::hash_password::{HashPasswordArguments, hash_password};
 pub(crate) use self::import::{ImportArguments, import};
 pub(crate) use self::members::{MembersArguments, members};
 pub(crate) use self::mqtt::{PublishArguments, SubscribeArguments, publish, subscribe};
-pub(crate) use self::observe::{
+pub(crate) use self::monitor::{
     AlertsArguments, EventsArguments, LogArguments, alerts, events, log,
 };
 pub(crate) use self::recover::{RecoverArguments, recover};

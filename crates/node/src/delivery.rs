@@ -3,22 +3,22 @@
 
 pub(crate) mod backlog;
 pub(crate) mod budget;
+pub(crate) mod connect_order;
+pub(crate) mod connection_status;
 pub(crate) mod delayed_acks;
-pub(crate) mod ends;
-pub(crate) mod facts;
 pub(crate) mod former_wills;
 pub(crate) mod incarnation;
-pub(crate) mod link;
-pub(crate) mod links;
 pub(crate) mod mail;
 pub(crate) mod mailbox;
+pub(crate) mod peer_stream;
+pub(crate) mod peer_streams;
 pub(crate) mod pressure;
 pub(crate) mod received;
+pub(crate) mod recent_disconnects;
 pub(crate) mod registry;
 pub(crate) mod routes;
 pub(crate) mod seen;
 pub(crate) mod shared;
 pub(crate) mod shared_choice;
 pub(crate) mod shared_in_flight;
-pub(crate) mod turns;
 pub(crate) mod waiter;

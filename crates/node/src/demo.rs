@@ -4,9 +4,9 @@
 //! live in process groups of their own, so that Ctrl-C reaches only the demo, which stops them in
 //! order; each watches a pipe from the demo, so that none outlives it, even after kill -9.
 
+mod instructions;
 mod layout;
 mod probe;
-mod text;
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -39,7 +39,7 @@ pub(crate) async fn run(arguments: &DemoArguments) -> Result<(), StartError> {
     let (dir, scratch) = folder(arguments)?;
     let layout = Layout::prepare(arguments, &dir)?;
     layout.check_ports()?;
-    say(&text::starting(&layout));
+    say(&instructions::starting(&layout));
     let mut nodes = Nodes::start(&layout)?;
     let outcome = nodes.run(&mut signals).await;
     nodes.stop().await;
@@ -127,7 +127,7 @@ impl Nodes {
             },
             event = self.events.recv() => return Err(self.died_early(event)),
         }
-        say(&text::ready(
+        say(&instructions::ready(
             &self.nodes,
             &self.process_ids,
             started.elapsed(),
@@ -150,12 +150,12 @@ impl Nodes {
                     *process_id = None;
                 }
                 if let Some(node) = self.nodes.get(*node) {
-                    say(&text::ended(node, *status));
+                    say(&instructions::ended(node, *status));
                 }
             }
             Event::Back { node } => {
                 if let Some(node) = self.nodes.get(*node) {
-                    say(&text::back(node));
+                    say(&instructions::back(node));
                 }
             }
         }

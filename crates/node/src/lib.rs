@@ -20,6 +20,7 @@ mod open_files;
 mod reload;
 mod server;
 mod signals;
+mod trace;
 mod transport;
 
 use std::pin::pin;
@@ -34,7 +35,7 @@ use crate::admin::Admin;
 use crate::base::data_dir::{DataDir, Identity};
 use crate::base::file_watch::FileWatch;
 use crate::cluster::health::{Check, Health};
-use crate::cluster::{REMIND_EVERY, entrance};
+use crate::cluster::{REMIND_EVERY, join};
 use crate::config::value::Origin;
 use crate::config::{Config, Loaded};
 use crate::error::StartError;
@@ -66,7 +67,7 @@ pub(crate) async fn run(
     let mut signals = StopSignals::install(Hangup::Reloads)?;
     let credentials = CredentialFiles::watch(&config);
     open_files::raise_limit(&config);
-    listener::reach::warn_if_unreachable(&config);
+    listener::container::warn_if_unreachable(&config);
     let exporter = Exporter::install()?;
     config.cluster.adopts_shards = entries
         .iter()
@@ -174,7 +175,7 @@ async fn stay_idle(health: &Health, reason: &str, signals: &mut StopSignals) {
     health.started();
     tell_systemd(NotifyState::Ready);
     loop {
-        entrance::report(Idle::StaysOut, reason);
+        join::report(Idle::StaysOut, reason);
         if timeout(REMIND_EVERY, signals.any()).await.is_ok() {
             return;
         }

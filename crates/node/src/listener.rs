@@ -1,6 +1,6 @@
 //! Accept loops: one per listener.
 
-pub(crate) mod reach;
+pub(crate) mod container;
 mod socket;
 
 use std::net::{Ipv4Addr, SocketAddr};

@@ -21,7 +21,6 @@ mod names;
 mod process;
 pub(crate) mod sums;
 mod table;
-pub(crate) mod trail;
 
 pub(crate) use self::metric::MetricType;
 pub(crate) use self::names::*;

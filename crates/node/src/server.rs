@@ -24,7 +24,7 @@ pub(crate) use self::store::configured_store;
 use self::store::open_store;
 use crate::access::AccessPolicy;
 use crate::access::key_file;
-use crate::access::logins::Logins;
+use crate::access::login_cache::Logins;
 use crate::admin::gauges;
 use crate::admin::query::QueryService;
 use crate::admin::sys_topics;
@@ -36,20 +36,20 @@ use crate::cluster::broker::Broker;
 use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
-use crate::cluster::entrance::Entrance;
 use crate::cluster::epochs::{Epochs, note_epochs};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::heartbeat;
 use crate::cluster::histories::{self, Histories};
 use crate::cluster::incarnations;
+use crate::cluster::join::Entrance;
 use crate::cluster::last_heard::LastHeard;
 use crate::cluster::leader_duties;
 use crate::cluster::lease::Lease;
-use crate::cluster::lookout;
 use crate::cluster::members as membership;
 use crate::cluster::outbox;
 use crate::cluster::overload::Overload;
 use crate::cluster::partitions::{self, Partitions};
+use crate::cluster::peer_probe;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::peers::PeerService;
 use crate::cluster::reachability::Reachability;
@@ -64,7 +64,8 @@ use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::identity_of;
 use crate::listener::{Listener, listen};
-use crate::metrics::{history, trail};
+use crate::metrics::history;
+use crate::trace;
 use crate::transport::{TlsStore, trust};
 
 /// A collector of spans that takes longer gets no more of that batch.
@@ -267,7 +268,8 @@ impl Server {
                     tracing::error!(%error, "the cluster port stopped");
                 }
             });
-            self.tasks.spawn(lookout::look_for_twin(Arc::clone(broker)));
+            self.tasks
+                .spawn(peer_probe::look_for_twin(Arc::clone(broker)));
         }
         self.tasks.spawn(membership::follow(Arc::clone(broker)));
         self.tasks.spawn(membership::run(Arc::clone(broker)));
@@ -291,7 +293,7 @@ impl Server {
             let (otlp, node) = (broker.config.otlp.clone(), broker.config.node.name.clone());
             let trusted = ("SSL_CERT_FILE", None);
             match trust::http_agent(&otlp.endpoint, trusted, SPANS_TAKEN_WITHIN) {
-                Ok(agent) => drop(self.tasks.spawn(trail::export(agent, otlp, node))),
+                Ok(agent) => drop(self.tasks.spawn(trace::export(agent, otlp, node))),
                 Err(error) => tracing::error!(%error, "no spans are exported"),
             }
         }

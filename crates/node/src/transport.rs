@@ -8,7 +8,7 @@ pub(crate) mod dial;
 mod frames;
 mod origin;
 mod proxy;
-mod spoken;
+mod sniff;
 mod stream;
 mod tls;
 pub(crate) mod trust;
@@ -29,7 +29,7 @@ use crate::metrics::causes::RejectCause;
 
 pub(crate) use certificate::key_of_certificate;
 pub(crate) use origin::Origin;
-pub(crate) use spoken::Spoken;
+pub(crate) use sniff::Spoken;
 pub(crate) use stream::{Reader, Transport, Writer};
 pub(crate) use tls::{CheckedCertificates, ListenerCertificate, TlsStore, check_certificates};
 use websocket::WebSocket;

@@ -44,6 +44,7 @@
 //! No clock, no thread, no hash order.
 
 mod compact_map;
+mod filter_sets;
 mod overlap;
 mod retained;
 mod route_table;
@@ -52,6 +53,7 @@ mod shared;
 mod strategy;
 mod trie;
 
+pub use filter_sets::{covers, overlap};
 pub use overlap::Match;
 pub use retained::{Page, RetainedTree};
 pub use route_table::RouteTable;

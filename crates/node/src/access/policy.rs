@@ -7,13 +7,13 @@ use std::sync::Arc;
 use raft_store::Settings;
 
 use crate::access::bans::Bans;
+use crate::access::http_auth::LoginService;
+use crate::access::jwt::Tokens;
 use crate::access::passwords::Passwords;
 use crate::access::refused::Refused;
 use crate::access::rules;
 use crate::access::scram::Scram;
 use crate::access::scram_file::ScramUsers;
-use crate::access::service::LoginService;
-use crate::access::tokens::Tokens;
 use crate::access::users::Users;
 use crate::config::{AclRule, AnonymousAccess, AuthConfig};
 use crate::error::StartError;

@@ -9,8 +9,8 @@ use raft_store::NodeId;
 use serde_json::{Value, json};
 
 use super::Answers;
+use super::cluster::{Nodes, silent};
 use super::comparison::copies;
-use super::members::{Nodes, silent};
 use super::problem::{Problem, ok};
 use super::request::{NoParams, Params};
 use crate::admin::query::Cluster;

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Answers;
-use super::members::NoBody;
+use super::cluster::NoBody;
 use super::problem::{Problem, ok};
 use super::request::{Json, NoParams, Params};
 use crate::cluster::broker::Broker;

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Answers;
+use super::client_scan::Walk;
+use super::client_sort::Order;
 use super::cursor;
-use super::order::Order;
 use super::problem::{Problem, ok};
 use super::request::{Name, NoParams, Params, limit};
-use super::walk::Walk;
 use crate::admin::query::{Cluster, Connections};
-use crate::base::calendar::rfc_3339;
 use crate::base::pattern::is_like;
 use crate::base::proto::query::Connection;
+use crate::base::timestamp::rfc_3339;
 use crate::metrics::count::losses;
 
 /// Clients that one request looks at; with a filter that fits few, the page is short and has a

@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Answers;
-use super::members::{NoBody, Nodes};
+use super::cluster::{NoBody, Nodes};
 use super::problem::{Problem, ok};
 use super::request::{Json, NoParams, Params};
-use crate::admin::membership::problem;
+use crate::admin::members::problem;
 use crate::admin::query::Cluster;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;

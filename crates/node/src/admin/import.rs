@@ -70,7 +70,7 @@ pub(super) async fn session(
     let import = checked(name.client_id()?, body, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     let required = broker.require_version(WITH_SETTINGS, "importing sessions");
-    required.await.map_err(super::membership::problem)?;
+    required.await.map_err(super::members::problem)?;
     let shard = broker.shard_of(&import.client_id);
     let answer = ask(&local, shard, &Command::ImportSession(Box::new(import))).await?;
     let created = answer == Answer::Done;

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Answers;
 use super::problem::json_answer;
-use crate::base::calendar::rfc_3339;
+use crate::base::timestamp::rfc_3339;
 use crate::base::version;
 
 pub(super) async fn live(State(answers): State<Arc<Answers>>) -> Response {

@@ -22,12 +22,12 @@ use crate::base::proto::query::{
     TrailRequest, TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
-use crate::delivery::ends;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
+use crate::delivery::recent_disconnects;
 use crate::metrics::count::losses;
 use crate::metrics::history;
-use crate::metrics::trail::{self, Trail};
+use crate::trace::{self, Trail};
 
 pub(crate) use cluster::{Cluster, Connections, Unreachable};
 pub(crate) use node::of_this_node;
@@ -65,7 +65,7 @@ fn document(broker: &Broker, history: bool) -> serde_json::Value {
 /// The steps that this node has noted.
 fn steps(broker: &Broker, request: &TrailRequest) -> Vec<TrailStep> {
     let trail = Trail::find(&broker.settings(), &request.id);
-    trail.map_or_else(Vec::new, |trail| trail::steps(&trail, &request.messages))
+    trail.map_or_else(Vec::new, |trail| trace::steps(&trail, &request.messages))
 }
 
 #[tonic::async_trait]
@@ -121,7 +121,7 @@ impl Query for QueryService {
     async fn ended(&self, request: Request<EndedRequest>) -> Result<Response<EndedReply>, Status> {
         let EndedRequest { cluster, client_id } = request.into_inner();
         self.admit(&cluster)?;
-        let end = ends::of_client(&client_id);
+        let end = recent_disconnects::of_client(&client_id);
         Ok(Response::new(EndedReply { end }))
     }
 

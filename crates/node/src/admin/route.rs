@@ -9,12 +9,12 @@ use axum::http::{Method, StatusCode};
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
 
-use super::guard::{Access, Gate, guard};
+use super::authorization::{Access, Gate, guard};
 use super::problem::Problem;
 use super::token::Role;
 use super::{
-    Answers, alerts, backup, clients, comparison, import, members, membership, page, probes,
-    publish, retained, rules, sessions, settings, stream, subscriptions, trail, users,
+    Answers, alerts, backup, clients, cluster, comparison, config, dashboard, events, import,
+    members, probes, publish, retained, rules, sessions, subscriptions, trace, users,
 };
 
 type State = Arc<Answers>;
@@ -88,14 +88,14 @@ fn routes() -> Vec<Route> {
 
 fn reading() -> Vec<Route> {
     vec![
-        get("/api/v1/me", page::me),
-        get("/api/v1/cluster", members::cluster),
-        get("/api/v1/shards", members::shards),
-        get("/api/v1/nodes/{id}", members::node),
-        get("/api/v1/nodes/{id}/history", members::counted_lately),
+        get("/api/v1/me", dashboard::me),
+        get("/api/v1/cluster", cluster::cluster),
+        get("/api/v1/shards", cluster::shards),
+        get("/api/v1/nodes/{id}", cluster::node),
+        get("/api/v1/nodes/{id}/history", cluster::counted_lately),
         get(
             "/api/v1/nodes/{id}/quorum-critical",
-            members::quorum_critical,
+            cluster::quorum_critical,
         ),
         get("/api/v1/clients", clients::list),
         get("/api/v1/clients/{id}", clients::one),
@@ -112,45 +112,45 @@ fn reading() -> Vec<Route> {
         get("/api/v1/retained/{topic}", retained::one),
         get("/api/v1/users", users::list),
         get("/api/v1/rules", rules::list),
-        get("/api/v1/trace/{id}", trail::show),
-        get("/api/v1/events", stream::events),
+        get("/api/v1/trace/{id}", trace::show),
+        get("/api/v1/events", events::events),
         get("/api/v1/alerts", alerts::list),
-        administer(&Method::GET, "/api/v1/config", settings::show),
+        administer(&Method::GET, "/api/v1/config", config::show),
     ]
 }
 
 fn changing() -> Vec<Route> {
     let (post, delete, put) = (&Method::POST, &Method::DELETE, &Method::PUT);
     vec![
-        operate(post, "/api/v1/cluster/leaders/transfer", members::transfer),
-        operate(post, "/api/v1/cluster/leaders/balance", members::balance),
+        operate(post, "/api/v1/cluster/leaders/transfer", cluster::transfer),
+        operate(post, "/api/v1/cluster/leaders/balance", cluster::balance),
         operate(post, "/api/v1/shards/compare", comparison::compare),
         administer(
             post,
             "/api/v1/cluster/upgrade/finalize",
             super::upgrade::finalize,
         ),
-        administer(post, "/api/v1/cluster/members", membership::add),
-        administer(delete, "/api/v1/cluster/members/{id}", membership::remove),
+        administer(post, "/api/v1/cluster/members", members::add),
+        administer(delete, "/api/v1/cluster/members/{id}", members::remove),
         administer(post, "/api/v1/backup", backup::backup),
         administer(post, "/api/v1/backup/confirm", backup::confirm),
         administer(post, "/api/v1/users", users::add),
         administer(put, "/api/v1/users/{name}", users::change),
         administer(delete, "/api/v1/users/{name}", users::remove),
         administer(put, "/api/v1/rules", rules::replace),
-        operate(post, "/api/v1/nodes/{id}/drain", members::drain),
-        operate(post, "/api/v1/nodes/{id}/undrain", members::undrain),
+        operate(post, "/api/v1/nodes/{id}/drain", cluster::drain),
+        operate(post, "/api/v1/nodes/{id}/undrain", cluster::undrain),
         operate(delete, "/api/v1/clients/{id}", clients::kick),
         administer(put, "/api/v1/sessions/{id}", import::session),
         administer(delete, "/api/v1/sessions/{id}", sessions::purge),
         operate(delete, "/api/v1/retained", retained::clear_matching),
         operate(delete, "/api/v1/retained/{topic}", retained::clear_one),
         operate(post, "/api/v1/publish", publish::publish),
-        operate(post, "/api/v1/trace", trail::start),
-        operate(delete, "/api/v1/trace/{id}", trail::stop),
-        operate(post, "/api/v1/tls/reload", settings::reload_tls),
-        operate(post, "/api/v1/config/reload", settings::reload_config),
-        administer(put, "/api/v1/log/level", settings::set_level),
+        operate(post, "/api/v1/trace", trace::start),
+        operate(delete, "/api/v1/trace/{id}", trace::stop),
+        operate(post, "/api/v1/tls/reload", config::reload_tls),
+        operate(post, "/api/v1/config/reload", config::reload_config),
+        administer(put, "/api/v1/log/level", config::set_level),
     ]
 }
 
@@ -170,8 +170,8 @@ pub(super) fn router(answers: &Arc<Answers>) -> Router {
     }
     if answers.has_page {
         router = router
-            .route("/", axum::routing::get(page::index))
-            .route("/page/{name}", axum::routing::get(page::file));
+            .route("/", axum::routing::get(dashboard::index))
+            .route("/page/{name}", axum::routing::get(dashboard::file));
     }
     router
         .fallback(|| async { Problem::not_found("there is no such route") })

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Answers;
-use super::membership::problem;
+use super::members::problem;
 use super::problem::{Problem, ok};
 use super::request::{NoParams, Params, read_json};
 use crate::access::rules;

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Answers;
+use super::client_scan::Walk;
 use super::clients::{find, incomplete};
 use super::cursor;
 use super::problem::{Problem, ok};
 use super::request::{Name, NoParams, Params, limit};
 use super::retained::qos_number;
-use super::walk::Walk;
 use crate::admin::query::{Cluster, Connections};
 use crate::base::pattern::is_like;
 use crate::base::proto::query::Subscription;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Answers;
-use super::membership::problem;
+use super::members::problem;
 use super::problem::{Problem, ok};
 use super::request::{Json, NoParams, Params};
 use crate::cluster::upgrade;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::Answers;
 use super::cursor;
-use super::membership::problem;
+use super::members::problem;
 use super::problem::{Problem, json_answer, ok};
 use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use crate::access::passwords::Stored;

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
-use crate::base::calendar::rfc_3339;
+use crate::base::timestamp::rfc_3339;
 
 /// Events that a slow listener may be behind.
 const BEHIND_MAX: usize = 256;

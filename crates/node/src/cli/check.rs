@@ -7,7 +7,7 @@ use raft_store::NodeId;
 use raft_store::storage::db::Owner;
 use serde_json::{Value, json};
 
-use super::table::{bytes, cell, table};
+use super::output::{bytes, cell, table};
 use super::{AnswerFormat, example, say};
 use crate::base::data_dir::DataDir;
 use crate::error::StartError;

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiArguments};
-use super::table::{cell, table};
+use super::output::{cell, table};
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;
 

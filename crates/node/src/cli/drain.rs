@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiArguments, carried_out};
-use super::table::cell;
+use super::output::cell;
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;
 

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use serde_json::Value;
 
 use super::api::{ApiArguments, Listed};
-use super::table::table;
+use super::output::table;
 use super::{AnswerFormat, say};
 use crate::error::StartError;
 

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiArguments};
-use super::table::cell;
+use super::output::cell;
 use super::{AnswerFormat, example, say, status};
 use crate::error::StartError;
 

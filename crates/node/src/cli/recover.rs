@@ -8,8 +8,8 @@ use raft_store::transport::local_history::Relation;
 use raft_store::{Introduction, NodeId, Recovered, Store, StoreConfig};
 use serde_json::{Value, json};
 
+use super::output::{cell, table};
 use super::run::SourceArguments;
-use super::table::{cell, table};
 use super::{AnswerFormat, example, say};
 use crate::base::data_dir::DataDir;
 use crate::cluster::listed;

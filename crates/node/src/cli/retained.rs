@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::api::{ApiArguments, escaped, query};
 use super::list::{List, ListArguments};
-use super::table::cell;
+use super::output::cell;
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;
 

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiArguments};
-use super::table::{cell, table};
+use super::output::{cell, table};
 use super::users::{tell, words};
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::api::{ApiArguments, escaped};
 use super::list::{List, ListArguments, SortBy};
-use super::table::{cell, table};
+use super::output::{cell, table};
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;
 

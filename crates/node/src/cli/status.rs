@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiArguments};
-use super::table::{bytes, cell, table};
+use super::output::{bytes, cell, table};
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;
 

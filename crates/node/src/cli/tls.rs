@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::ApiArguments;
+use super::output::table;
 use super::run::SourceArguments;
-use super::table::table;
 use super::{AnswerFormat, example, say};
-use crate::base::calendar::rfc_3339;
+use crate::base::timestamp::rfc_3339;
 use crate::error::StartError;
 use crate::transport::{CheckedCertificates, check_certificates};
 

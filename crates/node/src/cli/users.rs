@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::api::{Api, ApiArguments, escaped};
 use super::hash_password::password;
 use super::list::{List, ListArguments};
-use super::table::cell;
+use super::output::cell;
 use super::{AnswerFormat, example, say};
 use crate::access::hash_password;
 use crate::access::passwords::lines_of;

@@ -12,7 +12,7 @@ use raft_store::{
 use tokio::sync::watch;
 
 use crate::access::AccessPolicy;
-use crate::access::logins::Logins;
+use crate::access::login_cache::Logins;
 use crate::cluster::disk::Disk;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;

@@ -31,7 +31,7 @@ use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
-use crate::metrics::trail;
+use crate::trace;
 
 /// Brings effects to their receivers.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl Dispatch {
 
     /// Puts in force what the cluster keeps now: users, rules, and the messages that are looked for.
     pub(crate) fn set_settings(&self, settings: &Arc<Settings>) {
-        trail::look_for(settings);
+        trace::look_for(settings);
         self.access.send_modify(|access| {
             *access = Arc::new(access.with_settings(settings));
         });

@@ -16,8 +16,8 @@ use self::verdict::{Foreign, Observations, Phase};
 use super::{Reminder, listed};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::entrance::{self, date};
 use crate::cluster::health::Check;
+use crate::cluster::join::{self, date};
 use crate::metrics::HISTORY_CONFLICTS;
 use crate::metrics::count::{self, Idle};
 
@@ -234,7 +234,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         if let Some(Exclusion { reason, .. }) = exclusion {
             broker.health.fail(Check::Membership, &reason);
             if of_exclusion.is_due() {
-                entrance::report(Idle::StaysOut, &reason);
+                join::report(Idle::StaysOut, &reason);
             }
         } else if was_excluded {
             of_exclusion = Reminder::default();

@@ -26,7 +26,7 @@ use crate::cluster::drain::Stage;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::upgrade::WITH_CLUSTER_ID;
 use crate::cluster::visibility::members_seen;
-use crate::cluster::{heartbeat, lookout};
+use crate::cluster::{heartbeat, peer_probe};
 use crate::delivery::seen::Seen;
 
 /// How often a node looks what is to be done for a change of the members.
@@ -62,7 +62,7 @@ pub(crate) async fn follow(broker: Arc<Broker>) {
         }
         for peer in sought {
             let task =
-                || AbortOnDropHandle::new(tokio::spawn(lookout::run(Arc::clone(&broker), peer)));
+                || AbortOnDropHandle::new(tokio::spawn(peer_probe::run(Arc::clone(&broker), peer)));
             lookouts.entry(peer).or_insert_with(task);
         }
         // The sender lives as long as the broker.

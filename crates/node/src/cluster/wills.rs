@@ -14,7 +14,6 @@ use raft_store::{
 };
 use tokio::time::{sleep, timeout_at};
 
-use crate::base::filter::covers;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -22,6 +21,7 @@ use crate::delivery::shared_choice::{Place, SharedRoute};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
+use router::covers;
 
 /// How often a leader looks for wills whose delay is over. Those that are due without one it sees
 /// at once.

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::error::Problem;
-use super::nearest::nearest;
+use super::suggest::nearest;
 use super::units::{parse_duration, parse_size, show_duration, show_size};
 use super::value::{Kind, Origin, Table, Value, parse_inline, quote};
 

@@ -12,7 +12,7 @@ use crate::access::acl::Rights;
 use crate::cluster::broker::Broker;
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Identity;
-use crate::delivery::facts::ConnectionFacts;
+use crate::delivery::connection_status::ConnectionFacts;
 use crate::delivery::incarnation::{LocalIncarnation, fence};
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;

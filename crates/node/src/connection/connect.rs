@@ -11,16 +11,16 @@ use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::admission::{Admitted, check_will, live_limits};
-use crate::connection::arrival::{Arrival, UNAVAILABLE};
 use crate::connection::client::Client;
+use crate::connection::connect_wait::{Arrival, UNAVAILABLE};
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Failure;
 use crate::connection::former_wills;
 use crate::connection::login::{self, Login};
 use crate::connection::negotiated::{Negotiated, assigned_client_id};
-use crate::connection::reason;
+use crate::connection::reason_string;
 use crate::connection::refusal::{refuse, refuse_malformed};
-use crate::connection::session_place::{HostedSession, SessionPlace};
+use crate::connection::session_store::{HostedSession, SessionPlace};
 use crate::connection::wire::Wire;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -197,7 +197,7 @@ async fn open(
         rights,
         will_topic: will_topic(connect),
         identity: negotiated.identity(),
-        wants_reasons: reason::wants_reasons(connect),
+        wants_reasons: reason_string::wants_reasons(connect),
         shard,
         holder,
         epoch: opened.epoch,

@@ -13,12 +13,12 @@ use session::{Body, Delivery, DropCause, Input, Output, Resend, StoredMessage, S
 
 use crate::base::clock;
 use crate::connection::Connection;
+use crate::connection::drain::Leaving;
 use crate::connection::end::End;
-use crate::connection::leaving::Leaving;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
-use crate::metrics::trail;
+use crate::trace;
 
 /// Room for a session's outputs that is kept although it is empty.
 const OUTPUTS_KEPT_MAX: usize = 32;
@@ -326,7 +326,7 @@ impl Connection {
         self.outbound_aliases.sent(&message.topic, topic_form);
         let is_repeated = transmission == Transmission::Repeated;
         let client_id = self.client.client_id.as_str();
-        trail::sent(client_id, packet_id, message, is_repeated);
+        trace::sent(client_id, packet_id, message, is_repeated);
         if let Some(packet_id) = packet_id {
             self.owed.sent(packet_id, qos, is_repeated);
         }
@@ -380,7 +380,7 @@ impl Connection {
 
     /// To the shard with what else waits, or to the session here.
     fn acknowledge(&mut self, acknowledgement: Acknowledgement) -> Result<(), End> {
-        trail::taken(self.client.client_id.as_str(), acknowledgement);
+        trace::taken(self.client.client_id.as_str(), acknowledgement);
         match &mut self.place {
             SessionPlace::Hosted(hosted) => {
                 hosted.acknowledgements.push(acknowledgement);

@@ -10,7 +10,7 @@ use crate::access::policy::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::access::scram::{self, Exchange, Step};
 use crate::cluster::broker::Broker;
-use crate::connection::reason::Audience;
+use crate::connection::reason_string::Audience;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 

@@ -5,7 +5,7 @@ use raft_store::{Refusal, Response};
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::retained::Barrier;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::connection::shared_member::return_mail;
 use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mail;

@@ -16,13 +16,13 @@ use codec::{Connect, Utf8};
 use tokio::time::{Instant, timeout};
 
 use crate::access::credentials::Fingerprint;
+use crate::access::http_auth::{LoginService, Question};
+use crate::access::jwt;
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
 use crate::access::refused::Refused;
 use crate::access::scram;
-use crate::access::service::{LoginService, Question};
 use crate::access::throttle::Device;
-use crate::access::tokens;
 use crate::cluster::broker::Broker;
 use crate::connection::enhanced_auth::{self, Failure, Proof};
 use crate::connection::keep_alive::NO_DEADLINE;
@@ -65,7 +65,7 @@ pub(super) fn method(
     let shows_something = claimed(connect).is_some() || connect.password.is_some();
     if shows_something && policy.checks_passwords() {
         let password = connect.password.as_deref().unwrap_or_default();
-        let is_token = policy.tokens.is_some() && tokens::is_token(password);
+        let is_token = policy.tokens.is_some() && jwt::is_token(password);
         return Ok(if is_token {
             LoginMethod::Token
         } else {

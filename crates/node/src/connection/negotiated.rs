@@ -16,7 +16,7 @@ use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::connection::admission::keep_alive;
 use crate::connection::enhanced_auth::{Identity, Proof};
-use crate::connection::reason::{self, Audience};
+use crate::connection::reason_string::{self, Audience};
 use crate::metrics::causes::RejectCause;
 
 /// The parameters of a connection: what CONNECT asks for, within what this node's configuration
@@ -70,7 +70,7 @@ impl Negotiated {
             session_expiry_interval_s,
             keep_alive_s: keep_alive(connect, config.mqtt.keep_alive_max_s),
             receive_maximum: connect.receive_maximum.map_or(u16::MAX, NonZeroU16::get),
-            packet_bytes_max: reason::packet_bytes_max(connect),
+            packet_bytes_max: reason_string::packet_bytes_max(connect),
             limits: broker.limits().of_session(config.mqtt.receive_maximum, v5),
             proof: None,
         };

@@ -7,7 +7,7 @@
 use raft_store::{Machine, OutboxMarks};
 
 use crate::connection::Connection;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 
 /// Messages of the client's earlier connections that a QoS 2 PUBLISH could overtake.
 #[derive(Debug)]

@@ -11,11 +11,11 @@ use crate::base::clock;
 use crate::config::Config;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::delivery::shared::ShareResult;
 use crate::metrics::causes::LossCause;
-use crate::metrics::trail;
 use crate::metrics::{count, sums};
+use crate::trace;
 
 /// Bytes of PUBLISHes that one connection may have under way, before it is not read. What a slow
 /// subscriber gets on top of its mark is bounded by it.
@@ -276,7 +276,7 @@ impl Connection {
                 (None, false) => ReasonCode::NoMatchingSubscribers,
             };
             let told = || format!("{reason_code:?}");
-            trail::answered(self.client.client_id.as_str(), publish.packet_id, told);
+            trace::answered(self.client.client_id.as_str(), publish.packet_id, told);
             let ack = Ack::new(publish.packet_id, self.for_version(reason_code));
             let packet = match publish.qos {
                 Qos::ExactlyOnce => Packet::Pubrec(ack),

@@ -13,7 +13,7 @@ use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::pending::PendingPublish;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::delivery::delayed_acks::Hold;
 use crate::delivery::incarnation::Destination;
 use crate::delivery::registry::LiveMessage;
@@ -23,7 +23,7 @@ use crate::delivery::shared_choice::{Place, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
-use crate::metrics::trail;
+use crate::trace;
 
 impl Connection {
     /// One PUBLISH: to every shard and node that may have a subscriber, and to one member of each
@@ -57,7 +57,7 @@ impl Connection {
             self.turn_down(packet_id, message.qos, &message.topic, refusal);
             return Ok(());
         }
-        trail::received(self.client.client_id.as_str(), packet_id, &message);
+        trace::received(self.client.client_id.as_str(), packet_id, &message);
         if self.has_no_room_for(message.qos, message.retain) {
             return self.refuse_for_want_of_room(packet_id, &message);
         }
@@ -362,7 +362,7 @@ impl Connection {
                 let tells = self.broker.tells_of_full_queues();
                 if let Some(publish) = self.publishes.find(tag) {
                     let stored = || format!("log entry {index}, for {matched} sessions");
-                    trail::stored(client_id, publish.packet_id, stored);
+                    trace::stored(client_id, publish.packet_id, stored);
                     publish.answered();
                     publish.matched |= *matched > 0;
                     if *rejected {
@@ -374,7 +374,7 @@ impl Connection {
             Response::Received { .. } => {
                 if let Some(publish) = self.publishes.find(tag) {
                     let stored = || format!("log entry {index}, on its way to all shards");
-                    trail::stored(client_id, publish.packet_id, stored);
+                    trace::stored(client_id, publish.packet_id, stored);
                     publish.answered();
                 }
                 Ok(())

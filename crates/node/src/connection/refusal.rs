@@ -5,7 +5,7 @@ use codec::{Connack, Connect, DecodeError, Packet, ProtocolVersion, ReasonCode};
 use crate::access::refused::Refused;
 use crate::connection::Connection;
 use crate::connection::login;
-use crate::connection::reason::Audience;
+use crate::connection::reason_string::Audience;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;

@@ -27,7 +27,7 @@ use crate::base::clock;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::end::End;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;

@@ -9,7 +9,7 @@ use crate::base::clock;
 use crate::base::proto::SharedOutcomeKind;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, SharedDelivery};
 use crate::delivery::shared::SharedOrigin;

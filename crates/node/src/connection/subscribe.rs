@@ -19,9 +19,9 @@ use crate::base::clock;
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::reason;
+use crate::connection::reason_string;
 use crate::connection::retained::Wanted;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::delivery::seen::Change;
 use crate::metrics::count::{self, AclAction};
 
@@ -383,7 +383,7 @@ impl Connection {
     }
 
     fn send_suback(&mut self, packet_id: PacketId, reason_codes: Vec<ReasonCode>) {
-        let text = reason::of_subscribe(&reason_codes);
+        let text = reason_string::of_subscribe(&reason_codes);
         let suback = Suback {
             packet_id,
             reason_string: None,

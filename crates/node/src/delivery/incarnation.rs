@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{Announcement, AnnouncementSnapshot, NodeFence};
 use crate::delivery::former_wills::FormerWills;
-use crate::delivery::links::Links;
+use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
 use crate::delivery::seen::AwaitingSeen;

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use crate::delivery::backlog::{Backlog, Flow, LiveLimits};
 use crate::delivery::budget::{Share, cost};
+use crate::delivery::connection_status::Traffic;
 use crate::delivery::delayed_acks::Hold;
-use crate::delivery::facts::Traffic;
 use crate::delivery::pressure::Pressure;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;

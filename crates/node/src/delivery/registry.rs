@@ -12,10 +12,10 @@ use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
 use crate::delivery::budget::{Budget, LARGE_BYTES};
-use crate::delivery::facts::ConnectionFacts;
+use crate::delivery::connect_order::Turns;
+use crate::delivery::connection_status::ConnectionFacts;
 use crate::delivery::mailbox::{LiveOutcome, Mailbox, SharedDelivery};
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
-use crate::delivery::turns::Turns;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
 

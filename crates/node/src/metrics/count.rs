@@ -27,12 +27,12 @@ use crate::metrics::{
 };
 
 pub(crate) mod bridges;
-mod copies;
 mod durations;
+mod integrity;
 pub(crate) mod losses;
 
-pub(crate) use copies::{backed_up, compared, expect_rare_events};
 pub(crate) use durations::acknowledged;
+pub(crate) use integrity::{backed_up, compared, expect_rare_events};
 
 fn label(qos: Qos) -> &'static str {
     match qos {

@@ -3,8 +3,8 @@
 use codec::{TopicFilter, TopicName};
 
 use super::{Rule, Subject, compile};
-use crate::base::filter::{covers, overlap};
 use crate::config::{AclRule, Actions, Permission};
+use router::{covers, overlap};
 
 /// What one connection may do, for as long as the rules are the same.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use crate::base::proto::query::{
     TrailRequest, TrailStep, TransferRequest, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
-use crate::delivery::ends;
+use crate::delivery::recent_disconnects;
 
 /// A peer that takes longer counts as not answering.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -136,7 +136,7 @@ impl Cluster {
         let members = self.broker.members();
         let asked = members.members.keys().map(|node| async move {
             let end = if *node == self.broker.node {
-                ends::of_client(client_id)
+                recent_disconnects::of_client(client_id)
             } else {
                 let mut peer = self.peer(*node).ok()?;
                 let request = EndedRequest {

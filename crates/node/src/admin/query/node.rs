@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 use raft_store::ShardStatus;
 use serde_json::{Value, json};
 
-use crate::base::calendar::rfc_3339;
 use crate::base::clock;
 use crate::base::memory;
+use crate::base::timestamp::rfc_3339;
 use crate::base::version;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::MEMBERSHIP;

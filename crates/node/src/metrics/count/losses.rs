@@ -11,10 +11,10 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::base::calendar::rfc_3339;
 use crate::base::proto::query::Losses;
+use crate::base::timestamp::rfc_3339;
 use crate::metrics::causes::LossCause;
-use crate::metrics::trail;
+use crate::trace;
 
 /// Clients that are remembered; then the half that lost least is forgotten.
 const CLIENTS_MAX: usize = 4_096;
@@ -195,7 +195,7 @@ impl Table {
 /// client.
 pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
     if tells {
-        trail::lost(loss);
+        trace::lost(loss);
     }
     let line = {
         let mut table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Reminder;
-use crate::base::calendar::rfc_3339;
+use crate::base::timestamp::rfc_3339;
 use crate::cluster::health::{Check, Health};
 use crate::cluster::histories::judge;
 use crate::cluster::histories::verdict::{Observations, Phase};

@@ -17,10 +17,10 @@ use lru::LruCache;
 use raft_store::{Acknowledgement, Settings};
 use serde::{Deserialize, Serialize};
 
-use crate::base::calendar::millis;
-use crate::base::filter::covers;
 use crate::base::proto::query::TrailStep;
+use crate::base::timestamp::millis;
 use crate::metrics::count::losses::{Direction, Loss};
+use router::covers;
 
 pub(crate) use export::run as export;
 

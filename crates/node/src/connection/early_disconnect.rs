@@ -12,8 +12,8 @@ use codec::Qos;
 use tokio::time::{Instant, timeout_at};
 
 use super::Connection;
+use crate::connection::drain::Leaving;
 use crate::connection::end::End;
-use crate::connection::leaving::Leaving;
 
 /// How long the acknowledgements of a client that has left are waited for: a slow subscriber holds
 /// one up no longer.

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::ApiArguments;
-use super::table::{cell, table};
+use super::output::{cell, table};
 use super::{AnswerFormat, example, say};
 use crate::error::StartError;
 

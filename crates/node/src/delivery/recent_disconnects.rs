@@ -7,8 +7,8 @@ use std::time::SystemTime;
 
 use lru::LruCache;
 
-use crate::base::calendar::millis;
 use crate::base::proto::query::LastEnd;
+use crate::base::timestamp::millis;
 use crate::metrics::causes::CloseCause;
 
 /// Clients that are remembered; of more, those that left first are forgotten.

@@ -1,9 +1,9 @@
 // What all views are made of.
 
-import { html, useEffect, useRef, useState } from "./toolkit.js";
+import { html, useEffect, useRef, useState } from "./preact-htm.js";
 import { ask } from "./api.js";
 
-export { html, render, useEffect, useRef, useState } from "./toolkit.js";
+export { html, render, useEffect, useRef, useState } from "./preact-htm.js";
 
 /** Nobody looks at a hidden page: it asks less often. */
 const HIDDEN_FACTOR = 15;

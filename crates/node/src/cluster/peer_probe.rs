@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::Reminder;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::entrance;
+use crate::cluster::join;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::upgrade::{WITH_CLUSTER_ID, WITH_LATER_LOGS};
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
@@ -51,7 +51,7 @@ pub(crate) async fn look_for_twin(broker: Arc<Broker>) {
         who.node == own.node && who.replica == own.replica && is_related(&broker, who)
     };
     if answer.who.as_ref().is_ok_and(is_twin)
-        && let Some(reason) = objection(&own, None, &[answer], None, entrance::date)
+        && let Some(reason) = objection(&own, None, &[answer], None, join::date)
     {
         // Only this task sets it.
         broker.must_end.set(reason).ok();
@@ -168,13 +168,7 @@ fn observe(broker: &Broker, own: &Introduction, peer: NodeId, answer: &Answer) -
     let is_news = own.replica.is_first() || (known == own.replica && who.yours_since > since);
     if relation == Relation::Same
         && is_news
-        && let Some(reason) = objection(
-            own,
-            None,
-            std::slice::from_ref(answer),
-            None,
-            entrance::date,
-        )
+        && let Some(reason) = objection(own, None, std::slice::from_ref(answer), None, join::date)
     {
         broker.histories.replaced.get_or_init(|| reason);
     }

@@ -18,7 +18,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::connection::Remote;
+use super::listener::Remote;
 use super::problem::Problem;
 use super::token::{Caller, Role, Tokens};
 use crate::base::file_watch::{self, FileWatch};

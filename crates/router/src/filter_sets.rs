@@ -6,7 +6,8 @@
 ///
 /// What only several levels together show (`+/#` is as much as `#`) is not seen: then the answer is
 /// no.
-pub(crate) fn covers(general: &str, specific: &str) -> bool {
+#[must_use]
+pub fn covers(general: &str, specific: &str) -> bool {
     if specific.starts_with('$') && begins_with_wildcard(general) {
         return false;
     }
@@ -23,7 +24,8 @@ pub(crate) fn covers(general: &str, specific: &str) -> bool {
 }
 
 /// Whether there is a topic that both match.
-pub(crate) fn overlap(one: &str, other: &str) -> bool {
+#[must_use]
+pub fn overlap(one: &str, other: &str) -> bool {
     if (one.starts_with('$') && begins_with_wildcard(other))
         || (other.starts_with('$') && begins_with_wildcard(one))
     {
@@ -50,9 +52,9 @@ fn begins_with_wildcard(filter: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use crate::Router;
     use codec::{TopicFilter, TopicName};
     use proptest::prelude::*;
-    use router::Router;
 
     use super::*;
 
@@ -123,7 +125,7 @@ mod tests {
     fn matched(filter: &str, topics: &[TopicName]) -> Vec<bool> {
         let mut router = Router::new();
         let filter = TopicFilter::try_from(filter).unwrap();
-        let subscription = router::Subscription {
+        let subscription = crate::Subscription {
             options: codec::SubscriptionOptions::default(),
             identifier: None,
         };

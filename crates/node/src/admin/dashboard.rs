@@ -19,7 +19,11 @@ type File = (&'static str, &'static str, &'static str);
 
 macro_rules! file {
     ($name:literal, $kind:literal) => {
-        ($name, $kind, include_str!(concat!("../../page/", $name)))
+        (
+            $name,
+            $kind,
+            include_str!(concat!("../../dashboard/", $name)),
+        )
     };
 }
 
@@ -27,7 +31,11 @@ const INDEX: File = file!("index.html", "text/html; charset=utf-8");
 const FILES: [File; 15] = [
     file!("icon.svg", "image/svg+xml"),
     file!("style.css", "text/css"),
-    file!("toolkit.js", "text/javascript"),
+    (
+        "preact-htm.js",
+        "text/javascript",
+        include_str!("../../dashboard/vendor/preact-htm.js"),
+    ),
     file!("api.js", "text/javascript"),
     file!("chart.js", "text/javascript"),
     file!("clients.js", "text/javascript"),

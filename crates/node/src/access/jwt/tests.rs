@@ -4,7 +4,7 @@
 use ring::hmac;
 use serde_json::json;
 
-use crate::access::tokens::*;
+use crate::access::jwt::*;
 
 const SECRET: &[u8] = b"a secret of at least thirty-two bytes";
 const RSA: &str = "-----BEGIN PUBLIC KEY-----

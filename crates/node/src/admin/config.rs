@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Answers;
-use super::members::NoBody;
+use super::cluster::NoBody;
 use super::problem::{Problem, ok};
 use super::request::{Json, NoParams, Params};
 use crate::config::logging;

@@ -20,8 +20,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::access::credentials::{CredentialsFile, Fingerprint};
+use crate::access::jwt_signatures;
 use crate::access::key_file::{self, KeyFile, SECRET_BYTES_MIN};
-use crate::access::signatures;
 use crate::base::public_key::PublicKey;
 use crate::config::JwtConfig;
 use crate::error::CredentialsError;
@@ -92,7 +92,7 @@ impl Tokens {
         if !config.is_configured() {
             return Ok(None);
         }
-        signatures::install();
+        jwt_signatures::install();
         let mut keys = Vec::new();
         if let Some(path) = &config.jwks_file {
             keys.extend(key_set(path)?);
@@ -379,5 +379,5 @@ impl fmt::Debug for Key {
 }
 
 #[cfg(test)]
-#[path = "tokens/tests.rs"]
+#[path = "jwt/tests.rs"]
 mod tests;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::cluster::drain::{Drain, Stage};
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_place::SessionPlace;
+use crate::connection::session_store::SessionPlace;
 use crate::metrics::causes::CloseCause;
 
 /// How long a client may take to acknowledge what it was sent. What it has not by then is sent

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-use super::encryption::Stream;
+use super::tls::Stream;
 use crate::transport::ListenerCertificate;
 
 /// Accepts while there is room.

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, spli
 use tokio::time::timeout;
 
 use super::WINDOW;
-use super::passage::{Broken, Target};
+use super::forwarder::{Broken, Target};
 use crate::transport::dial::Stream;
 
 /// Until CONNACK, and for the SUBACK of each subscription.

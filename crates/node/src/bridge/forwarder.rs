@@ -20,9 +20,9 @@ use codec::{
     encoded_len,
 };
 
-use crate::base::filter::covers;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
+use router::covers;
 
 /// Messages of the source that carry it have been through this bridge.
 pub(super) const MARK: &str = "holdfast-bridge";

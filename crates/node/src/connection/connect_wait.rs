@@ -18,8 +18,8 @@ use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
 use crate::connection::wire::Wire;
+use crate::delivery::connect_order::Turn;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::turns::Turn;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::RejectCause;
 

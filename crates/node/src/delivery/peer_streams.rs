@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use raft_store::{MemberTable, NodeId};
 
-use crate::delivery::link::Link;
+use crate::delivery::peer_stream::Link;
 
 /// One [`Link`] for each peer.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use codec::PacketId;
 use raft_store::Acknowledgement;
 use session::{Resend, Session};
 
-use crate::connection::patience::Patience;
+use crate::connection::ack_delay::Patience;
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// The session of one connection.

@@ -14,11 +14,11 @@ use raft_store::{Ending, NodeId};
 use super::Connection;
 use crate::connection::end::End;
 use crate::connection::retained::leave_unread;
-use crate::delivery::ends;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
-use crate::delivery::link::Sent;
 use crate::delivery::mail::Mail;
 use crate::delivery::mailbox::{Mailbox, drain};
+use crate::delivery::peer_stream::Sent;
+use crate::delivery::recent_disconnects;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count;
 
@@ -50,7 +50,7 @@ impl Connection {
         self.acknowledge_the_rest(&end).await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
-        ends::note(self.client.client_id.as_str(), end.cause());
+        recent_disconnects::note(self.client.client_id.as_str(), end.cause());
         // From here on nobody hands it anything.
         self.local.registry.close(self.client.holder.connection);
         self.turn = None;

@@ -13,13 +13,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Answers;
-use super::membership::problem;
+use super::members::problem;
 use super::problem::{Problem, ok};
 use super::request::{Json, Name, NoParams, Params};
-use crate::base::calendar::{millis, rfc_3339};
 use crate::base::proto::query::TrailStep;
+use crate::base::timestamp::{millis, rfc_3339};
 use crate::cluster::settings::Wanted;
-use crate::metrics::trail::Trail;
+use crate::trace::Trail;
 
 /// The longest time that messages are looked for; each step costs something meanwhile.
 const FOR_MAX: u64 = 24 * 60 * 60;
