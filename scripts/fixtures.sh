@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes tests/fixtures/COMMIT: data directories and a backup, as the binary of that release leaves them.
-# Add the commit to RELEASES in tests/process/earlier_releases.rs afterwards. Fixtures are never rewritten.
+# Add the commit to RELEASES in tests/process/upgrade/earlier_releases.rs afterwards. Fixtures are never rewritten.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh

@@ -15,7 +15,7 @@ use codec::ProtocolVersion;
 use testkit::ports::Port;
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Outgoing, wait_until};
 
-use crate::scene::options;
+use crate::harness::scene::options;
 
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
 const IN_TIME: Duration = Duration::from_secs(30);

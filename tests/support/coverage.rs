@@ -18,7 +18,7 @@ const WEBSOCKET: &str = "tests/process/transports/websocket.rs";
 
 /// Statements that are shown by tests of another kind: which file.
 const ELSEWHERE: [(&str, &str); 7] = [
-    ("5.0: MQTT-4.12.1-2", "tests/process/authentication.rs"),
+    ("5.0: MQTT-4.12.1-2", "tests/process/access/scram.rs"),
     ("3.1.1: MQTT-6.0.0-1", WEBSOCKET),
     ("3.1.1: MQTT-6.0.0-2", WEBSOCKET),
     ("3.1.1: MQTT-6.0.0-4", WEBSOCKET),

@@ -52,10 +52,10 @@ pub(crate) use self::config::Reload;
 pub(crate) use self::token::Tokens;
 pub(crate) use self::token::digest_in;
 
-use self::listener::{BoundedListener, Remote};
 use self::authorization::Guard;
-use self::problem::Problem;
 use self::config::Reloads;
+use self::listener::{BoundedListener, Remote};
+use self::problem::Problem;
 use crate::admin::query::Cluster;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Health;

@@ -34,18 +34,18 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(crate) use self::backup::{BackupArguments, backup};
-pub use self::execute::main;
 pub(crate) use self::check::{CheckArguments, check};
 pub(crate) use self::compare::{CompareArguments, compare};
 pub(crate) use self::config::{ConfigArguments, config};
 pub(crate) use self::drain::{DrainArguments, UndrainArguments, drain, undrain};
+pub use self::execute::main;
 pub(crate) use self::hash_password::{HashPasswordArguments, hash_password};
 pub(crate) use self::import::{ImportArguments, import};
 pub(crate) use self::members::{MembersArguments, members};
-pub(crate) use self::mqtt::{PublishArguments, SubscribeArguments, publish, subscribe};
 pub(crate) use self::monitor::{
     AlertsArguments, EventsArguments, LogArguments, alerts, events, log,
 };
+pub(crate) use self::mqtt::{PublishArguments, SubscribeArguments, publish, subscribe};
 pub(crate) use self::recover::{RecoverArguments, recover};
 pub(crate) use self::retained::{RetainedArguments, retained};
 pub(crate) use self::rules::{RulesArguments, rules};

@@ -14,10 +14,10 @@ use tokio::net::TcpSocket;
 
 use super::tls::{BOTH, connector, encrypt};
 use super::{listener, node_with, tls, websocket};
-use crate::access::{Files, hash_password, transient, with_user};
-use crate::acl::{delivered, denied, publish_each_way, suback, with_will};
-use crate::authentication::{self, Scram};
-use crate::credentials::{SECRET, now_s, token};
+use crate::access::acl::{delivered, denied, publish_each_way, suback, with_will};
+use crate::access::credentials::{SECRET, now_s, token};
+use crate::access::scram::{self, Scram};
+use crate::harness::access::{Files, hash_password, transient, with_user};
 
 const ALICE: (&str, &str) = ("alice", "pencil");
 const RULES: &str = r##"

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::tls::Files;
 use super::{IN_TIME, listener, node, node_with};
-use crate::smoke::{is_installed, output, python};
+use crate::mqtt::smoke::{is_installed, output, python};
 
 fn mosquitto(
     program: &str,
@@ -87,7 +87,7 @@ async fn paho_mqtt_works_over_websockets() {
     ];
     let _cluster = node(name, lines.concat()).await;
     let script = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let script = script.join("../../tests/process/paho_websockets.py");
+    let script = script.join("../../tests/process/transports/paho_websockets.py");
     let mut command = Command::new(python);
     command.arg(script).arg(ws.address().port().to_string());
     command.arg(wss.address().port().to_string()).arg(&files.ca);

@@ -26,7 +26,7 @@ use crate::storage::type_config::{LogId, Vote};
 /// bytes, small enough that a few of them are no memory.
 const CHUNK_BYTES: usize = 256 << 10;
 /// What is sent in a second, at most: whoever serves clients meanwhile has little to do besides. Twice
-/// as much makes acknowledgements wait noticeably longer (`tests/process/refill.rs`).
+/// as much makes acknowledgements wait noticeably longer (`tests/process/cluster/disk_replacement.rs`).
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// Chunks that wait for the connection.
 const CHUNKS_WAITING: usize = 4;

@@ -1,0 +1,79 @@
+//! The nodes' copies of the data, compared.
+
+use std::path::Path;
+
+use codec::{ProtocolVersion, Qos};
+use testkit::{Cluster, wait_until};
+
+use crate::cli::commands::{ask, ask_json, run};
+use crate::harness::exchange::Sent;
+use crate::harness::scene::{options, publisher};
+
+const IN_TIME: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// Changes a stored message, as a bad disk or memory may.
+fn damage(data_dir: &Path) {
+    let database = rocksdb::DB::open_default(data_dir.join("state")).unwrap();
+    let rows = database.iterator(rocksdb::IteratorMode::Start);
+    let found = rows.map(Result::unwrap).find_map(|(key, value)| {
+        let at = value.windows(5).position(|bytes| bytes == b"right")?;
+        let mut wrong = value.to_vec();
+        wrong[at..at + 5].copy_from_slice(b"wrong");
+        Some((key, wrong))
+    });
+    let (key, wrong) = found.expect("the message is stored");
+    database.put(key, wrong).unwrap();
+    database.flush().unwrap();
+}
+
+#[tokio::test]
+async fn a_copy_that_differs_is_found_and_named() {
+    let name = "a_copy_that_differs_is_found_and_named";
+    let mut cluster = Cluster::start(name, options()).await;
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    for (topic, id) in ["a", "b", "c", "d", "e"].into_iter().zip(1..) {
+        let sent = Sent::new(topic, format!("{topic} is right"), Qos::AtLeastOnce);
+        sent.retained().publish(&mut source, id).await;
+    }
+    let compared = ask_json(cluster.admin(2), &["compare"]).await;
+    let copies = compared["copies"].as_array().unwrap();
+    assert_eq!(copies.len(), 12);
+    assert!(
+        copies.iter().all(|copy| copy["result"] == "same"),
+        "{compared}"
+    );
+
+    cluster.terminate_and_wait(3).await;
+    damage(cluster.data_dir(3));
+    cluster.restart(3);
+    cluster.wait_ready().await;
+    let url = format!("http://{}", cluster.admin(1));
+    let compared = run(&["compare", "--url", &url]).await;
+    assert_eq!(compared.code, 1, "{}", compared.out);
+    assert_eq!(
+        compared.out.matches("different").count(),
+        1,
+        "{}",
+        compared.out
+    );
+    let alerts = ask(cluster.admin(2), &["alerts"]).await;
+    assert!(
+        alerts.contains("on node 3 differs from what most nodes have"),
+        "{alerts}"
+    );
+    wait_until("it is counted", IN_TIME, async || {
+        let mut found = false;
+        for node in cluster.ids() {
+            let samples = cluster.metrics(node).await;
+            found |= samples.iter().any(|sample| {
+                sample.name == "holdfast_replica_checks_total"
+                    && sample
+                        .labels
+                        .get("result")
+                        .is_some_and(|result| result == "different")
+            });
+        }
+        found
+    })
+    .await;
+}

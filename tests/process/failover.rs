@@ -1,0 +1,11 @@
+//! Sessions and messages survive the loss of nodes.
+
+mod full_restart;
+mod kill_points;
+mod leader_loss;
+mod offline_queue;
+mod publisher_failover;
+mod resume_qos1;
+mod resume_qos2;
+mod shared_failover;
+mod takeover;

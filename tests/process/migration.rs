@@ -1,0 +1,4 @@
+//! Bridges and imports from other brokers.
+
+mod bridges;
+mod import;

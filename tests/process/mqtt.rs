@@ -1,0 +1,14 @@
+//! MQTT features across nodes.
+
+mod early_disconnect;
+mod expiry;
+mod former_wills;
+mod rejected_packets;
+mod retained;
+mod retained_sessions;
+mod session_kind_order;
+pub(crate) mod shared;
+mod shared_strategy;
+pub(crate) mod smoke;
+mod visibility;
+mod wills;

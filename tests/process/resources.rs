@@ -1,0 +1,6 @@
+//! Limits on memory, sockets and clients.
+
+mod limits;
+mod memory;
+mod open_files;
+mod sockets;

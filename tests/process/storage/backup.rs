@@ -1,0 +1,255 @@
+//! All that a cluster stores, in a file, and clusters made of it.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use codec::{ProtocolVersion, Qos};
+use serde_json::Value;
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Outgoing, Receiver, oracle, wait_until,
+};
+use tokio::task::JoinSet;
+
+use crate::cli::commands::{ask, run};
+use crate::harness::scene::{client_ids, options, payloads, publish_all, publisher};
+
+const IN_TIME: Duration = Duration::from_secs(60);
+/// Messages of a publisher before the backup.
+const BEFORE: u64 = 300;
+
+/// A publisher that goes on until it is stopped, and how much of it was acknowledged.
+struct Source {
+    topic: String,
+    acknowledged: Arc<AtomicU64>,
+}
+
+/// Persistent publishers of every shard: what they send at QoS 2 goes from shard to shard.
+async fn publish_on(
+    cluster: &Cluster,
+    stop: &Arc<AtomicBool>,
+    tasks: &mut JoinSet<()>,
+) -> Vec<Source> {
+    let mut sources = Vec::new();
+    for (place, (version, shard, id)) in client_ids("source", cluster.shards())
+        .into_iter()
+        .enumerate()
+    {
+        let topic = format!("kept/{version:?}-{shard}");
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let node = NodeId::try_from(place % 2 + 1).unwrap();
+        let options = ConnectOptions::persistent(id, version);
+        let mut client =
+            Client::connect_any(&[cluster.mqtt(node)], &options, cluster.history()).await;
+        sources.push(Source {
+            topic: topic.clone(),
+            acknowledged: Arc::clone(&acknowledged),
+        });
+        let stop = Arc::clone(stop);
+        tasks.spawn(async move {
+            while !stop.load(Ordering::Relaxed) {
+                let first = acknowledged.load(Ordering::Relaxed);
+                let more = payloads(&topic, first..first + 25);
+                publish_all(&mut client, Qos::ExactlyOnce, &topic, &more).await;
+                acknowledged.store(first + 25, Ordering::Relaxed);
+            }
+        });
+    }
+    sources
+}
+
+/// A cluster of so many nodes with the data of a backup.
+pub(crate) async fn restored(name: &'static str, nodes: u16, file: &Path) -> Cluster {
+    Cluster::restored(name, ClusterOptions { nodes, ..options() }, file).await
+}
+
+/// A backup that a command has made, beside the cluster's folders.
+struct Saved {
+    _folder: tempfile::TempDir,
+    file: PathBuf,
+}
+
+async fn save(cluster: &Cluster, node: NodeId) -> Saved {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("saved.tar.zst");
+    ask(
+        cluster.admin(node),
+        &["backup", "create", file.to_str().unwrap()],
+    )
+    .await;
+    Saved {
+        _folder: folder,
+        file,
+    }
+}
+
+#[tokio::test]
+async fn a_backup_of_a_busy_cluster_makes_clusters_of_one_three_and_five_nodes() {
+    let name = "a_backup_of_a_busy_cluster_makes_clusters_of_one_three_and_five_nodes";
+    let mut cluster = Cluster::start(name, options()).await;
+    let sleeper = ConnectOptions::persistent("sleeper", ProtocolVersion::V5);
+    let mut client = Client::connect_any(&[cluster.mqtt(3)], &sleeper, cluster.history()).await;
+    client.subscribe("kept/#", Qos::ExactlyOnce).await;
+    client.disconnect().await;
+
+    let (stop, mut tasks) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+    let sources = publish_on(&cluster, &stop, &mut tasks).await;
+    let acknowledged = |source: &Source| source.acknowledged.load(Ordering::Relaxed);
+    wait_until("enough is there to be saved", IN_TIME, async || {
+        sources.iter().all(|source| acknowledged(source) >= BEFORE)
+    })
+    .await;
+    cluster.kill(3);
+    let before: BTreeMap<String, u64> = sources
+        .iter()
+        .map(|source| (source.topic.clone(), acknowledged(source)))
+        .collect();
+    let saved = save(&cluster, 1).await;
+    let mode = saved.file.metadata().unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+    let last = cluster.metrics(1).await;
+    assert!(
+        last.iter()
+            .any(|sample| sample.name == "holdfast_backup_last_success_timestamp_seconds")
+    );
+    stop.store(true, Ordering::Relaxed);
+    tasks.join_all().await;
+    drop(cluster);
+
+    for nodes in [1, 3, 5] {
+        let mut cluster = restored(name, nodes, &saved.file).await;
+        if nodes > 1 {
+            wait_until("all are members", IN_TIME, async || {
+                let members = crate::cluster::membership::members(&cluster, 1).await;
+                members.iter().all(|(_, standing)| standing == "member")
+            })
+            .await;
+            cluster.kill(1);
+        }
+        let node = nodes;
+        let mut marker = publisher(&cluster, node, "marker", ProtocolVersion::V5).await;
+        publish_all(
+            &mut marker,
+            Qos::ExactlyOnce,
+            "kept/end",
+            &payloads("end", 0..1),
+        )
+        .await;
+        let receiver = Receiver::start(
+            sleeper.clone(),
+            vec![cluster.mqtt(node)],
+            &[],
+            cluster.history(),
+        )
+        .await;
+        receiver.wait_for("end/0", IN_TIME).await;
+        for (topic, before) in &before {
+            // The marker can overtake messages that the backup holds in an outbox.
+            let last = format!("{topic}/{}", before - 1);
+            receiver.wait_for(&last, IN_TIME).await;
+            let seen = receiver.sequence(topic);
+            let count = u64::try_from(seen.len()).unwrap();
+            assert!(count >= *before, "{topic}: {count} of {before}");
+            assert_eq!(oracle::exactly_once(&seen, count), Ok(()), "{topic}");
+        }
+    }
+}
+
+async fn connect(cluster: &Cluster, options: &ConnectOptions) -> Client {
+    Client::connect_any(&[cluster.mqtt(1)], options, cluster.history()).await
+}
+
+/// After a restore neither side may take a new message for one that the other has confirmed.
+#[tokio::test]
+async fn packet_ids_that_clients_still_know_lose_no_message_after_a_restore() {
+    let name = "packet_ids_that_clients_still_know_lose_no_message_after_a_restore";
+    let cluster = Cluster::start(name, options()).await;
+    let device = ConnectOptions::persistent("device", ProtocolVersion::V5);
+    let mut client = Client::connect_any(&[cluster.mqtt(1)], &device, cluster.history()).await;
+    client.subscribe("to/device", Qos::ExactlyOnce).await;
+    let mut source = publisher(&cluster, 2, "source", ProtocolVersion::V5).await;
+    let saved = save(&cluster, 2).await;
+    // What follows is not in the backup: the client has confirmed a message, and begun to send one.
+    publish_all(
+        &mut source,
+        Qos::ExactlyOnce,
+        "to/device",
+        &["lost".to_owned()],
+    )
+    .await;
+    let lost = client.expect_publish().await;
+    client.pubrec(lost.id).await;
+    client.expect_pubrel(lost.id).await;
+    let begun = Outgoing {
+        id: 7,
+        dup: false,
+        qos: Qos::ExactlyOnce,
+        topic: "from/device",
+        payload: "begun",
+    };
+    client.publish(&begun).await;
+    client.expect_pubrec(7).await;
+    drop((client, source, cluster));
+
+    let cluster = restored(name, 1, &saved.file).await;
+    let mut client = connect(&cluster, &device).await;
+    assert!(!client.session_present(), "the client is to forget its ids");
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    publish_all(
+        &mut source,
+        Qos::ExactlyOnce,
+        "to/device",
+        &["new".to_owned()],
+    )
+    .await;
+    let new = client.expect_publish().await;
+    assert_eq!(new.payload, "new");
+    assert_ne!(new.id, lost.id);
+    client.disconnect().await;
+    let client = connect(&cluster, &device).await;
+    assert!(client.session_present(), "it is told once");
+}
+
+#[tokio::test]
+async fn what_is_no_backup_or_no_empty_folder_is_refused() {
+    let name = "what_is_no_backup_or_no_empty_folder_is_refused";
+    let options = ClusterOptions {
+        nodes: 1,
+        ..options()
+    };
+    let mut cluster = Cluster::start(name, options).await;
+    let saved = save(&cluster, 1).await;
+    let file = saved.file.to_str().unwrap();
+    let verified = run(&["--json", "backup", "verify", file]).await;
+    let contents: Value = serde_json::from_str(&verified.out).unwrap();
+    assert_eq!(contents["cluster"], "test");
+
+    let url = format!("http://{}", cluster.admin(1));
+    let again = run(&["backup", "create", file, "--url", &url]).await;
+    assert!(again.error.contains("exists already"), "{}", again.error);
+    let folder = cluster.data_dir(1).to_owned();
+    let folder = folder.to_str().unwrap();
+    let used = run(&["backup", "restore", file, "--data-dir", folder]).await;
+    assert!(used.error.contains("in use"), "{}", used.error);
+    cluster.kill(1);
+    let used = run(&["backup", "restore", file, "--data-dir", folder]).await;
+    assert!(used.error.contains("a node has used it"), "{}", used.error);
+
+    let whole = std::fs::read(&saved.file).unwrap();
+    let damaged = saved.file.with_extension("damaged");
+    let mut flipped = whole.clone();
+    // Among zstd's literals: a changed match offset further on may still copy the same zeros.
+    flipped[whole.len() / 4] ^= 1;
+    for wrong in [&whole[..whole.len() - 3], &flipped, b"not a backup"] {
+        std::fs::write(&damaged, wrong).unwrap();
+        let empty = damaged.with_extension("folder");
+        let folder = empty.to_str().unwrap();
+        let file = damaged.to_str().unwrap();
+        let refused = run(&["backup", "restore", file, "--data-dir", folder]).await;
+        assert_eq!(refused.code, 1, "{}", refused.error);
+        assert!(!empty.exists(), "nothing is made of it");
+    }
+}

@@ -1,0 +1,241 @@
+//! Data directories and backups that earlier releases wrote open completely: from one node and from
+//! three, after a clean stop and after kill -9.
+//!
+//! `scripts/fixtures.sh` writes them by running these tests with the binary of the release.
+
+mod managed;
+mod story;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use codec::{ProtocolVersion, Qos};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Receiver, oracle, wait_until};
+
+use self::managed::Remote;
+use crate::cli::commands::ask;
+use crate::harness::access::{Files, connected, transient};
+use crate::harness::scene::{End, options, payloads, publish_all, publisher};
+
+const IN_TIME: Duration = Duration::from_secs(60);
+/// Messages queued for the session `sleeper` in each backup.
+const SAVED: u64 = 20;
+
+/// What the fixtures of a release contain.
+#[derive(Clone, Copy, PartialEq)]
+enum Contents {
+    /// Data directories with the [`story`].
+    Story,
+    /// Also a backup with one queue.
+    Backup,
+    /// Also one cluster user in the data directories.
+    User,
+    /// Data directories and a backup that all have the [`story`] and the [`managed`] state.
+    Managed,
+}
+
+/// The releases that have fixtures, by commit, oldest first.
+const RELEASES: [(&str, Contents); 4] = [
+    ("5d46e09", Contents::Story),
+    ("3ff60db", Contents::Backup),
+    ("1915a1b", Contents::User),
+    ("f5c8e6f", Contents::Managed),
+];
+
+fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures")
+}
+
+/// Where to write fixtures, if this run writes them instead of opening them.
+fn output_directory() -> Option<PathBuf> {
+    std::env::var_os("HOLDFAST_TEST_WRITE_FIXTURES").map(PathBuf::from)
+}
+
+/// A cluster with the password file that the story needs, followed by the configuration `bridge`.
+fn story_options(files: &Files, nodes: u16, bridge: &str) -> ClusterOptions {
+    files.passwords(&[story::OWNER, story::STRANGER]);
+    ClusterOptions {
+        nodes,
+        auth: files.key("password_file", "passwd") + "anonymous = true\n" + bridge,
+        ..options()
+    }
+}
+
+/// Starts a cluster and fills it with everything that a new fixture contains.
+async fn populated(name: &'static str, nodes: u16, files: &Files, remote: &mut Cluster) -> Cluster {
+    let options = story_options(files, nodes, &managed::bridge_to(remote.mqtt(1)));
+    let cluster = Cluster::start(name, options).await;
+    story::begin(&cluster).await;
+    managed::create(&cluster, remote).await;
+    if nodes > 1 {
+        // Creates a member table.
+        ask(cluster.admin(1), &["members", "add", "9@127.0.0.1:1"]).await;
+        ask(cluster.admin(1), &["members", "remove", "9"]).await;
+    }
+    cluster
+}
+
+async fn write_directories(name: &'static str, nodes: u16, end: End, archive: &Path) {
+    let (files, mut remote) = (Files::new(), managed::remote_broker(name).await);
+    let mut cluster = populated(name, nodes, &files, &mut remote).await;
+    match end {
+        End::Killed => cluster.kill_all(),
+        End::Stopped => {
+            for node in cluster.ids() {
+                cluster.terminate_and_wait(node).await;
+            }
+        }
+    }
+    cluster.pack_folders(archive);
+}
+
+/// The remote broker of the bridge and the bridge's configuration, if the fixture has a bridge.
+async fn remote_for(name: &'static str, contents: Contents) -> (Option<Remote>, String) {
+    if contents != Contents::Managed {
+        return (None, String::new());
+    }
+    let remote = Remote::start(name).await;
+    let bridge = managed::bridge_to(remote.address());
+    (Some(remote), bridge)
+}
+
+/// Opens the data directories of each release, or writes new ones.
+async fn open_directories(name: &'static str, nodes: u16, end: End) {
+    let archive = format!("{nodes}-{end:?}.tar.gz").to_lowercase();
+    if let Some(output) = output_directory() {
+        return write_directories(name, nodes, end, &output.join(archive)).await;
+    }
+    for (release, contents) in RELEASES {
+        let files = Files::new();
+        let (remote, bridge) = remote_for(name, contents).await;
+        let options = ClusterOptions {
+            folders: Some(fixtures().join(release).join(&archive)),
+            ..story_options(&files, nodes, &bridge)
+        };
+        let cluster = Cluster::start(name, options).await;
+        cluster.history().note(format!("fixtures of {release}"));
+        story::go_on(&cluster).await;
+        if contents == Contents::User {
+            let login = transient("kept", ProtocolVersion::V5, managed::UNPRIVILEGED);
+            connected(&cluster, 1, &login).await;
+        }
+        if let Some(remote) = &remote {
+            managed::verify(&cluster, remote).await;
+        }
+        if nodes > 1 {
+            ask(cluster.admin(1), &["upgrade", "finalize"]).await;
+            // Every node accepts a membership change, whether it is the leader or not.
+            for node in cluster.ids() {
+                let id = (10 + node).to_string();
+                let member = format!("{id}@127.0.0.1:1");
+                ask(cluster.admin(node), &["members", "add", &member]).await;
+                ask(cluster.admin(node), &["members", "remove", &id]).await;
+            }
+        }
+    }
+}
+
+/// It will never show that it reads what a change of the members needs.
+#[tokio::test]
+async fn a_member_that_died_before_it_was_upgraded_can_be_removed() {
+    let name = "a_member_that_died_before_it_was_upgraded_can_be_removed";
+    let files = Files::new();
+    let options = ClusterOptions {
+        folders: Some(fixtures().join("5d46e09/3-killed.tar.gz")),
+        ..story_options(&files, 3, "")
+    };
+    let mut cluster = Cluster::start(name, options).await;
+    cluster.kill(3);
+    let admin = cluster.admin(1);
+    wait_until(
+        "node 3 is what the upgrade waits for",
+        IN_TIME,
+        async || {
+            let (_, about) = cluster.get(1, "/api/v1/cluster").await.unwrap_or_default();
+            about.contains("\"waits_for\":[3]")
+        },
+    )
+    .await;
+    ask(admin, &["upgrade", "finalize", "--force"]).await;
+    ask(admin, &["members", "remove", "3"]).await;
+}
+
+fn sleeper() -> ConnectOptions {
+    ConnectOptions::persistent("sleeper", ProtocolVersion::V5)
+}
+
+async fn write_backup(name: &'static str, file: &Path) {
+    let (files, mut remote) = (Files::new(), managed::remote_broker(name).await);
+    let cluster = populated(name, 3, &files, &mut remote).await;
+    let mut client = Client::connect_any(&[cluster.mqtt(1)], &sleeper(), cluster.history()).await;
+    client.subscribe("kept", Qos::ExactlyOnce).await;
+    client.disconnect().await;
+    let mut source = publisher(&cluster, 2, "source", ProtocolVersion::V5).await;
+    publish_all(
+        &mut source,
+        Qos::ExactlyOnce,
+        "kept",
+        &payloads("m", 0..SAVED),
+    )
+    .await;
+    ask(
+        cluster.admin(3),
+        &["backup", "create", file.to_str().unwrap()],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn the_backup_of_an_earlier_release_is_restored_whole() {
+    let name = "the_backup_of_an_earlier_release_is_restored_whole";
+    if let Some(output) = output_directory() {
+        return write_backup(name, &output.join("backup.tar.zst")).await;
+    }
+    for (release, contents) in RELEASES {
+        let nodes = match contents {
+            Contents::Story => continue,
+            Contents::Backup | Contents::User => 1,
+            // Nodes 2 and 3 receive the users and rules in a snapshot.
+            Contents::Managed => 3,
+        };
+        let files = Files::new();
+        let (remote, bridge) = remote_for(name, contents).await;
+        let file = fixtures().join(release).join("backup.tar.zst");
+        let cluster = Cluster::restored(name, story_options(&files, nodes, &bridge), &file).await;
+        cluster.history().note(format!("backup of {release}"));
+        let receiver =
+            Receiver::start(sleeper(), cluster.mqtt_from(1), &[], cluster.history()).await;
+        receiver
+            .wait_for(&format!("m/{}", SAVED - 1), IN_TIME)
+            .await;
+        assert_eq!(oracle::exactly_once(&receiver.sequence("m"), SAVED), Ok(()));
+        if let Some(remote) = &remote {
+            story::go_on_restored(&cluster).await;
+            managed::verify(&cluster, remote).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_folder_of_one_node_that_was_stopped_opens_whole() {
+    let name = "the_folder_of_one_node_that_was_stopped_opens_whole";
+    open_directories(name, 1, End::Stopped).await;
+}
+
+#[tokio::test]
+async fn the_folder_of_one_node_that_was_killed_opens_whole() {
+    let name = "the_folder_of_one_node_that_was_killed_opens_whole";
+    open_directories(name, 1, End::Killed).await;
+}
+
+#[tokio::test]
+async fn the_folders_of_three_nodes_that_were_stopped_open_whole() {
+    let name = "the_folders_of_three_nodes_that_were_stopped_open_whole";
+    open_directories(name, 3, End::Stopped).await;
+}
+
+#[tokio::test]
+async fn the_folders_of_three_nodes_that_were_killed_open_whole() {
+    let name = "the_folders_of_three_nodes_that_were_killed_open_whole";
+    open_directories(name, 3, End::Killed).await;
+}

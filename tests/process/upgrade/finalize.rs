@@ -1,0 +1,123 @@
+//! The rollback window of an upgrade ends only when an operator, or the grace period, ends it.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+use testkit::cluster::READY_WITHIN;
+use testkit::{Cluster, ClusterOptions, NodeId, wait_until};
+
+use crate::cli::commands::{Ran, ask, ask_json, run};
+use crate::harness::scene::options;
+
+/// Three nodes of this release on the data directories that an earlier one has left.
+async fn upgraded_from(name: &'static str, release: &str) -> Cluster {
+    let fixtures = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
+    let options = ClusterOptions {
+        folders: Some(fixtures.join(release).join("3-stopped.tar.gz")),
+        ..options()
+    };
+    Cluster::start(name, options).await
+}
+
+async fn attempt(cluster: &Cluster, node: NodeId, command: &[&str]) -> Ran {
+    let url = format!("http://{}", cluster.admin(node));
+    run(&[command, &["--url", &url]].concat()).await
+}
+
+async fn status(cluster: &Cluster, node: NodeId) -> Value {
+    ask_json(cluster.admin(node), &["upgrade", "status"]).await
+}
+
+const NEED_VERSION_5: [&[&str]; 4] = [
+    &["trace", "start", "--client", "c"],
+    &["compare"],
+    &["rules", "add", "--who", "all", "--allow", "publish", "#"],
+    &["members", "add", "9@127.0.0.1:1"],
+];
+
+#[tokio::test]
+async fn commands_that_need_a_newer_version_refuse_until_the_upgrade_is_finalized() {
+    let name = "commands_that_need_a_newer_version_refuse_until_the_upgrade_is_finalized";
+    let mut cluster = upgraded_from(name, "5d46e09").await;
+    for command in NEED_VERSION_5 {
+        let refused = attempt(&cluster, 2, command).await;
+        assert_ne!(refused.code, 0, "{command:?}");
+        assert!(
+            refused.error.contains("holdfast upgrade finalize"),
+            "{}",
+            refused.error
+        );
+    }
+    assert_eq!(status(&cluster, 1).await["version"]["active"], 3);
+
+    cluster.kill(3);
+    cluster.empty_disk(3);
+    cluster.restart_all().await;
+    let replaced = status(&cluster, 1).await;
+    assert_eq!(replaced["version"]["active"], 4, "no further than needed");
+    assert_eq!(replaced["cluster_id"], Value::Null);
+
+    let finalized = ask_json(cluster.admin(2), &["upgrade", "finalize"]).await;
+    assert!(finalized["cluster_id"].is_string() && finalized["version"]["next"].is_null());
+    assert_eq!(
+        ask_json(cluster.admin(3), &["upgrade", "finalize"]).await,
+        finalized
+    );
+    for command in NEED_VERSION_5 {
+        ask(cluster.admin(1), command).await;
+    }
+    cluster.kill_all();
+    cluster.restart_all().await;
+    for node in cluster.ids() {
+        assert_eq!(status(&cluster, node).await, finalized);
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_missed_the_cluster_id_and_an_empty_one_still_join() {
+    let name = "a_member_that_missed_the_cluster_id_and_an_empty_one_still_join";
+    let mut cluster = upgraded_from(name, "1915a1b").await;
+    for command in &NEED_VERSION_5[..3] {
+        ask(cluster.admin(1), command).await;
+    }
+    assert_eq!(status(&cluster, 1).await["version"]["active"], 5);
+
+    cluster.terminate_and_wait(3).await;
+    let assert_refused = async || {
+        let refused = attempt(&cluster, 1, &["upgrade", "finalize"]).await;
+        assert!(
+            refused.error.contains("no response from node 3"),
+            "{}",
+            refused.error
+        );
+    };
+    // While the last report of node 3 is still fresh, and afterwards.
+    assert_refused().await;
+    wait_until("node 3 is missed", READY_WITHIN, async || {
+        status(&cluster, 1).await["version"]["waits_for"][0] == 3
+    })
+    .await;
+    assert_refused().await;
+    let finalized = ask_json(cluster.admin(1), &["upgrade", "finalize", "--force"]).await;
+    cluster.restart_all().await;
+    assert_eq!(status(&cluster, 3).await, finalized);
+
+    cluster.kill(2);
+    cluster.empty_disk(2);
+    cluster.restart_all().await;
+    assert_eq!(status(&cluster, 2).await, finalized);
+}
+
+#[tokio::test]
+async fn a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own() {
+    let name = "a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own";
+    let mut ids = Vec::new();
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(name, ClusterOptions { nodes, ..options() }).await;
+        ask(cluster.admin(nodes), &["compare"]).await;
+        let status = status(&cluster, nodes).await;
+        assert!(status["version"]["next"].is_null(), "{status}");
+        ids.push(status["cluster_id"].as_str().unwrap().to_owned());
+    }
+    assert_ne!(ids[0], ids[1]);
+}

@@ -1,0 +1,268 @@
+//! Rolling upgrades under load, starting from the real binary of an earlier release.
+//!
+//! `scripts/previous.sh` builds those binaries, and `HOLDFAST_TEST_RELEASES` names the directory
+//! that has them as `COMMIT/holdfast`. In CI a missing binary is a failure.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use testkit::cluster::READY_WITHIN;
+use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
+
+use crate::cli::commands::ask;
+use crate::harness::access::Files;
+use crate::harness::load::{Load, note_acknowledged};
+use crate::harness::scene::{End, options};
+
+/// Messages that every publisher has acknowledged before the next node is replaced.
+const BEFORE_CHANGE: usize = 20;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct Release {
+    commit: &'static str,
+    /// The newest cluster version that it supports.
+    version: u64,
+}
+
+pub(crate) const PREVIOUS: Release = Release {
+    commit: "f5c8e6f",
+    version: 5,
+};
+const FIRST: Release = Release {
+    commit: "5d46e09",
+    version: 3,
+};
+
+impl Release {
+    /// The release's binary; `None` if the test `name` is skipped because it was not built.
+    pub(crate) fn binary(self, name: &str) -> Option<PathBuf> {
+        let binary = std::env::var_os("HOLDFAST_TEST_RELEASES")
+            .map(|releases| Path::new(&releases).join(self.commit).join("holdfast"))
+            .filter(|binary| binary.exists());
+        if binary.is_none() {
+            let commit = self.commit;
+            let reason = format!(
+                "HOLDFAST_TEST_RELEASES has no {commit}/holdfast: run scripts/previous.sh {commit}"
+            );
+            let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+            assert!(!is_ci, "CI must not skip this test: {reason}");
+            skip(name, &reason);
+        }
+        binary
+    }
+}
+
+/// Three nodes of an earlier release, under load.
+struct Upgrade {
+    load: Load,
+    cluster: Cluster,
+    old: PathBuf,
+}
+
+/// The binary that a node restarts with.
+#[derive(Clone, Copy)]
+enum Binary {
+    Old,
+    New,
+}
+
+impl Upgrade {
+    async fn start(name: &'static str, release: Release) -> Option<Self> {
+        let old = release.binary(name)?;
+        let options = ClusterOptions {
+            binary: old.clone(),
+            ..options()
+        };
+        let cluster = Cluster::start(name, options).await;
+        let load = Load::start(&cluster, "upgrade").await;
+        let upgrade = Self { load, cluster, old };
+        // The first release has one cluster version and does not report it.
+        if release != FIRST {
+            wait_until(
+                "the new cluster sets its version",
+                READY_WITHIN,
+                async || upgrade.version(1).await["active"] == release.version,
+            )
+            .await;
+        }
+        Some(upgrade)
+    }
+
+    /// Restarts a node with another binary, and waits until all nodes are ready.
+    async fn replace(&mut self, id: NodeId, end: End, binary: Binary) {
+        self.load.progress(BEFORE_CHANGE).await;
+        note_acknowledged(self.cluster.history(), &self.load);
+        match end {
+            End::Stopped => self.cluster.terminate_and_wait(id).await,
+            End::Killed => drop(self.cluster.kill(id)),
+        }
+        match binary {
+            Binary::Old => self.cluster.use_binary(id, &self.old),
+            Binary::New => self.cluster.use_binary(id, &options().binary),
+        }
+        self.load.progress(1).await;
+        self.cluster.restart_all().await;
+    }
+
+    /// Restarts a node with the new binary and an empty disk.
+    async fn replace_disk(&mut self, id: NodeId) {
+        self.load.progress(BEFORE_CHANGE).await;
+        self.cluster.kill(id);
+        self.cluster.empty_disk(id);
+        self.cluster.use_binary(id, &options().binary);
+        self.cluster.restart(id);
+        self.load.progress(BEFORE_CHANGE).await;
+    }
+
+    /// The `version` object of `GET /api/v1/cluster`; null if the node does not respond with one.
+    async fn version(&self, id: NodeId) -> Value {
+        let response = self.cluster.get(id, "/api/v1/cluster").await;
+        let body = response.and_then(|(_, body)| serde_json::from_str::<Value>(&body).ok());
+        body.unwrap_or_default()["version"].clone()
+    }
+
+    /// Runs operations that the previous release supports.
+    async fn administer(&self) {
+        let files = Files::new();
+        files.passwords(&[("alice", "pencil")]);
+        let passwords = files.path("passwd");
+        let actions = "publish,subscribe";
+        let commands: [&[&str]; 4] = [
+            &["users", "import", passwords.to_str().unwrap()],
+            &["rules", "add", "--who", "all", "--allow", actions, "#"],
+            &["trace", "start", "--client", "alice"],
+            &["compare"],
+        ];
+        for command in commands {
+            ask(self.cluster.admin(1), command).await;
+        }
+    }
+
+    /// Ends the rollback window by command.
+    async fn finalize(&self) {
+        wait_until("every node reports its version", READY_WITHIN, async || {
+            self.version(1).await["waits_for"] == json!([])
+        })
+        .await;
+        ask(self.cluster.admin(1), &["upgrade", "finalize"]).await;
+    }
+
+    /// Ends the rollback window by configuration.
+    async fn end_grace_period(&mut self, end: End) {
+        for id in self.cluster.ids() {
+            self.cluster.reconfigure(id, |text| {
+                text.replace("[cluster]\n", "[cluster]\nupgrade_grace = \"0s\"\n")
+            });
+            self.replace(id, end, Binary::New).await;
+        }
+    }
+
+    async fn wait_for_newest_version(&self) {
+        for id in self.cluster.ids() {
+            wait_until(
+                "the cluster version is the newest",
+                READY_WITHIN,
+                async || self.version(id).await.get("next") == Some(&Value::Null),
+            )
+            .await;
+        }
+    }
+
+    async fn finish(self) {
+        self.load.progress(BEFORE_CHANGE).await;
+        self.load.finish(&self.cluster).await;
+    }
+}
+
+/// No message is lost and none repeats at QoS 2; after clean stops, none repeats at QoS 1 either.
+async fn upgrade_with_rollbacks(name: &'static str, release: Release, end: End) {
+    let Some(mut upgrade) = Upgrade::start(name, release).await else {
+        return;
+    };
+    upgrade.replace(1, end, Binary::New).await;
+    upgrade.replace(2, end, Binary::New).await;
+    // Any node can roll back while one node is old.
+    upgrade.replace(1, end, Binary::Old).await;
+    upgrade.replace(3, end, Binary::New).await;
+    assert_eq!(upgrade.version(3).await["active"], release.version);
+    upgrade.replace(1, end, Binary::New).await;
+    if release == PREVIOUS {
+        upgrade.administer().await;
+    }
+    // It still can during `cluster.upgrade_grace`.
+    upgrade.replace(2, end, Binary::Old).await;
+    upgrade.replace(2, end, Binary::New).await;
+    assert_eq!(upgrade.version(3).await["active"], release.version);
+    match end {
+        End::Stopped => upgrade.end_grace_period(end).await,
+        End::Killed => upgrade.finalize().await,
+    }
+    upgrade.wait_for_newest_version().await;
+    upgrade.load.progress(BEFORE_CHANGE).await;
+    if matches!(end, End::Stopped) {
+        assert_eq!(upgrade.load.repeated(), [""; 0]);
+    }
+    upgrade.finish().await;
+}
+
+#[tokio::test]
+async fn an_upgrade_node_by_node_loses_and_repeats_nothing() {
+    let name = "an_upgrade_node_by_node_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, PREVIOUS, End::Stopped).await;
+}
+
+#[tokio::test]
+async fn an_upgrade_by_kills_loses_and_repeats_nothing() {
+    let name = "an_upgrade_by_kills_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, PREVIOUS, End::Killed).await;
+}
+
+/// The previous release supports disk replacement, so the cluster version need not rise.
+#[tokio::test]
+async fn a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open() {
+    let name = "a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open";
+    let Some(mut upgrade) = Upgrade::start(name, PREVIOUS).await else {
+        return;
+    };
+    upgrade.replace(1, End::Killed, Binary::New).await;
+    upgrade.replace_disk(2).await;
+    upgrade.cluster.wait_ready().await;
+    upgrade.replace(3, End::Stopped, Binary::New).await;
+    upgrade.replace(2, End::Stopped, Binary::Old).await;
+    assert_eq!(upgrade.version(1).await["active"], PREVIOUS.version);
+    upgrade.finish().await;
+}
+
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn an_upgrade_from_the_first_release_loses_and_repeats_nothing() {
+    let name = "an_upgrade_from_the_first_release_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, FIRST, End::Stopped).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn an_upgrade_by_kills_from_the_first_release_loses_and_repeats_nothing() {
+    let name = "an_upgrade_by_kills_from_the_first_release_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, FIRST, End::Killed).await;
+}
+
+/// The first release cannot replicate to a replacement disk, which waits for the last old node.
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn a_disk_that_is_lost_during_an_upgrade_is_filled_at_its_end() {
+    let name = "a_disk_that_is_lost_during_an_upgrade_is_filled_at_its_end";
+    let Some(mut upgrade) = Upgrade::start(name, FIRST).await else {
+        return;
+    };
+    upgrade.replace(1, End::Killed, Binary::New).await;
+    upgrade.replace_disk(2).await;
+    let cluster = &mut upgrade.cluster;
+    assert!(!cluster.is_ready(2).await);
+    // The cluster briefly has no majority.
+    cluster.kill(3);
+    cluster.use_binary(3, &options().binary);
+    cluster.restart(3);
+    cluster.wait_ready().await;
+    upgrade.finish().await;
+}
