@@ -11,7 +11,7 @@ if [ -e "$directory" ]; then
     echo "fixtures: $directory already exists" >&2
     exit 1
 fi
-binary="$(scripts/previous.sh "$commit")"
+binary="$(scripts/setup/previous_release.sh "$commit")"
 mkdir -p "$directory"
 HOLDFAST_TEST_BINARY="$binary" HOLDFAST_TEST_WRITE_FIXTURES="$directory" \
     scripts/cargo.sh test --release --locked -p node --test process -- earlier_releases::the_

@@ -47,12 +47,12 @@ check() {
 
 broker() {
     local release releases=(f5c8e6f)
-    prepare HOLDFAST_PYTHON "Python with paho-mqtt" scripts/python.sh
-    prepare HOLDFAST_NODE_MODULES "Node.js with mqtt.js" scripts/interop_node.sh
-    prepare HOLDFAST_SCHEMATHESIS schemathesis scripts/schemathesis.sh
+    prepare HOLDFAST_PYTHON "Python with paho-mqtt" scripts/setup/python.sh
+    prepare HOLDFAST_NODE_MODULES "Node.js with mqtt.js" scripts/setup/node.sh
+    prepare HOLDFAST_SCHEMATHESIS schemathesis scripts/setup/schemathesis.sh
     [ -z "$full" ] || releases+=(5d46e09)
     for release in "${releases[@]}"; do
-        scripts/previous.sh "$release" >/dev/null || unavailable "release $release"
+        scripts/setup/previous_release.sh "$release" >/dev/null || unavailable "release $release"
     done
     export HOLDFAST_TEST_RELEASES="$HOLDFAST_CACHE/previous"
 
@@ -67,7 +67,7 @@ broker() {
 }
 
 deploy() {
-    prepare HOLDFAST_DEPLOY_TOOLS "Helm and the schema checkers" scripts/deploy_tools.sh
+    prepare HOLDFAST_DEPLOY_TOOLS "Helm and the schema checkers" scripts/setup/deploy_tools.sh
     scripts/kubernetes.sh install || unavailable Kubernetes
     scripts/systemd.sh install || unavailable "the systemd container"
     if scripts/package.sh "$HOLDFAST_CACHE/packages"; then

@@ -53,7 +53,7 @@ fn in_a_file(text: &str) -> (TempDir, PathBuf) {
 fn the_chart_passes_helm_lint() {
     let name = "the_chart_passes_helm_lint";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     for values in VALUES {
         let file = checkout(&format!("{CHART}/ci/{values}-values.yaml"));
@@ -68,7 +68,7 @@ fn the_chart_passes_helm_lint() {
 fn values_that_make_no_sense_are_refused() {
     let name = "values_that_make_no_sense_are_refused";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     for (wrong, names) in [
         ("replicaCount=2", "replicaCount"),
@@ -109,7 +109,7 @@ fn rendered_charts_are_valid_in_every_supported_kubernetes() {
     let (Some(helm), Some(python)) = (helm(), python()) else {
         return skip(
             name,
-            "no helm or no schemas: scripts/deploy_tools.sh prepares them",
+            "no helm or no schemas: scripts/setup/deploy_tools.sh prepares them",
         );
     };
     let rendered = VALUES.map(|values| in_a_file(&render_values(&helm, values)));
@@ -143,7 +143,7 @@ fn rendered_charts_hang_together() {
     let (Some(helm), Some(python)) = (helm(), python()) else {
         return skip(
             name,
-            "no helm or no Python: scripts/deploy_tools.sh prepares them",
+            "no helm or no Python: scripts/setup/deploy_tools.sh prepares them",
         );
     };
     for values in VALUES {
@@ -163,7 +163,7 @@ fn a_chart_that_does_not_hang_together_is_noticed() {
     let (Some(helm), Some(python)) = (helm(), python()) else {
         return skip(
             name,
-            "no helm or no Python: scripts/deploy_tools.sh prepares them",
+            "no helm or no Python: scripts/setup/deploy_tools.sh prepares them",
         );
     };
     let good = render_values(&helm, "default");
@@ -230,7 +230,7 @@ fn a_chart_that_does_not_hang_together_is_noticed() {
 fn the_manifests_are_what_the_chart_renders() {
     let name = "the_manifests_are_what_the_chart_renders";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     let rendered = format!(
         "{HEAD}{}",
@@ -254,7 +254,7 @@ fn the_manifests_are_what_the_chart_renders() {
 fn the_values_of_earlier_charts_render_like_the_defaults() {
     let name = "the_values_of_earlier_charts_render_like_the_defaults";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     let directory = TempDir::new().unwrap();
     let chart = directory.path().join("holdfast");
@@ -287,7 +287,7 @@ fn the_values_of_earlier_charts_render_like_the_defaults() {
 fn the_notes_name_the_service_of_each_listener() {
     let name = "the_notes_name_the_service_of_each_listener";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     let mut command = Command::new(helm);
     command
@@ -316,7 +316,7 @@ fn the_notes_name_the_service_of_each_listener() {
 fn each_rendering_makes_secrets_of_its_own() {
     let name = "each_rendering_makes_secrets_of_its_own";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     let secret = || {
         let rendered = render(&helm, &["--show-only", "templates/secret.yaml"]);
@@ -383,7 +383,7 @@ fn make_files(folder: &Path) {
 fn the_broker_takes_the_rendered_configurations() {
     let name = "the_broker_takes_the_rendered_configurations";
     let Some(helm) = helm() else {
-        return skip(name, "no helm: scripts/deploy_tools.sh prepares it");
+        return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
     let folder = TempDir::new().expect("a temporary folder");
     make_files(folder.path());

@@ -247,7 +247,7 @@ async fn the_chart_of_f5c8e6f_is_upgraded_with_its_values() {
     .await;
 }
 
-/// Starts from the release's own binary if `scripts/previous.sh` has built it.
+/// Starts from the release's own binary if `scripts/setup/previous_release.sh` has built it.
 async fn upgrade_from(name: &str, release: &str) {
     let repository = checkout("").display().to_string();
     if !run(

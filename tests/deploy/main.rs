@@ -2,7 +2,7 @@
 //! both versions of Compose, Prometheus and HAProxy.
 //!
 //! A missing tool skips its tests. `scripts/kubernetes.sh install`, `scripts/systemd.sh install`,
-//! `scripts/deploy_tools.sh` and `scripts/engine.sh` provide the tools. Long variants run with
+//! `scripts/setup/deploy_tools.sh` and `scripts/engine.sh` provide the tools. Long variants run with
 //! `HOLDFAST_TEST_SCALE` above 1.
 #![allow(
     clippy::unwrap_used,

@@ -80,7 +80,7 @@ fn the_dashboard_is_one_for_grafana() {
     let (Some(python), Some(_)) = (python(), installed("promtool")) else {
         return skip(
             name,
-            "no Python of scripts/deploy_tools.sh, or promtool is not installed",
+            "no Python of scripts/setup/deploy_tools.sh, or promtool is not installed",
         );
     };
     let folder = TempDir::new().expect("a temporary folder");

@@ -25,7 +25,7 @@ pub(crate) fn read(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// A file in the folder that `scripts/deploy_tools.sh` printed, if it is there.
+/// A file in the folder that `scripts/setup/deploy_tools.sh` printed, if it is there.
 pub(crate) fn prepared(path: &str) -> Option<PathBuf> {
     let folder = PathBuf::from(std::env::var_os("HOLDFAST_DEPLOY_TOOLS")?);
     Some(folder.join(path)).filter(|path| path.exists())

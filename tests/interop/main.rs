@@ -54,7 +54,7 @@ async fn succeeds(command: &mut Command) -> bool {
     matches!(command.output().await, Ok(output) if output.status.success())
 }
 
-/// A Python that has this module: the one that `scripts/python.sh` prepared, or the system's.
+/// A Python that has this module: the one that `scripts/setup/python.sh` prepared, or the system's.
 async fn python_with(module: &str) -> Option<String> {
     let prepared = std::env::var("HOLDFAST_PYTHON").ok();
     for python in prepared.into_iter().chain(["python3".to_owned()]) {
@@ -97,7 +97,7 @@ async fn aiomqtt_works_against_a_cluster() {
 #[tokio::test]
 async fn mqtt_js_works_against_a_cluster() {
     let name = "mqtt_js_works_against_a_cluster";
-    // Where `scripts/interop_node.sh` put it.
+    // Where `scripts/setup/node.sh` put it.
     let modules = std::env::var("HOLDFAST_NODE_MODULES").unwrap_or_default();
     let mut command = Command::new("node");
     command

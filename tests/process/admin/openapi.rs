@@ -41,7 +41,7 @@ async fn the_cluster_answers_as_the_openapi_file_says() {
     let Some(program) = std::env::var_os("HOLDFAST_SCHEMATHESIS").map(PathBuf::from) else {
         return skip(
             name,
-            "set HOLDFAST_SCHEMATHESIS, see scripts/schemathesis.sh",
+            "set HOLDFAST_SCHEMATHESIS, see scripts/setup/schemathesis.sh",
         );
     };
     let cluster = Cluster::start(name, options()).await;

@@ -127,7 +127,7 @@ async fn offline(cluster: &mut Cluster, version: ProtocolVersion) {
     cluster.restart_all().await;
 }
 
-/// A Python that has paho-mqtt: the one that `scripts/python.sh` prepared, or the system's.
+/// A Python that has paho-mqtt: the one that `scripts/setup/python.sh` prepared, or the system's.
 pub(crate) async fn python() -> Option<PathBuf> {
     let candidates = std::env::var_os("HOLDFAST_PYTHON")
         .map(PathBuf::from)

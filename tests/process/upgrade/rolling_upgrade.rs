@@ -1,6 +1,6 @@
 //! Rolling upgrades under load, starting from the real binary of an earlier release.
 //!
-//! `scripts/previous.sh` builds those binaries, and `HOLDFAST_TEST_RELEASES` names the directory
+//! `scripts/setup/previous_release.sh` builds those binaries, and `HOLDFAST_TEST_RELEASES` names the directory
 //! that has them as `COMMIT/holdfast`. In CI a missing binary is a failure.
 
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ impl Release {
         if binary.is_none() {
             let commit = self.commit;
             let reason = format!(
-                "HOLDFAST_TEST_RELEASES has no {commit}/holdfast: run scripts/previous.sh {commit}"
+                "HOLDFAST_TEST_RELEASES has no {commit}/holdfast: run scripts/setup/previous_release.sh {commit}"
             );
             let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
             assert!(!is_ci, "CI must not skip this test: {reason}");

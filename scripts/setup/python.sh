@@ -2,7 +2,7 @@
 # Prints the path of a Python that has the MQTT clients paho-mqtt and aiomqtt, made in the cache folder
 # when needed.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 requirements=("paho-mqtt==2.1.0" "aiomqtt==2.5.1")

@@ -2,7 +2,7 @@
 # Prints the path of schemathesis, which tries the admin API against its OpenAPI file; made in the cache
 # folder when needed.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 requirement="schemathesis==4.32.5"

@@ -2,7 +2,7 @@
 # `previous.sh COMMIT` prints the path of the broker binary of an earlier release. The first call builds
 # it from the repository's history, which takes a few minutes.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 commit="${1:?usage: previous.sh COMMIT}"

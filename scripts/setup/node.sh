@@ -2,7 +2,7 @@
 # Prints a folder of Node.js modules for the tests, made in the cache folder when needed: the client mqtt.js,
 # and playwright-core, which drives a browser.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 requirements=(mqtt@5.16.0 playwright-core@1.64.1)

@@ -5,7 +5,7 @@
 #   docker    a Docker configuration with the plugin compose v2, when the system has none
 # What can't be had is left out, and said on stderr; the tests that need it are then skipped.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 requirements=("kubernetes-validate==1.37.0" "grafana-foundation-sdk==1769699998!10.1.0")
