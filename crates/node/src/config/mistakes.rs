@@ -7,10 +7,7 @@ use std::fmt::Write as _;
 
 use super::tests::problems;
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/operations/configuration-mistakes.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/config/mistakes.snap");
 
 /// Files with one mistake each.
 const MISTAKES: &[&str] = &[
