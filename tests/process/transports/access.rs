@@ -217,9 +217,9 @@ async fn every_way_to_log_in_is_the_same_over_every_transport() {
         ] {
             let mut scram = Scram::new("sam", password);
             let id = format!("sam-{}", listener.1.kind);
-            let connect: Connect = authentication::connect(&id, Some(scram.step(None)));
+            let connect: Connect = scram::connect(&id, Some(scram.step(None)));
             let mut client = place.open(listener, None, (&id, ProtocolVersion::V5)).await;
-            let connack = authentication::exchange(&mut client, connect, scram).await;
+            let connack = scram::exchange(&mut client, connect, scram).await;
             assert_eq!(connack.reason_code, expected, "{:?}", listener.1);
         }
     }
