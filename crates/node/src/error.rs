@@ -66,7 +66,7 @@ pub(crate) enum StartError {
     DataDir(#[from] DataDirError),
     /// What is in the data folder is damaged, or not this node's.
     #[error("{0}")]
-    Folder(String),
+    InvalidDataDir(String),
     /// The cluster has another number of shards than this new folder was made for.
     #[error("the cluster has cluster.shards = {0}")]
     OtherShards(u16),
@@ -138,16 +138,16 @@ impl StartError {
 
     /// A failure of the log or the state.
     pub(crate) fn storage(error: StoreError) -> Self {
-        match error.is_about_folder() {
-            true => Self::Folder(error.to_string()),
+        match error.concerns_data_dir() {
+            true => Self::InvalidDataDir(error.to_string()),
             false => Self::failed("storage", error),
         }
     }
 
     /// Whether the node must not use its data folder as it is: starting again changes nothing, and
     /// the others go on without it.
-    pub(crate) fn is_about_folder(&self) -> bool {
-        matches!(self, Self::Folder(_))
+    pub(crate) fn concerns_data_dir(&self) -> bool {
+        matches!(self, Self::InvalidDataDir(_))
     }
 
     /// A socket that cannot be bound.
@@ -206,7 +206,7 @@ impl StartError {
             Self::Config(_)
             | Self::Credentials(_)
             | Self::DataDir(_)
-            | Self::Folder(_)
+            | Self::InvalidDataDir(_)
             | Self::OtherShards(_)
             | Self::Usage(_)
             | Self::Unreachable { .. }
@@ -226,7 +226,9 @@ impl StartError {
             | Self::OtherShards(_)
             | Self::Usage(_) => USAGE,
             Self::DataDir(error) if error.is_permanent() => USAGE,
-            Self::DataDir(_) | Self::Folder(_) | Self::Refused(_) | Self::Failed { .. } => FAILED,
+            Self::DataDir(_) | Self::InvalidDataDir(_) | Self::Refused(_) | Self::Failed { .. } => {
+                FAILED
+            }
             Self::Unreachable { .. } => UNREACHABLE,
             Self::NoQuorum(_) => NO_QUORUM,
         }

@@ -93,7 +93,7 @@ pub(crate) async fn run(
     let admin = admin.serve(Arc::clone(&health), exporter, entries.clone(), stop.clone());
     let started = match &data_dir {
         Ok(data_dir) => start(data_dir, (config, tls), Arc::clone(&health), &mut signals).await,
-        Err(error) => Err(StartError::Folder(error.to_string())),
+        Err(error) => Err(StartError::InvalidDataDir(error.to_string())),
     };
     match started {
         Ok(Some(server)) => {
@@ -102,7 +102,7 @@ pub(crate) async fn run(
             serve(server, &admin, reloader, &mut signals).await?;
         }
         Ok(None) => tell_systemd(NotifyState::Stopping),
-        Err(error) if has_peers && error.is_about_folder() => {
+        Err(error) if has_peers && error.concerns_data_dir() => {
             stay_idle(&health, &error.to_string(), &mut signals).await;
             tell_systemd(NotifyState::Stopping);
         }

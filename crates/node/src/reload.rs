@@ -7,8 +7,9 @@
 
 pub(crate) mod cluster_secret;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use self::cluster_secret::ClusterSecret;
@@ -100,10 +101,7 @@ impl Reloader {
     }
 
     fn reload_changed_credentials(&self) {
-        let mut files = self
-            .credentials
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.credentials.lock();
         if files.auth_files.poll() {
             let access = self.broker.access();
             if let Err(error) = self
@@ -120,7 +118,7 @@ impl Reloader {
     /// # Errors
     /// Something is wrong: everything stays as it was.
     pub(crate) fn reload(&self) -> Result<Reloaded, StartError> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         let outcome = (self.reread)().and_then(|loaded| {
             self.take_over(&loaded)?;
             // A certificate that is not good leaves the old one in use, and is logged by itself.
@@ -167,10 +165,7 @@ impl Reloader {
 
     fn take_over(&self, loaded: &Loaded) -> Result<(), StartError> {
         let config = &loaded.config;
-        let mut files = self
-            .credentials
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.credentials.lock();
         let auth_files = FileWatch::new(config.auth.files());
         // First what can fail.
         let security = self.broker.shards.dialer().security();

@@ -8,18 +8,27 @@ mod export;
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::num::NonZeroUsize;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use codec::{Message, PacketId, Utf8};
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Acknowledgement, Settings};
 use serde::{Deserialize, Serialize};
 
 use crate::base::proto::query::TrailStep;
 use crate::base::timestamp::millis;
-use crate::metrics::count::losses::{Direction, Loss};
+
+/// Which way a message went.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Direction {
+    /// The client does not get it.
+    ToClient,
+    /// The client published it, and nobody gets it.
+    FromClient,
+}
 use router::covers;
 
 pub(crate) use export::run as export;
@@ -80,7 +89,7 @@ static RECORDER: LazyLock<Mutex<Recorder>> = LazyLock::new(|| {
 });
 
 fn recorder() -> MutexGuard<'static, Recorder> {
-    RECORDER.lock().unwrap_or_else(PoisonError::into_inner)
+    RECORDER.lock()
 }
 
 fn is_on() -> bool {
@@ -351,17 +360,17 @@ fn end(direction: Direction, (kind, client_id): (&str, &str), packet_id: PacketI
 }
 
 /// A message that a client does not get, or published in vain.
-pub(crate) fn lost(loss: &Loss<'_>) {
+pub(crate) fn lost(direction: Direction, client_id: &str, topic: &str, reason: &str) {
     if !is_on() {
         return;
     }
-    let kind = match loss.direction {
+    let kind = match direction {
         Direction::ToClient => "dropped",
         Direction::FromClient => "refused",
     };
-    let mut step = step(kind, loss.client_id, None);
-    step.topic = shortened(loss.topic);
-    loss.reason.row().label.clone_into(&mut step.detail);
+    let mut step = step(kind, client_id, None);
+    step.topic = shortened(topic);
+    reason.clone_into(&mut step.detail);
     recorder().add(step);
 }
 

@@ -13,10 +13,11 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::machine::{Applied, Machine};
@@ -188,7 +189,7 @@ impl Replica {
     }
 
     pub(crate) fn lineage(&self) -> MutexGuard<'_, Lineage> {
-        self.lineage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lineage.lock()
     }
 
     pub(crate) fn shard(&self) -> ShardId {
@@ -373,7 +374,7 @@ impl Replica {
     fn state(&self) -> MutexGuard<'_, State> {
         // The machine does not panic; if it did, the replica would be as good as any after the next
         // replay.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -5,10 +5,11 @@
 //! `auth.http.cache`, also while the service is away; others are then told to try again.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -121,19 +122,13 @@ impl LoginService {
             answer
         });
         let answer = asked.await.map_err(|error| Away(error.to_string()))??;
-        let mut remembered = self
-            .remembered
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = self.remembered.lock();
         remembered.put(digest, (Instant::now(), answer.clone()));
         Ok(answer)
     }
 
     fn remembered(&self, digest: &[u8; 32]) -> Option<Option<Admission>> {
-        let mut remembered = self
-            .remembered
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = self.remembered.lock();
         let (since, answer) = remembered.get(digest)?;
         let lasts = match answer {
             Some(_) => self.config.cache,

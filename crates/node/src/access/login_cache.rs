@@ -1,9 +1,10 @@
 //! What a node remembers of logins: which were good, which were not, and who fails too often.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
@@ -38,13 +39,13 @@ impl Remembered {
     }
 
     pub(crate) fn has(&self, digest: &[u8; 32]) -> bool {
-        let mut digests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut digests = self.0.lock();
         digests.get(digest).is_some()
     }
 
     /// True: it is new.
     pub(crate) fn add(&self, digest: [u8; 32]) -> bool {
-        let mut digests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut digests = self.0.lock();
         digests.put(digest, ()).is_none()
     }
 }

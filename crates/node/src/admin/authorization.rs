@@ -8,13 +8,14 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use parking_lot::{Mutex, RwLock};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -78,7 +79,7 @@ impl Guard {
     pub(super) fn reload(&self) -> Result<(), CredentialsError> {
         if let Some(file) = &self.file {
             let tokens = Arc::new(Tokens::read(file)?);
-            *self.tokens.write().unwrap_or_else(PoisonError::into_inner) = Some(tokens);
+            *self.tokens.write() = Some(tokens);
         }
         Ok(())
     }
@@ -100,7 +101,7 @@ impl Guard {
 
     fn reload_if(&self, has_changed: fn(&mut FileWatch) -> bool) {
         // Held while reloading, so that a concurrent request sees the result.
-        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watch = self.watch.lock();
         if !has_changed(&mut watch) {
             return;
         }
@@ -113,7 +114,7 @@ impl Guard {
     }
 
     fn tokens(&self) -> Option<Arc<Tokens>> {
-        let tokens = self.tokens.read().unwrap_or_else(PoisonError::into_inner);
+        let tokens = self.tokens.read();
         tokens.clone()
     }
 

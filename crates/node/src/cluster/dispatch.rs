@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use codec::{TopicName, Utf8};
+use parking_lot::{Mutex, RwLock};
 use raft_store::{
     Applied, Command, Effect, Holder, Incarnation, MemberTable, NodeId, OutboxTarget, Settings,
     ShardId, Shards, WaitingItem,
@@ -93,22 +94,16 @@ impl Dispatch {
 
     /// This node's current incarnation.
     pub(crate) fn incarnation(&self) -> Option<Arc<LocalIncarnation>> {
-        self.local
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.local.read().clone()
     }
 
     /// Installs a new incarnation, or none.
     pub(crate) fn set_incarnation(&self, local: Option<Arc<LocalIncarnation>>) {
-        self.told
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.told.lock().clear();
         for taken in &self.outbox_taken {
             taken.store(0, Ordering::Release);
         }
-        *self.local.write().unwrap_or_else(PoisonError::into_inner) = local;
+        *self.local.write() = local;
     }
 
     /// The nodes of the cluster, as far as applied here.
@@ -152,10 +147,7 @@ impl Dispatch {
     }
 
     fn note_counted(&self, known: &MemberTable, next: &MemberTable) {
-        let mut before = self
-            .counted_before
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut before = self.counted_before.lock();
         if next.change > known.change.saturating_add(1) || known.members.is_empty() {
             *before = None;
         } else if !known.counted().eq(next.counted()) {
@@ -165,10 +157,7 @@ impl Dispatch {
 
     /// The nodes that were counted before the last change to them, if this process saw that change.
     pub(crate) fn counted_before(&self) -> Option<BTreeSet<NodeId>> {
-        self.counted_before
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.counted_before.lock().clone()
     }
 
     /// Opens the streams of an incarnation that was just installed to the members known by now.
@@ -194,7 +183,7 @@ impl Dispatch {
     /// That incarnation was declared over while this process ran: nothing that it sends counts any
     /// more.
     pub(crate) fn is_over(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let over = self.over.read().unwrap_or_else(PoisonError::into_inner);
+        let over = self.over.read();
         over.get(&node)
             .is_some_and(|(over, _)| *over >= incarnation)
     }
@@ -202,7 +191,7 @@ impl Dispatch {
     /// For how long this process has known that no incarnation of the node serves; the caller knows
     /// that none does now.
     pub(crate) fn over_for(&self, node: NodeId) -> Duration {
-        let over = self.over.read().unwrap_or_else(PoisonError::into_inner);
+        let over = self.over.read();
         over.get(&node)
             .map_or(self.began, |(_, since)| *since)
             .elapsed()
@@ -410,7 +399,7 @@ impl Dispatch {
             return;
         }
         {
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut told = self.told.lock();
             let newest = told.entry(node).or_default();
             if *newest >= ended {
                 return;
@@ -442,7 +431,7 @@ impl Dispatch {
         }
         tracing::info!(peer = %node, incarnation = %ended, "node down");
         {
-            let mut over = self.over.write().unwrap_or_else(PoisonError::into_inner);
+            let mut over = self.over.write();
             let newest = over.entry(node).or_insert_with(|| (ended, Instant::now()));
             if newest.0 < ended {
                 *newest = (ended, Instant::now());

@@ -8,12 +8,13 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
 use codec::ReasonCode;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -172,7 +173,7 @@ impl Drain {
     }
 
     fn period(&self) -> MutexGuard<'_, Period> {
-        self.period.lock().unwrap_or_else(PoisonError::into_inner)
+        self.period.lock()
     }
 }
 
@@ -367,7 +368,7 @@ mod tests {
         let drain = Drain::new(config, TaskTracker::new());
         let period = drain.period().clone();
         let steps = async {
-            assert!(drain.period.try_lock().is_err());
+            assert!(drain.period.try_lock().is_none());
             drain.set(Stage::Closed);
             tokio::task::yield_now().await;
             drain.set(Stage::Drained);

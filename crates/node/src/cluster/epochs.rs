@@ -1,9 +1,10 @@
 //! The newest connections of each shard, now and before the last pause of this node: by them a
 //! CONNECT that was sent before a pause is told from a new one.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_store::{Epoch, Shard, ShardId, Shards};
 
 use crate::base::clock;
@@ -60,7 +61,7 @@ impl Epochs {
     /// The newest connection of a shard when a client may have sent what was accepted then; `None`:
     /// the node was not paused since.
     pub(crate) fn before(&self, accepted: std::time::Instant, shard: ShardId) -> Option<Epoch> {
-        let noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = self.0.lock();
         let now = clock::now();
         let before = noted.before(now, now.saturating_sub(accepted.elapsed()))?;
         before.get(usize::from(shard.0)).copied()
@@ -72,7 +73,7 @@ impl Epochs {
             .iter()
             .map(|shard| newest_epoch(Some(shard)))
             .collect();
-        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.0.lock();
         noted.note(clock::now(), newest);
     }
 }

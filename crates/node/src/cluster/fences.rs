@@ -6,10 +6,10 @@
 //! taken over again: it costs its memory and refuses nothing that is current.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use codec::ClientId;
+use parking_lot::Mutex;
 use raft_store::{Command, Epoch, ShardId};
 
 use crate::cluster::broker::Broker;
@@ -58,8 +58,8 @@ impl ExpiredFences {
         taken
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<(Instant, ExpiredFence)>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, VecDeque<(Instant, ExpiredFence)>> {
+        self.waiting.lock()
     }
 }
 

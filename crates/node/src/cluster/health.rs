@@ -4,8 +4,10 @@
 //! A check that nobody has set yet fails: silence never reads as readiness.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// One condition of readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -271,7 +273,7 @@ impl Health {
 
     fn checks(&self) -> MutexGuard<'_, [CheckReport; 11]> {
         // Reports are replaced one field after the other, but each is valid by itself.
-        self.checks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.checks.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 pub(crate) mod verdict;
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use metrics::gauge;
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::storage::history::{Activity, HistoryReport, Origin, Provenance};
 use raft_store::transport::local_history::{LocalHistory, Relation};
 use raft_store::{Introduction, NodeId};
@@ -171,17 +172,12 @@ pub(crate) struct Histories {
 impl Histories {
     /// The last report of each peer.
     pub(crate) fn observations(&self) -> MutexGuard<'_, Observations> {
-        self.observations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.observations.lock()
     }
 
     /// The peers that respond with another history.
     pub(crate) fn conflicts(&self) -> Vec<Conflict> {
-        self.conflicts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.conflicts.lock().clone()
     }
 
     /// Whether this node must not serve.
@@ -247,9 +243,6 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 tracing::error!(peer = node, detail, "a peer has another history");
             }
         }
-        *histories
-            .conflicts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = conflicts;
+        *histories.conflicts.lock() = conflicts;
     }
 }

@@ -4,9 +4,9 @@
 //! take everybody else for dead.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::NodeId;
 
 /// When each peer was last heard.
@@ -81,13 +81,11 @@ impl LastHeard {
     }
 
     fn silent(&self) -> MutexGuard<'_, BTreeMap<NodeId, Duration>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.silent.lock()
     }
 
     fn reachable(&self) -> MutexGuard<'_, BTreeMap<NodeId, Reachable>> {
-        self.reachable
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.reachable.lock()
     }
 }
 

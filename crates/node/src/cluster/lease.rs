@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use raft_store::{Incarnation, MemberTable, NodeId};
 use tokio::sync::watch;
 
@@ -135,13 +135,11 @@ impl Lease {
     }
 
     fn electorate(&self) -> RwLockReadGuard<'_, Electorate> {
-        let electorate = self.electorate.read();
-        electorate.unwrap_or_else(PoisonError::into_inner)
+        self.electorate.read()
     }
 
     fn electorate_mut(&self) -> RwLockWriteGuard<'_, Electorate> {
-        let electorate = self.electorate.write();
-        electorate.unwrap_or_else(PoisonError::into_inner)
+        self.electorate.write()
     }
 
     /// How long one answered heartbeat is good for.
@@ -282,8 +280,8 @@ impl Lease {
             .map_or(0, |sent| millis(sent.saturating_add(self.duration)))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Answers> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Answers> {
+        self.answers.lock()
     }
 
     /// Tells those who wait when the state has changed.

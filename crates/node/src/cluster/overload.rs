@@ -5,9 +5,9 @@
 //! own.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use codec::ClientId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::access::refused::Refused;
@@ -56,7 +56,7 @@ impl Overload {
         };
         let connect_rate = u64::from(limits.connect_rate);
         let connects = TokenBucket::full(connect_rate, Instant::now());
-        *self.connects.lock().unwrap_or_else(PoisonError::into_inner) = connects;
+        *self.connects.lock() = connects;
         let high = memory_high.unwrap_or(u64::MAX);
         self.memory_high.store(high, Ordering::Relaxed);
         tracing::info!(
@@ -99,7 +99,7 @@ impl Overload {
 
     /// Whether another CONNECT is looked at. Costs next to nothing.
     pub(crate) fn admit(&self) -> Result<(), Refused> {
-        let mut connects = self.connects.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connects = self.connects.lock();
         if let Some(connects) = connects.as_mut()
             && !connects.take_one(Instant::now())
         {

@@ -5,10 +5,11 @@
 //! it down after `cluster.node_down_after`. It begins no incarnation until it is in the set again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Incarnation, NodeId, Shard};
 
 use crate::base::proto::DiskSpeed;
@@ -68,7 +69,7 @@ fn advance<K: Ord>(
 
 impl Partitions {
     fn faults(&self) -> MutexGuard<'_, Faults> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,9 +2,9 @@
 //! up, and which format of the log it reads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use raft_store::storage::history::DirectoryId;
 use raft_store::{BATCH_FORMAT, Incarnation, NodeId};
 
@@ -26,7 +26,7 @@ pub(crate) struct PeerReports {
 impl PeerReports {
     /// A peer said whether it is drained.
     pub(crate) fn note_draining(&self, peer: NodeId, draining: bool) {
-        let mut all = self.draining.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.draining.lock();
         if draining {
             all.insert(peer, Instant::now());
         } else {
@@ -36,7 +36,7 @@ impl PeerReports {
 
     /// A peer said whether it has caught up.
     pub(crate) fn note_starting(&self, peer: NodeId, starting: bool) {
-        let mut all = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.starting.lock();
         if starting {
             all.insert(peer);
         } else {
@@ -46,18 +46,15 @@ impl PeerReports {
 
     /// By its last word, a peer has not caught up yet.
     pub(crate) fn is_starting(&self, peer: NodeId) -> bool {
-        let all = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.starting.lock();
         all.contains(&peer)
     }
 
     /// A peer reported the newest batch format that it reads, and its directory id if it has one.
     pub(crate) fn note_format(&self, peer: NodeId, format: u32, directory: Option<DirectoryId>) {
-        let mut all = self.formats.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.formats.lock();
         all.insert(peer, (Instant::now(), format));
-        let mut all = self
-            .directories
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.directories.lock();
         match directory {
             Some(directory) => all.insert(peer, directory),
             None => all.remove(&peer),
@@ -66,10 +63,7 @@ impl PeerReports {
 
     /// The directory id that a peer last reported.
     pub(crate) fn directory(&self, peer: NodeId) -> Option<DirectoryId> {
-        let all = self
-            .directories
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let all = self.directories.lock();
         all.get(&peer).copied()
     }
 
@@ -80,7 +74,7 @@ impl PeerReports {
         peers: impl Iterator<Item = NodeId>,
         fresh: Duration,
     ) -> u32 {
-        let all = self.formats.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.formats.lock();
         let reads = |peer| {
             let said = all.get(&peer);
             said.filter(|(since, _)| since.elapsed() <= fresh)
@@ -95,13 +89,13 @@ impl PeerReports {
 
     /// True once for each incarnation: its end is to be logged.
     pub(crate) fn is_first_declaration(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ended = self.ended.lock();
         ended.insert(node, incarnation) != Some(incarnation)
     }
 
     /// Who is drained, by reports not older than `fresh`.
     pub(crate) fn draining(&self, fresh: Duration) -> BTreeSet<NodeId> {
-        let all = self.draining.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.draining.lock();
         let fresh = all.iter().filter(|(_, since)| since.elapsed() <= fresh);
         fresh.map(|(peer, _)| *peer).collect()
     }

@@ -7,10 +7,10 @@ pub(crate) mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::transport::identify::PROCESS;
 use raft_store::{Dialer, NodeId};
 use tokio::sync::Notify;
@@ -82,7 +82,7 @@ impl Reachability {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// How long a link may be silent before it counts as broken.

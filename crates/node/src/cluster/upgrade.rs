@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use raft_store::storage::history::{DirectoryId, History, Origin, Provenance};
 use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ impl Upgrade {
 
     /// Records the format that every member reads now, and returns the version that is due.
     fn settled(&self, format: u32, grace: Duration) -> u32 {
-        let mut common = self.common.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut common = self.common.lock();
         let since = match *common {
             Some((known, since)) if known == format => since,
             _ => Instant::now(),
@@ -307,7 +307,7 @@ mod tests {
         let (upgrade, grace) = (Upgrade::new(false), Duration::from_hours(1));
         let since = |format| {
             upgrade.settled(format, grace);
-            upgrade.common.lock().unwrap().unwrap().1
+            upgrade.common.lock().unwrap().1
         };
         let first = since(4);
         assert_eq!(since(4), first);

@@ -5,8 +5,9 @@
 //! second at `warn` for as long as one peer is away.
 
 use std::io::{self, IsTerminal as _};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Registry;
 use tracing_subscriber::filter::Targets;
@@ -42,10 +43,7 @@ static IN_FORCE: OnceLock<InForce> = OnceLock::new();
 /// The level in force, as it was written; empty when this process does not log.
 pub(crate) fn level() -> String {
     let level = IN_FORCE.get().map(|in_force| {
-        let level = in_force
-            .level
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let level = in_force.level.lock();
         level.clone()
     });
     level.unwrap_or_default()
@@ -65,10 +63,7 @@ pub(crate) fn set_level(text: &str) -> Result<(), String> {
         .handle
         .reload(ByTarget(new))
         .map_err(|error| error.to_string())?;
-    let mut level = in_force
-        .level
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut level = in_force.level.lock();
     text.clone_into(&mut level);
     Ok(())
 }

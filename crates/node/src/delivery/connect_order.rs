@@ -5,12 +5,13 @@
 //! CONNECT waits for what has arrived on the connection before it, for a bounded time.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use codec::ClientId;
 use dashmap::DashMap;
 use lru::LruCache;
+use parking_lot::Mutex;
 use raft_store::Epoch;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -43,13 +44,13 @@ impl Default for Turns {
 impl Turns {
     /// A connection of this client was opened here.
     pub(crate) fn note_opened(&self, client_id: ClientId, epoch: Epoch) {
-        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.lock();
         opened.put(client_id, epoch);
     }
 
     /// The last connection of this client that was opened here, if that is not long ago.
     pub(crate) fn opened(&self, client_id: &ClientId) -> Option<Epoch> {
-        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let opened = self.opened.lock();
         opened.peek(client_id).copied()
     }
 }

@@ -1,7 +1,8 @@
 //! Acknowledgements that wait for a slow subscriber: of a publisher here, or of a peer's.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::delivery::mailbox::Mailbox;
@@ -73,7 +74,7 @@ impl Receipts {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, News> {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, News> {
+        self.news.lock()
     }
 }

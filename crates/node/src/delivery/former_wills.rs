@@ -1,11 +1,11 @@
 //! The connections of one incarnation that publish after the wills of their clients' earlier
 //! connections.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codec::ClientId;
 use futures::future::select_all;
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Epoch, FormerWill, Machine, ShardId, Shards};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -133,6 +133,6 @@ impl FormerWills {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }

@@ -1,11 +1,12 @@
 //! The state of one incarnation of this node: everything that ends with it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use codec::{ClientId, TopicFilter};
+use parking_lot::Mutex;
 use raft_store::{
     Command, ConnectionId, Dialer, Epoch, Forwarder, Holder, Incarnation, MemberTable, NodeId,
     Proposer, ProposerId, ShardId,
@@ -228,10 +229,7 @@ impl LocalIncarnation {
 
     /// A transient session needs a filter. Returns the announcement that covers it.
     pub(crate) fn announce(&self, filter: &TopicFilter) -> u64 {
-        let mut announcer = self
-            .announcer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut announcer = self.announcer.lock();
         let count = announcer.filters.entry(filter.detached()).or_insert(0);
         *count = count.saturating_add(1);
         let count = *count;
@@ -244,18 +242,12 @@ impl LocalIncarnation {
 
     /// The newest announcement of this incarnation.
     pub(crate) fn newest_announcement(&self) -> u64 {
-        self.announcer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .number
+        self.announcer.lock().number
     }
 
     /// A transient session needs a filter no longer.
     pub(crate) fn retract(&self, filter: &TopicFilter) {
-        let mut announcer = self
-            .announcer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut announcer = self.announcer.lock();
         let Some(count) = announcer.filters.get_mut(filter) else {
             return;
         };
@@ -300,10 +292,7 @@ impl LocalIncarnation {
         let Some(link) = self.links.get(&peer) else {
             return;
         };
-        let announcer = self
-            .announcer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let announcer = self.announcer.lock();
         link.restart(incarnation, || {
             let snapshot = AnnouncementSnapshot {
                 number: announcer.number,
@@ -324,14 +313,14 @@ impl LocalIncarnation {
 
     /// A stream of that incarnation of a peer has reached this one.
     pub(crate) fn heard_from(&self, peer: NodeId, incarnation: Incarnation) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         let newest = heard.entry(peer).or_default();
         *newest = (*newest).max(incarnation);
     }
 
     /// The streams between this incarnation and that incarnation of a peer are open, both ways.
     pub(crate) fn is_connected_to(&self, peer: NodeId, incarnation: Incarnation) -> bool {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.lock();
         let inward = heard.get(&peer).is_some_and(|heard| *heard >= incarnation);
         let link = self.links.get(&peer);
         inward && link.is_some_and(|link| link.has_reached(incarnation))

@@ -1,8 +1,9 @@
 //! The streams of an incarnation to its peers. Nodes come while it serves.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use raft_store::{MemberTable, NodeId};
 
 use crate::delivery::peer_stream::Link;
@@ -14,19 +15,19 @@ pub(crate) struct Links(RwLock<Arc<BTreeMap<NodeId, Arc<Link>>>>);
 impl Links {
     /// The stream to a peer.
     pub(crate) fn get(&self, peer: &NodeId) -> Option<Arc<Link>> {
-        let links = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let links = self.0.read();
         links.get(peer).cloned()
     }
 
     /// The streams to all peers, as they are now.
     pub(crate) fn all(&self) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     /// Makes a link to each member but `own` that has none, and returns the new ones. A link to a node
     /// that was removed stays: nothing is sent to a node without an incarnation.
     pub(crate) fn follow(&self, members: &MemberTable, own: NodeId) -> Vec<Arc<Link>> {
-        let mut links = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.0.write();
         let missing = members
             .members
             .keys()

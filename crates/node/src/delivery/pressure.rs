@@ -1,7 +1,8 @@
 //! Slow subscribers of one node, and what is done when all together hold too much.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::delivery::budget::Budget;
@@ -27,14 +28,14 @@ impl Pressure {
 
     /// Acknowledgements wait for this connection from now on.
     pub(crate) fn watch(&self, mailbox: &Arc<Mailbox>) {
-        let mut slow = self.slow.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slow = self.slow.lock();
         slow.push(Arc::downgrade(mailbox));
     }
 
     /// Nobody waits any longer for those that take hardly anything.
     pub(crate) fn look(&self) {
         let slow = {
-            let mut slow = self.slow.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slow = self.slow.lock();
             std::mem::take(&mut *slow)
         };
         let now = Instant::now();
@@ -42,7 +43,7 @@ impl Pressure {
             .into_iter()
             .filter(|mailbox| mailbox.upgrade().is_some_and(|mailbox| mailbox.look(now)))
             .collect();
-        let mut slow = self.slow.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slow = self.slow.lock();
         slow.extend(still);
     }
 }

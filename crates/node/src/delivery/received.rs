@@ -2,8 +2,8 @@
 //! streams.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use raft_store::{Incarnation, NodeId};
 use tonic::Status;
 
@@ -18,7 +18,7 @@ impl ReceivedItems {
     /// The last item taken; 0 for a new pair of incarnations. `None`: a newer incarnation of the
     /// peer is known.
     pub(crate) fn begin(&self, peer: NodeId, from: Incarnation, to: Incarnation) -> Option<u64> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let known = last.entry(peer).or_insert((from, to, 0));
         if known.1 == to && known.0 > from {
             return None;
@@ -38,7 +38,7 @@ impl ReceivedItems {
         sequence: u64,
         take: impl FnOnce() -> Result<(), Status>,
     ) -> Result<(), Status> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let Some(known) = last
             .get_mut(&peer)
             .filter(|known| (known.0, known.1) == incarnations)

@@ -2,10 +2,11 @@
 //! gone. A process is one node, and forgets it when it ends.
 
 use std::num::NonZeroUsize;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::SystemTime;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 
 use crate::base::proto::query::LastEnd;
 use crate::base::timestamp::millis;
@@ -23,12 +24,12 @@ pub(crate) fn note(client_id: &str, cause: CloseCause) {
         at_ms: millis(SystemTime::now()),
         reason: cause.row().label.to_owned(),
     };
-    let mut ends = ENDS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ends = ENDS.lock();
     ends.put(client_id.to_owned(), end);
 }
 
 /// How the newest connection of a client ended that ended here.
 pub(crate) fn of_client(client_id: &str) -> Option<LastEnd> {
-    let ends = ENDS.lock().unwrap_or_else(PoisonError::into_inner);
+    let ends = ENDS.lock();
     ends.peek(client_id).cloned()
 }

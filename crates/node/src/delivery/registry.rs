@@ -1,11 +1,12 @@
 //! Who is connected to this node: connection → mailbox, and their subscriptions for the live plane.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use dashmap::DashMap;
+use parking_lot::{Mutex, RwLock};
 use raft_store::{ConnectionId, Epoch};
 use router::{Affinity, Match, Router, SharedTable};
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
@@ -174,7 +175,7 @@ impl Registry {
     /// Notes what operators may ask about an open connection.
     pub(crate) fn describe(&self, connection: ConnectionId, facts: ConnectionFacts) {
         {
-            let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+            let mut live = self.live.write();
             if let Some(live) = live.connections.get_mut(&connection) {
                 live.user.clone_from(&facts.user);
             }
@@ -194,7 +195,7 @@ impl Registry {
         &self,
         connection: ConnectionId,
     ) -> BTreeMap<TopicFilter, router::Subscription> {
-        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.read();
         let ordinary = live.router.subscriptions(&connection);
         let shared = live.shared.groups_of(&connection).filter_map(|filter| {
             let subscription = live.shared.get(&connection, filter)?;
@@ -221,7 +222,7 @@ impl Registry {
         hosted: bool,
         mailbox: Arc<Mailbox>,
     ) {
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         live.connections.insert(
             connection,
             LiveConnection {
@@ -235,7 +236,7 @@ impl Registry {
 
     /// Takes a connection out of the live plane.
     pub(crate) fn leave(&self, connection: ConnectionId) {
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         live.router.remove(&connection);
         live.shared.remove(&connection);
         live.connections.remove(&connection);
@@ -252,7 +253,7 @@ impl Registry {
             options: subscription.options,
             identifier: subscription.identifier,
         };
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         let replaced = if filter.is_shared() {
             live.shared.subscribe(connection, filter, subscription)
         } else {
@@ -263,7 +264,7 @@ impl Registry {
 
     /// The filters of a connection.
     pub(crate) fn filters(&self, connection: ConnectionId) -> BTreeSet<TopicFilter> {
-        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.read();
         let ordinary = live.router.subscriptions(&connection);
         let shared = live.shared.groups_of(&connection);
         ordinary
@@ -274,7 +275,7 @@ impl Registry {
 
     /// Removes a subscription of a connection.
     pub(crate) fn unsubscribe(&self, connection: ConnectionId, filter: &TopicFilter) {
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         if filter.is_shared() {
             live.shared.unsubscribe(&connection, filter);
         } else {
@@ -291,7 +292,7 @@ impl Registry {
     ) -> Delivered {
         let message = live_message.message;
         let mut delivered = Delivered::default();
-        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.read();
         let mut matches = Vec::new();
         let is_publisher = |id: &ConnectionId| {
             live.connections
@@ -325,7 +326,7 @@ impl Registry {
     /// Subscriptions of sessions here that end with their connection: without wildcards, with, and
     /// shared ones.
     pub(crate) fn transient_subscriptions(&self) -> (usize, usize, usize) {
-        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.read();
         let transient = live.connections.iter();
         let (mut exact, mut wildcard, mut shared) = (0_usize, 0_usize, 0_usize);
         for (id, _) in transient.filter(|(_, connection)| !connection.hosted) {
@@ -356,7 +357,7 @@ impl Registry {
         affinity: Option<Affinity>,
     ) -> SharedTaken {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.read();
         let members = live.shared.members(filter);
         let first = match affinity {
             Some(affinity) => affinity.choose(members.iter().map(|(id, _)| id.0.to_be_bytes())),
@@ -408,7 +409,7 @@ impl Registry {
 
     /// From now on live messages of older connections of this client are refused here.
     pub(crate) fn fence(&self, client_id: ClientId, epoch: Epoch) {
-        let mut fences = self.fences.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fences = self.fences.lock();
         let fence = fences.entry(client_id).or_insert(epoch);
         *fence = (*fence).max(epoch);
         self.fence_count.store(fences.len(), Ordering::Release);
@@ -416,7 +417,7 @@ impl Registry {
 
     /// Every fence that stands here.
     pub(crate) fn fences(&self) -> Vec<(ClientId, Epoch)> {
-        let fences = self.fences.lock().unwrap_or_else(PoisonError::into_inner);
+        let fences = self.fences.lock();
         let fences = fences.iter();
         fences
             .map(|(client_id, epoch)| (client_id.clone(), *epoch))
@@ -425,7 +426,7 @@ impl Registry {
 
     /// Lifts the fence of this epoch or of an older one.
     pub(crate) fn fence_end(&self, client_id: &ClientId, epoch: Epoch) {
-        let mut fences = self.fences.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fences = self.fences.lock();
         if fences.get(client_id).is_some_and(|fence| *fence <= epoch) {
             fences.remove(client_id);
         }
@@ -437,7 +438,7 @@ impl Registry {
         if self.fence_count.load(Ordering::Acquire) == 0 {
             return false;
         }
-        let fences = self.fences.lock().unwrap_or_else(PoisonError::into_inner);
+        let fences = self.fences.lock();
         fences.get(client_id).is_some_and(|fence| *fence > epoch)
     }
 }

@@ -7,9 +7,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
 
 use codec::{ClientId, Message, Qos, TopicFilter};
+use parking_lot::{Mutex, RwLock};
 use raft_store::{Effect, Incarnation, NodeId, RouteTarget, ShardId};
 use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
@@ -124,7 +124,7 @@ impl RouteMap {
         let mut targets = TARGETS.take();
         let mut routes = Routes::default();
         {
-            let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+            let tables = self.tables.read();
             tables.routes.route(topic, &mut targets);
             routes.shared = tables.shared.route(topic, qos, affinity);
         }
@@ -158,7 +158,7 @@ impl RouteMap {
         tried: &[Place],
         affinity: Option<Affinity>,
     ) -> Option<Place> {
-        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+        let tables = self.tables.read();
         tables.shared.place(filter, qos, tried, affinity)
     }
 
@@ -178,7 +178,7 @@ impl RouteMap {
         };
         let changed = effects.clone().any(is_route);
         if changed {
-            let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+            let mut tables = self.tables.write();
             for effect in effects {
                 if let Effect::RouteAdded { filter, target } = effect {
                     tables.add(filter, *target);
@@ -211,17 +211,14 @@ impl RouteMap {
         position: (Incarnation, u64),
         filters: Announcements,
     ) {
-        let mut announced = self
-            .announced
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut announced = self.announced.lock();
         let known = announced.entry(node).or_default();
         let first = known.incarnation == Incarnation::default();
         if !first && (known.incarnation, known.number) >= position {
             return;
         }
         {
-            let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+            let mut tables = self.tables.write();
             for (filter, members) in &filters {
                 let before = known.filters.get(filter).copied().unwrap_or(0);
                 tables.announced(filter, node, before, *members);
@@ -249,10 +246,7 @@ impl RouteMap {
         filter: &TopicFilter,
         members: u32,
     ) -> bool {
-        let mut announced = self
-            .announced
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut announced = self.announced.lock();
         let Some(known) = announced.get_mut(&node) else {
             return false;
         };
@@ -271,7 +265,7 @@ impl RouteMap {
             known.filters.remove(filter)
         };
         {
-            let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+            let mut tables = self.tables.write();
             tables.announced(filter, node, before.unwrap_or(0), members);
         }
         known.number = number;
@@ -284,20 +278,14 @@ impl RouteMap {
         &self,
         node: NodeId,
     ) -> Option<((Incarnation, u64), Announcements)> {
-        let announced = self
-            .announced
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let announced = self.announced.lock();
         let known = announced.get(&node)?;
         Some(((known.incarnation, known.number), known.filters.clone()))
     }
 
     /// The transient sessions of an incarnation of a node are gone, and its routes with them.
     pub(crate) fn incarnation_ended(&self, node: NodeId, incarnation: Incarnation) {
-        let mut announced = self
-            .announced
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut announced = self.announced.lock();
         let Some(known) = announced.get_mut(&node) else {
             return;
         };
@@ -305,7 +293,7 @@ impl RouteMap {
             return;
         }
         let filters = std::mem::take(&mut known.filters);
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.tables.write();
         for (filter, members) in &filters {
             tables.announced(filter, node, *members, 0);
         }

@@ -1,8 +1,9 @@
 //! How far the nodes have seen the changes of subscriptions, and which connections wait for that.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Incarnation, NodeId, ShardId};
 
 use crate::delivery::incarnation::IncarnationId;
@@ -90,6 +91,6 @@ impl AwaitingSeen {
 
     /// Locks what gathers for the next round of questions.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Gathered> {
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gathered.lock()
     }
 }

@@ -2,8 +2,8 @@
 //! settled.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use raft_store::{Incarnation, NodeId};
 use tokio::sync::Notify;
 
@@ -119,8 +119,8 @@ impl HeldShared {
     }
 
     /// The table. Nothing may wait for it longer than for a queue.
-    pub(crate) fn lock(&self) -> std::sync::MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock(&self) -> parking_lot::MutexGuard<'_, Held> {
+        self.held.lock()
     }
 }
 

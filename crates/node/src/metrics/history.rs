@@ -1,9 +1,10 @@
 //! What this node has counted lately, for charts that do not begin when somebody looks.
 
 use std::collections::VecDeque;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::base::ticks;
@@ -37,7 +38,7 @@ pub(crate) async fn keep() {
             messages_sent: SUMS.publishes_sent.get(),
             messages_dropped: SUMS.messages_dropped.get(),
         };
-        let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = SAMPLES.lock();
         if samples.len() >= SAMPLES_MAX {
             samples.pop_front();
         }
@@ -47,7 +48,7 @@ pub(crate) async fn keep() {
 
 /// The samples as the API has them, the oldest first.
 pub(crate) fn describe() -> Value {
-    let samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+    let samples = SAMPLES.lock();
     let samples = samples.iter().map(|sample| {
         json!({
             "connections": sample.connections,

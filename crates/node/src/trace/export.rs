@@ -9,10 +9,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use ureq::Agent;
 
-use super::{Recorder, recorder};
+use super::{Direction, Recorder, recorder};
 use crate::base::proto::query::TrailStep;
 use crate::config::OtlpConfig;
-use crate::metrics::count::losses::Direction;
 
 /// Spans that wait to be sent; of more, the newest are left out.
 const WAITING_MAX: usize = 10_000;

@@ -9,9 +9,10 @@
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use raft_store::PeerTls;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{MissedTickBehavior, interval};
@@ -69,7 +70,7 @@ pub(crate) struct ListenerCertificate {
 impl ListenerCertificate {
     /// What a handshake that begins now goes by.
     pub(crate) fn current(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 }
 
@@ -271,10 +272,7 @@ impl Entry {
                 let server = self
                     .files
                     .server_config(contents, certificate.client_cert)?;
-                let mut current = certificate
-                    .current
-                    .write()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut current = certificate.current.write();
                 *current = server;
             }
             User::Cluster(tls) => {
@@ -287,7 +285,7 @@ impl Entry {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -110,7 +110,6 @@ impl Machine {
 
     /// A message that this shard accepted: to its own sessions at once, to everyone else through
     /// the outbox.
-    #[expect(clippy::too_many_arguments, reason = "a message and where it goes")]
     pub(super) fn hand_on(
         &mut self,
         publisher: &ClientId,
@@ -143,7 +142,6 @@ impl Machine {
     }
 
     /// To one member of a shared subscription, where the publishing node found one.
-    #[expect(clippy::too_many_arguments, reason = "a message and where it goes")]
     fn hand_on_shared(
         &mut self,
         publisher: &ClientId,

@@ -53,10 +53,6 @@ impl Machine {
 
     /// One copy for each session of this shard that takes the message on the durable plane. Without
     /// one it gets no body.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "a message as its session gets it"
-    )]
     pub(super) fn deliver_message(
         &mut self,
         publisher: &ClientId,

@@ -34,7 +34,6 @@ impl Change {
 
 impl Machine {
     /// What a subscription stands for while `holder` is connected.
-    #[expect(clippy::too_many_arguments, reason = "what a route consists of")]
     pub(super) fn route_subscription(
         &self,
         change: Change,
@@ -82,7 +81,6 @@ impl Machine {
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "what a route consists of")]
 fn route_connected(
     change: Change,
     shard: ShardId,

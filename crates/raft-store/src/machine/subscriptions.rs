@@ -112,7 +112,6 @@ impl Machine {
     }
 
     /// `holder`: `None` where the node's entries are gone already.
-    #[expect(clippy::too_many_arguments, reason = "what a route consists of")]
     pub(super) fn forget_subscription(
         &mut self,
         client_id: &ClientId,

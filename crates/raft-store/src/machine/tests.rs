@@ -125,7 +125,6 @@ impl Tested {
         self.subscribe_and_read(client_id, epoch, filter, qos, false);
     }
 
-    #[expect(clippy::too_many_arguments, reason = "what SUBSCRIBE consists of")]
     fn subscribe_and_read(
         &mut self,
         client_id: &str,

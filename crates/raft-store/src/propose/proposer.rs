@@ -5,11 +5,12 @@
 //! how long a batch may wait to grow. A batch is sent again, unchanged, until this node's own
 //! replica has applied it: the shard remembers the last batch of each stream and its answers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -239,8 +240,8 @@ impl<W: Waiter> Proposer<W> {
             .is_some_and(|batch| batch.sequence == sequence)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Queue<W>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Queue<W>> {
+        self.queue.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 //! nobody waits for share a message with the next one.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
@@ -26,7 +27,7 @@ pub(crate) struct Unanswered(Mutex<VecDeque<Option<OwnedSemaphorePermit>>>);
 
 impl Unanswered {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Option<OwnedSemaphorePermit>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// One more was received. `room`: of its entries, given back when it is answered.

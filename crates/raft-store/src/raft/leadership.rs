@@ -7,7 +7,6 @@
 //! replays first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -261,17 +260,11 @@ impl Shards {
     /// No leadership is handed to these nodes from now on: a majority that serves without them
     /// cannot reach them, or they cannot reach it.
     pub fn set_unfit_to_lead(&self, nodes: BTreeSet<NodeId>) {
-        *self
-            .unfit_to_lead
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = nodes;
+        *self.unfit_to_lead.lock() = nodes;
     }
 
     pub(crate) fn may_lead(&self, replica: u64) -> bool {
-        let unfit = self
-            .unfit_to_lead
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let unfit = self.unfit_to_lead.lock();
         !unfit.contains(&ReplicaId(replica).node())
     }
 

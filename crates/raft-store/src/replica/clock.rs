@@ -15,10 +15,10 @@
 
 pub(crate) mod kept;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use codec::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_gettime};
 
 use kept::KeptClock;
@@ -172,7 +172,7 @@ impl ShardClock {
     }
 
     fn lock(&self) -> MutexGuard<'_, Anchor> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

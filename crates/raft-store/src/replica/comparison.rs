@@ -4,11 +4,12 @@
 //! program has made a mistake.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use openraft::vote::RaftLeaderId;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Replica;
@@ -53,11 +54,11 @@ impl Comparison {
     }
 
     fn set(&self, hash: TableHash) {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(hash);
+        *self.last.lock() = Some(hash);
     }
 
     fn last(&self) -> Option<TableHash> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         last.clone()
     }
 }

@@ -3,8 +3,10 @@
 //! What is on its way from one shard to another must not be missing in both: a shard drops an item once
 //! the other one has it, so the other one must be as far on this node, too.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::MutexGuard;
 
 use super::saving::Taken;
 use super::{Replica, State};

@@ -1,7 +1,8 @@
 //! Brings the state tables up to date with the machine, as far as this node's own log is durable.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Replica, State, write_error};
 use crate::storage::db::Changes;
@@ -51,10 +52,7 @@ impl State {
     pub(super) fn take_changes(&mut self, lineage: &Mutex<Lineage>) -> Option<Taken> {
         let applied = self.applied?;
         self.unsaved = Unsaved::nothing();
-        let lineage = lineage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let lineage = lineage.lock().clone();
         Some(Taken {
             state: AppliedState {
                 applied,
@@ -78,7 +76,7 @@ pub(super) struct Taken {
 impl Replica {
     /// Whether a save is due that has something to write. Does not wait for one under way.
     pub(crate) fn is_save_due(&self) -> bool {
-        let Ok(saving) = self.saving.try_lock() else {
+        let Some(saving) = self.saving.try_lock() else {
             return false;
         };
         match saving.as_ref() {
@@ -157,6 +155,6 @@ impl Replica {
     }
 
     pub(super) fn saving(&self) -> MutexGuard<'_, Option<Taken>> {
-        self.saving.lock().unwrap_or_else(PoisonError::into_inner)
+        self.saving.lock()
     }
 }

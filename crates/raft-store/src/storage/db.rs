@@ -137,7 +137,7 @@ fn options(budget: Budget, cache: &Cache) -> Options {
 }
 
 fn make_folder(path: &Path) -> Result<(), StoreError> {
-    directory_sync::create_durably(path).map_err(|source| StoreError::Folder {
+    directory_sync::create_durably(path).map_err(|source| StoreError::Directory {
         path: path.to_owned(),
         source,
     })

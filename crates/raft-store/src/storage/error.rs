@@ -15,7 +15,7 @@ pub enum StoreError {
     Configuration(String),
     /// The data folder cannot be made or read.
     #[error("cannot use {path}: {source}; the folder and its parent must be writable by this user")]
-    Folder {
+    Directory {
         /// The folder or file.
         path: PathBuf,
         /// What the system said.
@@ -161,7 +161,7 @@ pub enum StoreError {
 impl StoreError {
     /// Whether it is about what is in the data folder: the same folder fails again.
     #[must_use]
-    pub fn is_about_folder(&self) -> bool {
+    pub fn concerns_data_dir(&self) -> bool {
         match self {
             Self::Foreign { .. }
             | Self::ShardCount { .. }
@@ -174,7 +174,7 @@ impl StoreError {
                 source.kind() == rocksdb::ErrorKind::Corruption
             }
             Self::Configuration(_)
-            | Self::Folder { .. }
+            | Self::Directory { .. }
             | Self::InUse { .. }
             | Self::Write { .. }
             | Self::Raft { .. } => false,

@@ -13,12 +13,13 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::{LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::ids::ShardId;
 use crate::storage::db::{LogBatch, LogDb};
@@ -147,7 +148,7 @@ impl LogStore {
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
         // Nothing that holds it can panic half-way through a change.
-        self.0.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.tail.lock()
     }
 
     async fn submit(

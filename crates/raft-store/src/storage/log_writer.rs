@@ -13,11 +13,12 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use openraft::storage::IOFlushed;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::model::ids::ShardId;
@@ -97,7 +98,7 @@ struct Status {
 
 impl Status {
     fn latest(&self) -> MutexGuard<'_, Option<(Instant, Duration)>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 }
 
@@ -105,7 +106,7 @@ impl LogWriter {
     /// Starts the thread that writes the Raft logs of all shards.
     ///
     /// # Errors
-    /// [`StoreError::Folder`] when the system gives no thread.
+    /// [`StoreError::Directory`] when the system gives no thread.
     pub fn start(db: Arc<LogDb>) -> Result<(Self, LogWriterThread), StoreError> {
         let (jobs, waiting) = mpsc::channel(JOBS_MAX);
         let status = Arc::new(Status {
@@ -126,7 +127,7 @@ impl LogWriter {
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || thread.run());
-        let thread = thread.map_err(|source| StoreError::Folder { path, source })?;
+        let thread = thread.map_err(|source| StoreError::Directory { path, source })?;
         let budget = Arc::new(Semaphore::new(
             usize::try_from(QUEUED_BYTES_MAX).unwrap_or(Semaphore::MAX_PERMITS),
         ));

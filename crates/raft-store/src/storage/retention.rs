@@ -10,7 +10,9 @@
 //!   be compared with its peers until it had caught up.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Bytes logged after which the log is cut off, although they are few entries: with four shards a
 /// node's logs stay below half a gigabyte.
@@ -197,7 +199,7 @@ pub(crate) struct SendingGuard {
 
 impl Sending {
     pub(crate) fn begin(&self, applied: u64) -> SendingGuard {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let number = state.next;
         state.next += 1;
         state.under_way.insert(number, applied);
@@ -209,18 +211,14 @@ impl Sending {
     }
 
     pub(crate) fn oldest(&self) -> Option<u64> {
-        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.lock();
         state.under_way.values().min().copied()
     }
 }
 
 impl Drop for SendingGuard {
     fn drop(&mut self) {
-        let mut state = self
-            .sending
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.sending.0.lock();
         state.under_way.remove(&self.number);
     }
 }

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::errors::{RPCError, Unreachable};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tonic::{Code, Request, Status};
 
@@ -84,7 +85,7 @@ impl Connections {
     }
 
     fn known(&self, node: u64) -> Option<Arc<Peer>> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         peers.get(&node).cloned()
     }
 
@@ -104,7 +105,7 @@ impl Connections {
     /// `logged`: its address as the membership has it, for a member that is not configured.
     pub(crate) fn peer(&self, node: u64, logged: &PeerAddress) -> Arc<Peer> {
         self.dialer.add(ReplicaId(node).node(), &logged.0);
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         Arc::clone(
             peers
                 .entry(node)
@@ -135,16 +136,12 @@ impl Connections {
 
 impl Peer {
     fn applied(&self, shard: ShardId) -> Option<u64> {
-        self.applied
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&shard)
-            .copied()
+        self.applied.lock().get(&shard).copied()
     }
 
     /// `None`: it is not to lead.
     pub(crate) fn note_applied(&self, shard: ShardId, index: Option<u64>) {
-        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut applied = self.applied.lock();
         match index {
             Some(index) => applied.insert(shard, index),
             None => applied.remove(&shard),
@@ -153,7 +150,7 @@ impl Peer {
 
     /// The way of this shard's entries to it.
     pub(crate) fn lane(&self, shard: ShardId) -> Arc<Lane> {
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = self.lanes.lock();
         Arc::clone(lanes.entry(shard).or_default())
     }
 

@@ -13,11 +13,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -100,7 +101,7 @@ impl Dialer {
     }
 
     fn routes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Route>> {
-        self.0.routes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.routes.lock()
     }
 
     fn with_route<R>(&self, node: NodeId, change: impl FnOnce(&mut Route) -> R) -> Option<R> {
@@ -323,7 +324,7 @@ impl Dialer {
     pub(crate) fn save(&self) {
         let resolved = |(node, route): (&NodeId, &Route)| Some((*node, route.resolved()?));
         let resolved = self.routes().iter().filter_map(resolved).collect();
-        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.cache.lock();
         if let Err(error) = cache.update(resolved) {
             tracing::warn!(%error, "failed to cache the addresses of the peers");
         }

@@ -12,8 +12,8 @@
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use tonic::metadata::MetadataMap;
 
 use crate::model::ids::{NodeId, ReplicaId};
@@ -84,16 +84,11 @@ impl Identity {
     }
 
     pub(crate) fn set_provenance(&self, provenance: Provenance) {
-        *self
-            .provenance
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = provenance;
+        *self.provenance.write() = provenance;
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Provenance> {
-        self.provenance
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.provenance.read()
     }
 
     /// Adds the metadata of a call to `peer`.

@@ -3,10 +3,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::replica::Replica;
@@ -277,7 +278,7 @@ impl LocalHistory {
     }
 
     fn refused(&self) -> MutexGuard<'_, VecDeque<(ShardId, LeaderId, Instant)>> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refused.lock()
     }
 }
 

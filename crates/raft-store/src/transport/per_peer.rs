@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::model::ids::NodeId;
 use crate::transport::dialer::{Dialer, PeerChannel};
@@ -32,7 +33,7 @@ impl<T: Clone> PerPeer<T> {
 
     /// The client for a peer.
     pub fn get(&self, peer: NodeId) -> T {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.made.lock();
         let make = || (self.make)(peer, self.dialer.channel(peer));
         made.entry(peer).or_insert_with(make).clone()
     }

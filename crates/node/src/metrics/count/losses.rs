@@ -5,9 +5,10 @@
 //! process is one node; of a full queue all nodes know, for every replica sees it.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -15,6 +16,7 @@ use crate::base::proto::query::Losses;
 use crate::base::timestamp::rfc_3339;
 use crate::metrics::causes::LossCause;
 use crate::trace;
+pub(crate) use crate::trace::Direction;
 
 /// Clients that are remembered; then the half that lost least is forgotten.
 const CLIENTS_MAX: usize = 4_096;
@@ -29,15 +31,6 @@ const TOPIC_CHARS_MAX: usize = 128;
 const RECENT: Duration = Duration::from_secs(300);
 /// Clients that a node names in its alerts.
 const WORST_MAX: usize = 5;
-
-/// Which way a message went.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Direction {
-    /// The client does not get it.
-    ToClient,
-    /// The client published it, and nobody gets it.
-    FromClient,
-}
 
 /// A message that does not reach a client, or that a client published in vain.
 #[derive(Clone, Copy, Debug)]
@@ -195,10 +188,15 @@ impl Table {
 /// client.
 pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
     if tells {
-        trace::lost(loss);
+        trace::lost(
+            loss.direction,
+            loss.client_id,
+            loss.topic,
+            loss.reason.row().label,
+        );
     }
     let line = {
-        let mut table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = TABLE.lock();
         table.note(loss, tells, Instant::now())
     };
     let Loss {
@@ -240,14 +238,14 @@ pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
 
 /// What this node knows of a client; nothing lost: zeros.
 pub(crate) fn of_client(client_id: &str) -> Losses {
-    let table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    let table = TABLE.lock();
     let entry = table.clients.get(client_id);
     entry.map(|entry| entry.losses.clone()).unwrap_or_default()
 }
 
 /// The clients that an operator should look at, the worst first.
 pub(crate) fn worst() -> Vec<Value> {
-    let table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    let table = TABLE.lock();
     let describe = |(client_id, entry): (&String, &Entry)| {
         let mut described = entry.losses.describe();
         if let Value::Object(members) = &mut described {

@@ -1,7 +1,8 @@
 //! The certificates that a configuration names, and what each is for.
 
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use raft_store::PeerTls;
 
 use super::{ADMIN, CLUSTER, Contents, File, Files, ListenerCertificate, Problem, User};

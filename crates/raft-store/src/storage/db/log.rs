@@ -68,7 +68,7 @@ fn flushed(path: &Path, options: &Options) -> Result<wal::Flushed, StoreError> {
     options.create_if_missing(false);
     // Without log files, the sequence number is that of the tables.
     let empty = path.join("no-wal");
-    let directory_error = |source| StoreError::Folder {
+    let directory_error = |source| StoreError::Directory {
         path: empty.clone(),
         source,
     };
@@ -101,7 +101,7 @@ impl LogDb {
         owner: &Owner,
     ) -> Result<Self, StoreError> {
         make_folder(&path)?;
-        let folder_error = |source| StoreError::Folder {
+        let folder_error = |source| StoreError::Directory {
             path: path.clone(),
             source,
         };

@@ -2,9 +2,10 @@
 
 use std::error::Error;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -116,7 +117,7 @@ impl Inquiry {
             let (security, address, reached) = shared.clone();
             async move {
                 let (io, at) = socket::dial(&security, &HostPort::parse(&address)?, at).await?;
-                *reached.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+                *reached.lock() = Some(at);
                 Ok(io)
             }
         });
@@ -129,7 +130,7 @@ impl Inquiry {
 
     /// Where its last connection was opened.
     pub(crate) fn reached(&self) -> Option<SocketAddr> {
-        *self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.reached.lock()
     }
 
     /// Asks once. Takes a second at most.

@@ -1,10 +1,10 @@
 //! Peers that are refused: counted, and logged once a minute each.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use metrics::counter;
+use parking_lot::Mutex;
 
 /// How often one peer's refusal for one reason is logged.
 const LOG_EVERY: Duration = Duration::from_mins(1);
@@ -23,7 +23,7 @@ pub fn refuse_peer(peer: &str, reason: &'static str, detail: &str) {
 }
 
 fn is_news(peer: &str, reason: &'static str, now: Instant) -> bool {
-    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = LOGGED.lock();
     logged.retain(|_, at| now.saturating_duration_since(*at) < LOG_EVERY);
     let key = (peer.to_owned(), reason);
     if logged.len() >= REMEMBERED_MAX || logged.contains_key(&key) {

@@ -16,10 +16,11 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hmac::{Hmac, Mac};
+use parking_lot::RwLock;
 use rand::RngCore as _;
 use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -78,7 +79,7 @@ impl PeerSecret {
     #[must_use]
     pub fn rotate(&self, new: &Self) -> bool {
         let (new, _) = new.keys();
-        let mut keys = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.0.write();
         let differs = keys.current != new;
         if differs {
             keys.previous = Some((
@@ -91,11 +92,7 @@ impl PeerSecret {
 
     /// The current key, and the previous one while it is valid.
     fn keys(&self) -> (Key, Option<Key>) {
-        let keys = self
-            .0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let keys = self.0.read().clone();
         let previous = keys.previous.filter(|(_, until)| Instant::now() < *until);
         (keys.current, previous.map(|(key, _)| key))
     }
@@ -248,7 +245,7 @@ mod tests {
         let server = rotated();
         let accepts = async |client| meet(client, &server).await.0.is_ok();
         assert!(accepts(SECRET).await && accepts(NEW).await);
-        server.0.write().unwrap().previous.as_mut().unwrap().1 = Instant::now();
+        server.0.write().previous.as_mut().unwrap().1 = Instant::now();
         assert!(!accepts(SECRET).await && accepts(NEW).await);
     }
 

@@ -1,8 +1,9 @@
 //! Mutual TLS between nodes, with certificates that can be replaced while it runs.
 
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
@@ -27,12 +28,12 @@ impl PeerTls {
 
     /// Connections from now on use these; open ones stay as they are.
     pub fn replace(&self, server: Arc<ServerConfig>, client: Arc<ClientConfig>) {
-        let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.write();
         *current = Current { server, client };
     }
 
     fn current(&self) -> Current {
-        let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.0.read();
         current.clone()
     }
 
