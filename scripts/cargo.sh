@@ -5,6 +5,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
+# See scripts/unity/c++.
+PATH="$PWD/scripts/unity:$PATH"
+
 # C++ files of RocksDB and its bindings, for the display only.
 files_all=343
 
