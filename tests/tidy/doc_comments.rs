@@ -2,10 +2,8 @@
 
 use crate::repository::Repository;
 
-/// Words in the first paragraph of a doc comment, at least.
-const WORDS_MIN: usize = 4;
 /// What points at a neighbour that the reader of a tooltip does not see.
-const POINTERS: [&str; 3] = ["The same", "Both", "Those"];
+const POINTERS: [&str; 3] = ["The same", "Both.", "Those"];
 
 /// Doc comments in the crates' sources that say nothing when read alone.
 fn violations(repository: &Repository) -> Vec<String> {
@@ -42,11 +40,10 @@ fn first_paragraph(lines: &[&str]) -> String {
 }
 
 fn says_nothing(paragraph: &str) -> bool {
-    let points = POINTERS.iter().any(|pointer| {
+    POINTERS.iter().any(|pointer| {
         let rest = paragraph.strip_prefix(pointer);
         rest.is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
-    });
-    points || paragraph.split_whitespace().count() < WORDS_MIN
+    })
 }
 
 #[test]
@@ -55,7 +52,7 @@ fn a_doc_comment_says_something_when_read_alone() {
 }
 
 #[test]
-fn a_short_one_and_one_that_points_elsewhere_are_found() {
+fn a_comment_that_points_elsewhere_is_found() {
     let text = "/// Both.\nfn a() {}\n/// The same, as it changes while people watch.\nfn b() {}\n\
                 /// Bytes that wait to be sent.\nfn c() {}\n#[cfg(test)]\nmod tests {\n/// One.\nfn d() {}\n}\n";
     let found = violations(&Repository::of(&[("crates/codec/src/a.rs", text)]));

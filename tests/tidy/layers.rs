@@ -1,81 +1,108 @@
-//! The layers of `crates/node/src`: a file uses its own folder and those below it. So a reader can
-//! take each folder by itself, and no circle of imports leaves one.
+//! The top-level directories of `node` and `raft-store` are layers: a file imports only from its
+//! own layer and from lower ones, so no import cycle crosses a directory.
 
 use crate::repository::{Repository, is_test_file, place};
 use crate::rust::Source;
 
-const SOURCES: &str = "crates/node/src/";
-/// Starts and stops the process and its parts; may use everything.
-const TOP: [&str; 9] = [
-    "main",
-    "lib",
-    "cli",
-    "demo",
-    "server",
-    "listener",
-    "reload",
-    "signals",
-    "open_files",
-];
-/// The layers below, from above; those in one row do not know each other.
-const LAYERS: [&[&str]; 11] = [
-    &["bridge"],
-    &["connection", "admin"],
-    &["cluster"],
-    &["access"],
-    &["delivery"],
-    &["transport"],
-    &["metrics"],
-    &["trace"],
-    &["error"],
-    &["config"],
-    &["base"],
-];
+/// The layers of one crate.
+struct Layers {
+    sources: &'static str,
+    /// Modules that may import everything, including each other.
+    top: &'static [&'static str],
+    /// The remaining layers, highest first. Modules in the same row must not import each other.
+    rows: &'static [&'static [&'static str]],
+}
+
+const NODE: Layers = Layers {
+    sources: "crates/node/src/",
+    top: &[
+        "main",
+        "lib",
+        "cli",
+        "demo",
+        "server",
+        "listener",
+        "reload",
+        "signals",
+        "open_files",
+    ],
+    rows: &[
+        &["bridge"],
+        &["connection", "admin"],
+        &["cluster"],
+        &["access"],
+        &["delivery"],
+        &["transport"],
+        &["metrics"],
+        &["trace"],
+        &["error"],
+        &["config"],
+        &["api"],
+        &["base"],
+    ],
+};
+
+const RAFT_STORE: Layers = Layers {
+    sources: "crates/raft-store/src/",
+    top: &["lib", "tests"],
+    rows: &[
+        &["maintenance", "propose"],
+        &["raft"],
+        &["transport"],
+        &["replica"],
+        &["storage"],
+        &["machine"],
+        &["model"],
+        // Generated code, declared in lib.rs.
+        &["proto"],
+    ],
+};
 
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let mut violations = Vec::new();
     for (path, source) in repository.rust() {
-        let Some(module) = path
-            .strip_prefix(SOURCES)
-            .and_then(|path| path.strip_suffix(".rs"))
-        else {
-            continue;
-        };
-        let (own, depth) = (first(module), module.split('/').count());
-        let Some(level) = level_of(own) else {
-            violations.push(format!("{path}: {own} has no place among the layers"));
-            continue;
-        };
-        if is_test_file(path) {
-            continue;
-        }
-        for (at, used) in used(&source, depth) {
-            // What is no layer is a function of lib.rs.
-            let is_below = level_of(used).unwrap_or(0) > level;
-            if used != own && !is_below && level > 0 {
-                let place = place(path, &source.code, at);
-                violations.push(format!("{place}: {own} must not use {used}"));
-            }
+        for layers in [NODE, RAFT_STORE] {
+            layers.check(path, &source, &mut violations);
         }
     }
     violations
 }
 
-fn first(module: &str) -> &str {
-    module.split('/').next().unwrap_or(module)
-}
-
-/// 0 is the top; `None`: no layer of this name.
-fn level_of(name: &str) -> Option<usize> {
-    if TOP.contains(&name) {
-        return Some(0);
+impl Layers {
+    fn check(&self, path: &str, source: &Source, violations: &mut Vec<String>) {
+        let module = path.strip_prefix(self.sources);
+        let Some(module) = module.and_then(|path| path.strip_suffix(".rs")) else {
+            return;
+        };
+        let own = module.split('/').next().unwrap_or(module);
+        let Some(level) = self.level_of(own) else {
+            violations.push(format!("{path}: {own} is not assigned to a layer"));
+            return;
+        };
+        if level == 0 || is_test_file(path) {
+            return;
+        }
+        for (at, used) in used(source, module.split('/').count()) {
+            // Any other name is an item or a re-export of lib.rs, which is at the top.
+            if used != own && self.level_of(used).unwrap_or(0) <= level {
+                let place = place(path, &source.code, at);
+                violations.push(format!("{place}: {own} must not use {used}"));
+            }
+        }
     }
-    let below = LAYERS.iter().position(|row| row.contains(&name));
-    below.map(|row| row + 1)
+
+    /// Returns the level of a module, where 0 is the top.
+    fn level_of(&self, name: &str) -> Option<usize> {
+        if self.top.contains(&name) {
+            return Some(0);
+        }
+        let row = self.rows.iter().position(|row| row.contains(&name));
+        row.map(|row| row + 1)
+    }
 }
 
-/// What the code outside of unit tests takes from the root of the crate: `crate::NAME`,
-/// `crate::{NAME, …}`, and `super::…::NAME` of a file so many folders deep.
+/// Returns the names that non-test code imports from the crate root: `crate::NAME`,
+/// `crate::{NAME, …}`, and `super::…::NAME` in a file `depth` levels deep.
 fn used(source: &Source, depth: usize) -> Vec<(usize, &str)> {
     let to_root = "super::".repeat(depth);
     let mut found = Vec::new();
@@ -126,7 +153,10 @@ mod tests {
 
     #[track_caller]
     fn assert_found(path: &str, code: &str, expected: &[&str]) {
-        let found = check(&Repository::of(&[(&format!("{SOURCES}{path}"), code)]));
+        let found = check(&Repository::of(&[(
+            &format!("{}{path}", NODE.sources),
+            code,
+        )]));
         let is_as_expected = found.len() == expected.len()
             && found
                 .iter()
@@ -136,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_uses_its_own_folder_and_those_below() {
+    fn a_file_uses_its_own_directory_and_those_below() {
         let code =
             "use crate::cluster::broker::Broker;\nuse crate::base::clock;\nuse super::wire;\n";
         assert_found("connection/publish.rs", code, &[]);
@@ -165,14 +195,27 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_do_not_know_each_other_and_nobody_uses_the_top() {
+    fn siblings_and_the_top_cannot_be_imported() {
         let code = "use crate::connection::x;\nuse crate::server::y;\n";
         let expected = ["admin must not use connection", "admin must not use server"];
         assert_found("admin/clients.rs", code, &expected);
     }
 
     #[test]
-    fn a_new_folder_must_be_given_a_place() {
-        assert_found("misc/x.rs", "", &["misc has no place among the layers"]);
+    fn raft_store_imports_point_down_and_cannot_hide_behind_a_re_export() {
+        let found = |code| {
+            check(&Repository::of(&[(
+                "crates/raft-store/src/storage/db.rs",
+                code,
+            )]))
+        };
+        assert_eq!(found("use crate::model::ids::ShardId;").len(), 0);
+        assert_eq!(found("use crate::raft::shard::Shard;").len(), 1);
+        assert_eq!(found("use crate::Shard;").len(), 1);
+    }
+
+    #[test]
+    fn a_new_directory_must_be_assigned_to_a_layer() {
+        assert_found("misc/x.rs", "", &["misc is not assigned to a layer"]);
     }
 }

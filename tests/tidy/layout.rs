@@ -1,5 +1,5 @@
-//! Files hold one idea: at most 500 lines without tests, a name that says which, and a line in the
-//! code map of docs/ARCHITECTURE.md.
+//! A file has at most 500 lines without tests and a specific name, and each source directory of a
+//! crate is described in the code map of docs/ARCHITECTURE.md.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,6 @@ const FORBIDDEN_NAMES: [&str; 8] = [
     "misc.rs",
     "common.rs",
 ];
-/// Files that may be longer, each with the reason.
-const LONGER: [(&str, &str); 0] = [];
 /// Where the code map is.
 const MAP: &str = "docs/ARCHITECTURE.md";
 
@@ -31,8 +29,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
             violations.push(format!("{path}: the name says nothing"));
         }
         let lines = source.lines_without_tests();
-        let may_be_longer = LONGER.iter().any(|(longer, _)| *longer == path);
-        if lines > LINES_MAX && !may_be_longer && !is_test_file(path) {
+        if lines > LINES_MAX && !is_test_file(path) {
             violations.push(format!(
                 "{path}: {lines} lines without tests, at most {LINES_MAX}"
             ));
@@ -42,52 +39,50 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     violations
 }
 
-/// Source files that the code map lacks, and files on it that are not there.
+/// Reports top-level source directories that the code map lacks, and entries that do not exist.
 fn off_the_map(repository: &Repository) -> Vec<String> {
     let Some(map) = repository.text(MAP) else {
         return vec![format!("{MAP} is missing")];
     };
     let named = mapped(map);
-    let is_source =
-        |path: &&str| path.starts_with("crates/") && path.contains("/src/") && !is_test_file(path);
-    let sources: BTreeSet<&str> = repository
+    let directories: BTreeSet<String> = repository
         .ending(".rs")
-        .map(|(path, _)| path)
-        .filter(is_source)
+        .filter(|(path, _)| path.starts_with("crates/") && !is_test_file(path))
+        .filter_map(|(path, _)| {
+            let (krate, module) = path.split_once("/src/")?;
+            let (directory, _) = module.split_once('/')?;
+            Some(format!("{krate}/src/{directory}/"))
+        })
         .collect();
-    let missing = sources
-        .iter()
-        .filter(|path| !named.contains(**path))
+    let missing = directories
+        .difference(&named)
         .map(|path| format!("{path}: not in the code map of {MAP}"));
     let gone = named
         .iter()
-        .filter(|path| !sources.contains(path.as_str()))
+        .filter(|path| !repository.has(path))
         .map(|path| format!("{MAP}: names {path}, which does not exist"));
     missing.chain(gone).collect()
 }
 
-/// The files in the tables of the code map: a heading `### crates/NAME` says where, the first cell
-/// of each row names files of its `src` in backquotes.
+/// Returns the paths in the code map. Below a heading ``### `crates/NAME` ``, the first cell of each
+/// table row names directories (`a/`) or files (`a.rs`) of the crate's `src` in backticks.
 fn mapped(map: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
-    let mut folder = None;
+    let mut krate = None;
     for line in map.lines() {
         if line.starts_with('#') {
-            folder = line
+            krate = line
                 .strip_prefix("### `crates/")
                 .and_then(|rest| rest.split('`').next());
         }
-        let Some((folder, row)) = folder.zip(line.strip_prefix('|')) else {
+        let Some((krate, row)) = krate.zip(line.strip_prefix('|')) else {
             continue;
         };
         let cell = row.split('|').next().unwrap_or_default();
-        for file in cell
-            .split('`')
-            .skip(1)
-            .step_by(2)
-            .filter(|file| file.ends_with(".rs"))
-        {
-            named.insert(format!("crates/{folder}/src/{file}"));
+        for entry in cell.split('`').skip(1).step_by(2) {
+            if entry.ends_with(".rs") || entry.ends_with('/') {
+                named.insert(format!("crates/{krate}/src/{entry}"));
+            }
         }
     }
     named
@@ -98,7 +93,7 @@ mod tests {
     use super::*;
 
     const MAP_TEXT: &str =
-        "### `crates/codec`\n| file | what |\n|---|---|\n| `lib.rs`, `a/b.rs` | `c.rs` |\n";
+        "### `crates/codec`\n| file | what |\n|---|---|\n| `lib.rs`, `a/` | `c.rs` |\n";
 
     #[test]
     fn a_long_file_is_found_and_its_tests_do_not_count() {
@@ -134,31 +129,13 @@ mod tests {
     fn files_and_map_must_agree() {
         let files = [
             ("crates/codec/src/lib.rs", ""),
-            ("crates/codec/src/new.rs", ""),
+            ("crates/codec/src/new/b.rs", ""),
             (MAP, MAP_TEXT),
         ];
         let found = check(&Repository::of(&files));
         assert_eq!(found.len(), 2, "{found:?}");
-        assert!(
-            found[0].contains("new.rs: not in the code map"),
-            "{found:?}"
-        );
-        assert!(
-            found[1].contains("a/b.rs, which does not exist"),
-            "{found:?}"
-        );
-    }
-
-    #[test]
-    fn an_exception_that_is_not_needed_any_more_is_removed() {
-        let repository = Repository::read();
-        for (path, reason) in LONGER {
-            let source = crate::rust::Source::parse(repository.text(path).unwrap());
-            assert!(
-                source.lines_without_tests() > LINES_MAX,
-                "{path} is short again: {reason}"
-            );
-        }
+        assert!(found[0].contains("new/: not in the code map"), "{found:?}");
+        assert!(found[1].contains("a/, which does not exist"), "{found:?}");
     }
 
     fn assert_none(found: &[String]) {

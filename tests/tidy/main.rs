@@ -21,6 +21,7 @@ mod hygiene;
 mod layers;
 mod layout;
 mod links;
+mod log_targets;
 mod metrics;
 mod mutants;
 mod publish_walk;
@@ -28,6 +29,7 @@ mod purity;
 mod repository;
 mod rust;
 mod statements;
+mod vocabulary;
 
 use repository::Repository;
 
@@ -48,7 +50,7 @@ fn crates_depend_on_each_other_only_along_the_arrows() {
 }
 
 #[test]
-fn files_of_the_node_use_only_the_layers_below_them() {
+fn files_import_only_from_lower_layers() {
     assert_none(&layers::check(&Repository::read()));
 }
 

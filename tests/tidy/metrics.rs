@@ -213,16 +213,24 @@ fn comment_above(text: &str, at: usize) -> String {
     lines.join("")
 }
 
-/// What is in backquotes after `Label` or `Labels`, without links.
+/// Returns the names in backticks after `Label` or `Labels`. Values follow in parentheses or after a
+/// colon, and are skipped.
 fn labels(comment: &str) -> Vec<String> {
     let Some((_, list)) = comment.split_once("Label") else {
         return Vec::new();
     };
-    let quoted = list.split('`').skip(1).step_by(2);
-    quoted
-        .filter(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '_'))
-        .map(str::to_owned)
-        .collect()
+    let outside_parentheses: String = list.split(['(', ')']).step_by(2).collect();
+    let names = outside_parentheses.split([':', '.']).next().unwrap_or("");
+    let quoted = names.split('`').skip(1).step_by(2);
+    quoted.map(str::to_owned).collect()
+}
+
+#[test]
+fn label_values_are_not_labels() {
+    let in_parentheses = "Checks. Labels `action` (`publish`, `will`), `result` (`allow`).";
+    assert_eq!(labels(in_parentheses), ["action", "result"]);
+    let after_colon = "Stalls (raft-store). Labels `database`, `state`: `delayed`, `stopped`.";
+    assert_eq!(labels(after_colon), ["database", "state"]);
 }
 
 /// Lists of label values, each below a comment with "Values of `LABEL` in `METRIC`": an array of strings, or an

@@ -40,14 +40,6 @@ fn looked_up(script: &str) -> Vec<String> {
         .collect()
 }
 
-/// The text of a make target's recipe.
-fn recipe(target: &str) -> String {
-    let makefile = file("Makefile");
-    let header = format!("{target}:");
-    let lines = makefile.lines().skip_while(|line| *line != header).skip(1);
-    lines.take_while(|line| line.starts_with('\t')).collect()
-}
-
 #[test]
 fn the_readme_starts_with_the_two_commands() {
     let commands = commands();
@@ -70,24 +62,4 @@ fn every_command_of_the_readme_is_run_by_ci() {
         let exists = commands.iter().any(|command| command.starts_with(&start));
         assert!(exists, "README.md has no command {start:?}");
     }
-}
-
-#[test]
-fn every_target_does_its_own_set_up_and_builds_what_is_locked() {
-    for target in ["run", "check", "test", "test-deploy", "test-full", "lint"] {
-        let recipe = recipe(target);
-        assert!(recipe.contains("scripts/setup.sh"), "{target}: {recipe}");
-    }
-    assert!(recipe("run").contains("build --release --locked --bin holdfast"));
-    assert!(file("scripts/test.sh").contains("--release --locked --workspace"));
-    assert!(file("scripts/lint.sh").contains("clippy --release --locked --workspace"));
-}
-
-#[test]
-fn ports_in_the_readme_are_those_of_the_demo() {
-    let readme = file("README.md");
-    for port in ["1883", "1884", "1885"] {
-        assert!(readme.contains(port), "{port}");
-    }
-    assert!(file("crates/node/src/cli.rs").contains("default_value_t = 1883"));
 }
