@@ -1,20 +1,21 @@
-//! docs/decisions: numbered without gaps, with the four parts of a decision; the list of
-//! dependencies names each one.
+//! Decision records are numbered without gaps, have the four standard sections, and are listed in
+//! the index. Record 0002 justifies every dependency.
 
 use crate::repository::Repository;
 
-const FOLDER: &str = "docs/decisions/";
+const DIRECTORY: &str = "docs/decisions/";
+const INDEX: &str = "docs/decisions/README.md";
 const DEPENDENCIES: &str = "docs/decisions/0002-dependencies.md";
-const PARTS: [&str; 4] = [
+const SECTIONS: [&str; 4] = [
     "## Context",
     "## Decision",
-    "## What we gave up",
-    "## How we would notice it was wrong",
+    "## Trade-offs",
+    "## When to revisit",
 ];
-/// A page, not an essay.
+/// The length limit of a record. The dependency list is exempt, because it grows.
 const LINES_MAX: usize = 80;
-/// What the project was given to build on.
-const GIVEN: [&str; 9] = [
+/// The core dependencies, which need no justification.
+const CORE: [&str; 9] = [
     "tokio",
     "openraft",
     "tonic",
@@ -28,24 +29,29 @@ const GIVEN: [&str; 9] = [
 
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let mut violations = Vec::new();
+    let index = repository.text(INDEX).unwrap_or_default();
     let decisions = repository
         .files()
-        .filter(|(path, _)| path.starts_with(FOLDER));
+        .filter(|(path, _)| path.starts_with(DIRECTORY) && *path != INDEX);
     for ((path, text), number) in decisions.zip(1..) {
-        let wanted = format!("{FOLDER}{number:04}-");
+        let wanted = format!("{DIRECTORY}{number:04}-");
         if !path.starts_with(&wanted) {
             violations.push(format!("{path}: the next number is {number:04}"));
         }
         if !text.starts_with(&format!("# {number:04}: ")) {
-            violations.push(format!("{path}: does not begin with its number and title"));
+            violations.push(format!("{path}: does not start with its number and title"));
         }
-        for part in PARTS {
-            if !text.lines().any(|line| line == part) {
-                violations.push(format!("{path}: lacks {part:?}"));
+        let name = path.trim_start_matches(DIRECTORY);
+        if !index.contains(&format!("]({name})")) {
+            violations.push(format!("{path}: not listed in {INDEX}"));
+        }
+        for section in SECTIONS {
+            if !text.lines().any(|line| line == section) {
+                violations.push(format!("{path}: missing section {section:?}"));
             }
         }
-        if text.lines().count() > LINES_MAX {
-            violations.push(format!("{path}: more than one page"));
+        if path != DEPENDENCIES && text.lines().count() > LINES_MAX {
+            violations.push(format!("{path}: longer than {LINES_MAX} lines"));
         }
     }
     violations.extend(unexplained_dependencies(repository));
@@ -69,7 +75,7 @@ fn unexplained_dependencies(repository: &Repository) -> Vec<String> {
         .filter(|line| !line.contains("path = "))
         .filter_map(|line| line.split_once(" = "))
         .map(|(name, _)| name)
-        .filter(|name| !name.starts_with('#') && !GIVEN.contains(name) && !explained(name))
+        .filter(|name| !name.starts_with('#') && !CORE.contains(name) && !explained(name))
         .map(|name| format!("Cargo.toml: {DEPENDENCIES} gives no reason for {name}"))
         .collect()
 }
@@ -79,14 +85,14 @@ mod tests {
     use super::*;
 
     fn decision(number: &str) -> String {
-        format!("# {number}: T\n{}\n", PARTS.join("\n"))
+        format!("# {number}: T\n{}\n", SECTIONS.join("\n"))
     }
 
     #[test]
-    fn a_gap_a_missing_part_and_a_wrong_title_are_found() {
+    fn a_gap_a_missing_section_and_an_invalid_title_are_found() {
         let (first, third) = (decision("0001"), decision("0003"));
-        let second = decision("0002").replace(PARTS[2], "");
-        let path = |name: &str| format!("{FOLDER}{name}.md");
+        let second = decision("0002").replace(SECTIONS[2], "");
+        let path = |name: &str| format!("{DIRECTORY}{name}.md");
         let good = [(path("0001-a"), first.as_str())];
         let bad = [
             (path("0001-a"), first.as_str()),
@@ -97,13 +103,27 @@ mod tests {
             (path("0002-b"), second.as_str()),
         ];
         for (files, wanted) in [(&good[..], 0), (&bad[..], 2), (&worse[..], 1)] {
-            let files: Vec<_> = files
+            let mut files: Vec<_> = files
                 .iter()
                 .map(|(path, text)| (path.as_str(), *text))
                 .collect();
+            files.push((INDEX, "[1](0001-a.md) [2](0002-b.md) [3](0003-c.md)"));
             let found = check(&Repository::of(&files));
             assert_eq!(found.len(), wanted, "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_record_missing_from_the_index_is_found() {
+        let found = check(&Repository::of(&[
+            ("docs/decisions/0001-a.md", &decision("0001")),
+            ("docs/decisions/0002-b.md", &decision("0002")),
+            (INDEX, "- [0001](0001-a.md) T\n"),
+        ]));
+        assert_eq!(
+            found,
+            ["docs/decisions/0002-b.md: not listed in docs/decisions/README.md"]
+        );
     }
 
     #[test]
