@@ -18,7 +18,7 @@ impl ClientId {
     /// Copies and checks `text`.
     ///
     /// # Errors
-    /// [`DecodeError::ClientIdEmpty`] when there is none, and the errors of a bad string.
+    /// [`DecodeError::ClientIdEmpty`] if `text` is empty, or the error for an invalid string.
     pub fn new(text: &str) -> Result<Self, DecodeError> {
         if text.is_empty() {
             return Err(DecodeError::ClientIdEmpty);

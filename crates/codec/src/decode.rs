@@ -9,7 +9,7 @@ use crate::packet::{
 };
 use crate::primitive::{Reader, read_variable_byte_integer};
 
-/// What a decoder accepts at most. Checked before anything is allocated.
+/// The limits of a decoder. Checked before anything is allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of a whole packet, fixed header included. Default 1 MiB: what a CONNACK announces by
@@ -36,7 +36,7 @@ impl Default for Limits {
 /// The QoS in the first byte.
 const QOS: u8 = 0b0110;
 
-/// What one packet is held against.
+/// The context in which a packet is validated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rules {
     pub(crate) version: ProtocolVersion,
@@ -46,8 +46,8 @@ pub(crate) struct Rules {
 
 /// Decodes what one side of one connection sends.
 ///
-/// After an error the connection is to be closed: the decoder is not to be used again, but for its
-/// [`version`](Self::version), which says in which form to answer. The one exception is
+/// After an error, close the connection and use the decoder only for its
+/// [`version`](Self::version), which determines the form of the response. The one exception is
 /// [`take_oversized_publish`](Self::take_oversized_publish).
 #[derive(Debug, Clone)]
 pub struct Decoder {
@@ -105,34 +105,34 @@ impl Decoder {
         }
     }
 
-    /// The version of the connection, known from the moment a supported protocol level was read,
+    /// The version of the connection, known as soon as a supported protocol level has been read,
     /// even if the rest of that CONNECT is malformed.
     #[must_use]
     pub const fn version(&self) -> Option<ProtocolVersion> {
         self.version
     }
 
-    /// Whether the CONNECT came from another broker that says so: the highest bit of its protocol
-    /// level is set. No version of the standard has this; mosquitto's bridges do it in 3.1 and
+    /// Whether the CONNECT identified itself as a bridge by setting the highest bit of its protocol
+    /// level. This is not in any version of the standard; Mosquitto's bridges do it in 3.1 and
     /// 3.1.1.
     #[must_use]
     pub const fn is_bridge(&self) -> bool {
         self.is_bridge
     }
 
-    /// The PUBLISH that was the last error, if all that is wrong with it is that it has more User
-    /// Properties than [`Limits`] allow: as many as that are left of them. It is not to be handed
-    /// on. A server that refuses it by its acknowledgement may go on with this decoder.
+    /// Returns the PUBLISH that caused the last error, if its only fault is that it has more User
+    /// Properties than [`Limits`] allow. The excess ones are removed, so it must not be forwarded.
+    /// A server that rejects it in its acknowledgment may keep using this decoder.
     pub fn take_oversized_publish(&mut self) -> Option<Publish> {
         self.oversized.take().map(|publish| *publish)
     }
 
     /// Takes the next packet off the front of `buffer`, whatever else that holds.
     ///
-    /// `Ok(None)`: it is not complete yet; nothing was taken, read more and call again. Strings and
-    /// payload of the packet share the memory of `buffer`. Allocates nothing but the lists of
-    /// User Properties, filters and codes. Packet type, flags and size are judged as soon as
-    /// their bytes are there, before the body arrives.
+    /// `Ok(None)` means that the packet is incomplete and nothing was consumed: read more and call
+    /// again. Strings and payload of the packet share the memory of `buffer`. Allocates only the
+    /// lists of User Properties, filters and codes. Packet type, flags and size are validated as
+    /// soon as their bytes are available, before the body arrives.
     ///
     /// # Errors
     /// The rule that the packet breaks. The connection must be closed [MQTT-4.13.1-1].
@@ -212,7 +212,7 @@ impl Decoder {
         if packet == PacketType::Publish {
             return Publish::check_flags(flags, is_v31);
         }
-        // The version of a CONNECT is not known yet: `fixed_header` looks at what follows.
+        // The version of a CONNECT is not known yet: `fixed_header` checks the bytes that follow.
         let judged = match (packet == PacketType::Connect, is_v31, packet.flags()) {
             (true, _, _) | (_, true, 0) => 0,
             (false, true, _) => QOS,
@@ -261,7 +261,8 @@ impl Decoder {
     }
 }
 
-/// The packet, what is left of its body, and whether it is a PUBLISH that had more User Properties.
+/// Returns the packet, the unread rest of its body, and whether it is a PUBLISH with too many User
+/// Properties.
 fn decode_body(
     header: FixedHeader,
     mut body: Reader,

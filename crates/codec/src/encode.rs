@@ -14,11 +14,11 @@ use crate::qos::Qos;
 
 /// Appends `packet` to `out`, in the form of `version`.
 ///
-/// What an older version cannot say (properties, most Reason Codes) is left out. A CONNECT is
+/// Fields that an older version lacks (properties, most Reason Codes) are omitted. A CONNECT is
 /// written in its own version.
 ///
 /// # Errors
-/// The packet is not legal; nothing was written.
+/// The packet is invalid; nothing was written.
 pub fn encode(
     packet: &Packet,
     version: ProtocolVersion,
@@ -33,7 +33,7 @@ pub fn encode(
 /// Maximum Packet Size.
 ///
 /// # Errors
-/// The packet is not legal.
+/// The packet is invalid.
 pub fn encoded_len(packet: &Packet, version: ProtocolVersion) -> Result<usize, EncodeError> {
     framed_len(|writer| write_body(packet, version, writer))
 }
@@ -47,7 +47,7 @@ pub struct PublishHeader<'a> {
     pub qos: Qos,
     /// RETAIN flag of this copy.
     pub retain: bool,
-    /// There exactly when the QoS is 1 or 2.
+    /// Present exactly when the QoS is 1 or 2.
     pub packet_id: Option<PacketId>,
     /// Topic Name or alias; before MQTT 5.0 the name always.
     pub topic_form: TopicForm,
@@ -73,8 +73,8 @@ pub enum TopicForm {
 /// Appends a PUBLISH of `message` to `out` without building a [`Publish`](crate::Publish).
 ///
 /// # Errors
-/// QoS, DUP and packet identifier do not fit, or the packet is larger than MQTT allows; nothing was
-/// written.
+/// QoS, DUP and packet identifier are inconsistent, or the packet is larger than MQTT allows;
+/// nothing was written.
 pub fn encode_publish(
     header: &PublishHeader<'_>,
     message: &Message,

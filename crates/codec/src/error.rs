@@ -1,4 +1,4 @@
-//! What can be wrong with bytes or with a packet, each with its rule and Reason Code.
+//! Decoding and encoding errors, each with its rule and Reason Code.
 
 mod rule;
 
@@ -9,7 +9,7 @@ use crate::reason_code::ReasonCode;
 /// Why bytes are not a legal packet, or a text not a legal topic or string.
 ///
 /// Every one of them ends the connection [MQTT-4.13.1-1] [MQTT-4.8.0-1 of 3.1.1]. What is sent
-/// before depends on who is told: [`reason_code`](Self::reason_code) for 5.0,
+/// first depends on the peer's version: [`reason_code`](Self::reason_code) for 5.0,
 /// [`connack_return_code`](Self::connack_return_code) for 3.1 and 3.1.1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
@@ -18,10 +18,10 @@ pub enum DecodeError {
     PacketTooLarge {
         /// Size of the whole packet.
         bytes: usize,
-        /// The limit it was held against.
+        /// The limit that it exceeds.
         bytes_max: usize,
     },
-    /// A Variable Byte Integer goes on after its fourth byte.
+    /// A Variable Byte Integer continues past its fourth byte.
     #[error("variable byte integer has more than four bytes")]
     VariableByteIntegerTooLong,
     /// MQTT 5.0 only; older versions allow padding.
@@ -36,7 +36,7 @@ pub enum DecodeError {
     /// Reserved bits of the first byte do not have their value.
     #[error("fixed header flags of {packet} are {flags:#06b}")]
     FlagsInvalid {
-        /// Packet type whose flags are wrong.
+        /// Packet type whose flags are invalid.
         packet: PacketType,
         /// The four flag bits that were received.
         flags: u8,
@@ -57,18 +57,18 @@ pub enum DecodeError {
     #[error("second CONNECT on one connection")]
     SecondConnect,
     /// A packet that only the other side may send.
-    #[error("{packet} comes from the wrong side")]
+    #[error("{packet} is not allowed in this direction")]
     WrongSender {
-        /// Packet type that came from the wrong side.
+        /// Packet type that this side may not send.
         packet: PacketType,
     },
     /// The protocol name is neither MQTT nor MQIsdp.
     #[error("protocol name is not MQTT")]
     ProtocolNameInvalid,
-    /// The protocol level is not 3, 4 or 5, or does not fit the protocol name.
+    /// The protocol level is not 3, 4 or 5, or does not match the protocol name.
     #[error("protocol level {level} is not supported")]
     UnsupportedProtocolVersion {
-        /// The level asked for.
+        /// The requested protocol level.
         level: u8,
     },
     /// Bit 0 of the connect flags is set.
@@ -145,7 +145,7 @@ pub enum DecodeError {
         /// Packet type, or "Will".
         packet: &'static str,
     },
-    /// A property that may be there once, twice.
+    /// A property that may appear only once is repeated.
     #[error("property {property:?} is repeated")]
     PropertyRepeated {
         /// The property that is repeated.
@@ -158,7 +158,7 @@ pub enum DecodeError {
         property: PropertyId,
     },
     /// A property, or all of them, reach beyond their length.
-    #[error("property length does not fit")]
+    #[error("property length is invalid")]
     PropertyLengthInvalid,
     /// Topic Alias 0, which MQTT forbids.
     #[error("topic alias is 0")]
@@ -238,7 +238,7 @@ pub enum DecodeError {
     #[error("reserved connect acknowledge flag is set")]
     ConnackFlagsReserved,
     /// Session Present in a refusal.
-    #[error("Session Present in a CONNACK that refuses")]
+    #[error("Session Present is set in a CONNACK that refuses the connection")]
     SessionPresentOnRefusal,
     /// More repetitions than this implementation keeps; see [`Limits`](crate::Limits).
     #[error("packet has more than {max} {what}")]
@@ -251,7 +251,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// What CONNACK (before the session exists) or DISCONNECT says to an MQTT 5.0 peer.
+    /// The Reason Code for an MQTT 5.0 peer, in CONNACK (before the session exists) or DISCONNECT.
     #[must_use]
     pub const fn reason_code(&self) -> ReasonCode {
         rule::of(self).reason_code
@@ -267,7 +267,7 @@ impl DecodeError {
         }
     }
 
-    /// What CONNACK says to a 3.1 or 3.1.1 client before the connection closes.
+    /// The CONNACK return code for a 3.1 or 3.1.1 client, sent before the connection closes.
     ///
     /// `None`: close without a CONNACK; also for everything after CONNECT.
     #[must_use]
@@ -284,10 +284,10 @@ impl DecodeError {
 
 /// Why a packet cannot be encoded. Nothing was written.
 ///
-/// Each is a mistake of the caller, but for the first two, which data can provoke.
+/// Each is a bug in the caller, except the first two, which data can cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// More than the fixed header can say.
+    /// The packet is longer than the fixed header can express.
     #[error("packet of {bytes} bytes is larger than MQTT allows")]
     PacketTooLarge {
         /// Its length without the fixed header.
@@ -299,14 +299,14 @@ pub enum EncodeError {
         /// Length of the data in bytes.
         bytes: usize,
     },
-    /// AUTH before MQTT 5.0, or a DISCONNECT with a Reason Code, which 3.1.1 cannot say.
+    /// AUTH before MQTT 5.0, or a DISCONNECT with a Reason Code, which 3.1.1 cannot express.
     #[error("{packet} cannot be sent to a peer of this version")]
     NotInVersion {
         /// Packet type that cannot be sent.
         packet: PacketType,
     },
     /// QoS 1 or 2 without packet identifier [MQTT-2.2.1-3], or QoS 0 with one [MQTT-2.2.1-2].
-    #[error("QoS and packet identifier of PUBLISH do not fit")]
+    #[error("QoS and packet identifier of PUBLISH are inconsistent")]
     PacketIdMismatch,
     /// DUP with QoS 0 [MQTT-3.3.1-2].
     #[error("DUP is set on a QoS 0 PUBLISH")]
@@ -325,7 +325,7 @@ pub enum EncodeError {
     ReasonCodeInvalid {
         /// Packet type that cannot have the code.
         packet: PacketType,
-        /// The Reason Code that does not fit.
+        /// The Reason Code that is not allowed.
         code: ReasonCode,
     },
     /// Password without User Name before MQTT 5.0 [MQTT-3.1.2-22 of 3.1.1].

@@ -2,9 +2,9 @@
 //!
 //! Pure: no sockets, no clock, nothing of sessions.
 //!
-//! - In: [`Decoder::decode`] takes one packet at a time off a read buffer, and holds it against
-//!   everything that can be judged from this packet, its sender and the version alone. What depends
-//!   on the session (aliases above the maximum, quotas, identifiers in use) is left to others.
+//! - In: [`Decoder::decode`] takes one packet at a time off a read buffer, and validates everything
+//!   that depends only on the packet, its sender and the version. Checks that depend on the session
+//!   (aliases above the maximum, quotas, identifiers in use) are left to the caller.
 //! - Out: [`encode`] for any packet; [`encode_publish`] for a message to a subscriber.
 //! - Errors: each [`DecodeError`] knows its Reason Code and the statement it breaks.
 //!
@@ -12,10 +12,10 @@
 //! - **Whatever arrives is a packet or an error, never a panic.**
 //! - **Nothing is allocated for bytes that did not arrive**, and what is allocated for those that
 //!   did is bounded by [`Limits`].
-//! - **Strings and payloads borrow from the read buffer**; what is kept for long is first
-//!   `detached`.
-//! - One packet model for all versions: what a version cannot say is absent after decoding and left
-//!   out in encoding.
+//! - **Strings and payloads borrow from the read buffer**; long-lived values must be `detached`
+//!   first.
+//! - One packet model for all versions: fields that a version lacks are absent after decoding and
+//!   omitted in encoding.
 //!
 //! ```
 //! use bytes::BytesMut;

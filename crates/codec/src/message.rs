@@ -1,4 +1,4 @@
-//! The Application Message: what a publisher said, apart from how one packet carried it.
+//! The Application Message: what a publisher sent, independent of the packet that carried it.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ pub struct Message {
     pub qos: Qos,
     /// The RETAIN flag it was published with.
     pub retain: bool,
-    /// What travels on unaltered; empty from 3.1 and 3.1.1 publishers.
+    /// Properties that are forwarded unaltered; empty from 3.1 and 3.1.1 publishers.
     pub properties: MessageProperties,
 }
 
@@ -35,8 +35,8 @@ impl Message {
         self.detached_by(Bytes::from)
     }
 
-    /// As [`detached`](Self::detached); `keep` makes the buffer of topic and payload one that its
-    /// owner can count.
+    /// Like [`detached`](Self::detached), but `keep` wraps the buffer of topic and payload so that
+    /// the caller can account for it.
     #[must_use]
     pub fn detached_by(&self, keep: impl FnOnce(Vec<u8>) -> Bytes) -> Self {
         let topic = self.topic.as_bytes();
@@ -63,11 +63,11 @@ pub struct MessageProperties {
     pub payload_format_indicator: Option<PayloadFormat>,
     /// Lifetime in seconds from publication; `None`: does not expire.
     pub message_expiry_interval: Option<u32>,
-    /// What the payload is, in the words of the publisher.
+    /// Content Type: the publisher's description of the payload.
     pub content_type: Option<Utf8>,
-    /// Where an answer goes.
+    /// Response Topic: where to publish a response.
     pub response_topic: Option<TopicName>,
-    /// What an answer quotes, at most 65,535 bytes.
+    /// Correlation Data that a response echoes, at most 65,535 bytes.
     pub correlation_data: Option<Bytes>,
     /// Name and value pairs; order and repetition are kept [MQTT-3.3.2-17].
     pub user_properties: Vec<(Utf8, Utf8)>,
@@ -118,7 +118,7 @@ impl MessageProperties {
     }
 }
 
-/// What the publisher says the payload is (section 3.3.2.3.2).
+/// The payload format that the publisher declares (section 3.3.2.3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum PayloadFormat {

@@ -21,7 +21,7 @@ pub(crate) const VARIABLE_BYTE_INTEGER_MAX: u32 = 268_435_455;
 pub struct Utf8(Bytes);
 
 impl Utf8 {
-    /// The text. Walks over it once more, since the bytes are stored without their proof.
+    /// Returns the text. Validates it again, because it is stored as plain bytes.
     #[must_use]
     pub fn as_str(&self) -> &str {
         // `try_from` is the only way to get here and the bytes are immutable since.
@@ -229,7 +229,7 @@ impl<'a> Writer<'a> {
     /// Number of bytes written, or only counted.
     ///
     /// # Errors
-    /// The first error met on the way.
+    /// The first error that was recorded.
     pub(crate) fn finish(self) -> Result<usize, EncodeError> {
         self.error.map_or(Ok(self.length), Err)
     }
@@ -239,7 +239,7 @@ impl<'a> Writer<'a> {
         self.length
     }
 
-    /// Notes that the packet cannot be encoded; the first note wins.
+    /// Records that the packet cannot be encoded. Only the first error is kept.
     pub(crate) fn refuse(&mut self, error: EncodeError) {
         self.error.get_or_insert(error);
     }

@@ -1,7 +1,8 @@
 //! The properties of MQTT 5.0 (section 2.2.2): identifier, type, allowed packets, may it repeat.
 //!
-//! This file is the only one that knows them all. A packet asks for [`Properties`] of its
-//! [`Place`] and takes the fields it has; what does not belong there was refused before.
+//! Only this file knows all properties. A packet decodes the [`Properties`] of its [`Location`] and
+//! takes the fields that it needs; properties that are not allowed there are rejected during
+//! decoding.
 
 use std::num::{NonZeroU16, NonZeroU32};
 
@@ -88,9 +89,9 @@ impl PropertyId {
     }
 
     /// Table 2-4, last column.
-    const fn is_allowed_in(self, place: Place) -> bool {
+    const fn is_allowed_in(self, location: Location) -> bool {
         use PacketType as P;
-        match (self, place) {
+        match (self, location) {
             (Self::UserProperty, _) => true,
             (
                 Self::PayloadFormatIndicator
@@ -98,34 +99,34 @@ impl PropertyId {
                 | Self::ContentType
                 | Self::ResponseTopic
                 | Self::CorrelationData,
-                place,
-            ) => matches!(place, Place::Will | Place::Packet(P::Publish)),
-            (Self::WillDelayInterval, place) => matches!(place, Place::Will),
-            (_, Place::Will) => false,
-            (Self::TopicAlias, Place::Packet(packet)) => matches!(packet, P::Publish),
-            (Self::SubscriptionIdentifier, Place::Packet(packet)) => {
+                location,
+            ) => matches!(location, Location::Will | Location::Packet(P::Publish)),
+            (Self::WillDelayInterval, location) => matches!(location, Location::Will),
+            (_, Location::Will) => false,
+            (Self::TopicAlias, Location::Packet(packet)) => matches!(packet, P::Publish),
+            (Self::SubscriptionIdentifier, Location::Packet(packet)) => {
                 matches!(packet, P::Publish | P::Subscribe)
             }
-            (Self::SessionExpiryInterval, Place::Packet(packet)) => {
+            (Self::SessionExpiryInterval, Location::Packet(packet)) => {
                 matches!(packet, P::Connect | P::Connack | P::Disconnect)
             }
-            (Self::AuthenticationMethod | Self::AuthenticationData, Place::Packet(packet)) => {
+            (Self::AuthenticationMethod | Self::AuthenticationData, Location::Packet(packet)) => {
                 matches!(packet, P::Connect | P::Connack | P::Auth)
             }
             (
                 Self::RequestProblemInformation | Self::RequestResponseInformation,
-                Place::Packet(packet),
+                Location::Packet(packet),
             ) => matches!(packet, P::Connect),
-            (Self::ServerReference, Place::Packet(packet)) => {
+            (Self::ServerReference, Location::Packet(packet)) => {
                 matches!(packet, P::Connack | P::Disconnect)
             }
-            (Self::ReasonString, Place::Packet(packet)) => !matches!(
+            (Self::ReasonString, Location::Packet(packet)) => !matches!(
                 packet,
                 P::Connect | P::Publish | P::Subscribe | P::Unsubscribe
             ),
             (
                 Self::ReceiveMaximum | Self::TopicAliasMaximum | Self::MaximumPacketSize,
-                Place::Packet(packet),
+                Location::Packet(packet),
             ) => matches!(packet, P::Connect | P::Connack),
             (
                 Self::AssignedClientIdentifier
@@ -136,19 +137,19 @@ impl PropertyId {
                 | Self::WildcardSubscriptionAvailable
                 | Self::SubscriptionIdentifierAvailable
                 | Self::SharedSubscriptionAvailable,
-                Place::Packet(packet),
+                Location::Packet(packet),
             ) => matches!(packet, P::Connack),
         }
     }
 
     /// User Property may repeat everywhere, Subscription Identifier in PUBLISH.
-    const fn may_repeat_in(self, place: Place) -> bool {
+    const fn may_repeat_in(self, location: Location) -> bool {
         matches!(
-            (self, place),
+            (self, location),
             (Self::UserProperty, _)
                 | (
                     Self::SubscriptionIdentifier,
-                    Place::Packet(PacketType::Publish)
+                    Location::Packet(PacketType::Publish)
                 )
         )
     }
@@ -168,14 +169,14 @@ impl PropertyId {
 
 /// The part of a packet that holds properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// In the variable header.
     Packet(PacketType),
     /// In the payload of CONNECT.
     Will,
 }
 
-impl Place {
+impl Location {
     const fn name(self) -> &'static str {
         match self {
             Self::Will => "Will",
@@ -184,7 +185,7 @@ impl Place {
     }
 }
 
-/// The properties of one place, as read; absent ones are `None` or empty.
+/// The decoded properties of one location; absent ones are `None` or empty.
 #[derive(Debug, Default)]
 pub(crate) struct Properties {
     pub(crate) message: MessageProperties,
@@ -217,7 +218,7 @@ impl Properties {
     /// Reads Property Length and properties.
     pub(crate) fn decode(
         reader: &mut Reader,
-        place: Place,
+        location: Location,
         limits: &Limits,
     ) -> Result<Self, DecodeError> {
         let mut properties = Self::default();
@@ -226,23 +227,23 @@ impl Properties {
         while !block.is_empty() {
             let id = block.variable_byte_integer().map_err(beyond_block)?;
             let id = PropertyId::decode(id)?;
-            if !id.is_allowed_in(place) {
+            if !id.is_allowed_in(location) {
                 return Err(DecodeError::PropertyNotAllowed {
                     property: id,
-                    packet: place.name(),
+                    packet: location.name(),
                 });
             }
             let bit = 1 << id.as_u8();
-            if seen & bit != 0 && !id.may_repeat_in(place) {
+            if seen & bit != 0 && !id.may_repeat_in(location) {
                 return Err(DecodeError::PropertyRepeated { property: id });
             }
             seen |= bit;
             let pairs = properties.message.user_properties.len();
             if id == PropertyId::UserProperty
-                && place == Place::Packet(PacketType::Publish)
+                && location == Location::Packet(PacketType::Publish)
                 && pairs >= limits.user_properties_max
             {
-                // The acknowledgement of a PUBLISH can refuse it, which needs the rest of the
+                // A PUBLISH can be rejected in its acknowledgment, so decode the rest of the
                 // packet.
                 drop((
                     block.utf8().map_err(beyond_block)?,

@@ -2,16 +2,16 @@
 
 use crate::error::DecodeError;
 
-/// The delivery promise of one message (section 4.3). Ordered by strength.
+/// The delivery guarantee of one message (section 4.3). Ordered by strength.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Qos {
-    /// Delivered at most once, no acknowledgement.
+    /// Delivered at most once, no acknowledgment.
     #[default]
     AtMostOnce = 0,
-    /// Delivered at least once, answered by PUBACK.
+    /// Delivered at least once, acknowledged by PUBACK.
     AtLeastOnce = 1,
-    /// Delivered exactly once, answered by PUBREC, PUBREL, PUBCOMP.
+    /// Delivered exactly once, acknowledged by PUBREC, PUBREL and PUBCOMP.
     ExactlyOnce = 2,
 }
 

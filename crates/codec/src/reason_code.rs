@@ -128,8 +128,8 @@ impl ReasonCode {
                 from_server
                     && matches!(code, 0x00 | 0x80..=0x8A | 0x8C | 0x90 | 0x95 | 0x97 | 0x99..=0x9D | 0x9F)
             }
-            // "Sent only by the Server", says the table of 0x10; from a client it is taken as the
-            // success that it is, because [MQTT-4.3.3-4] makes no exception.
+            // The table marks 0x10 as "Sent only by the Server". From a client it is accepted as a
+            // success, because [MQTT-4.3.3-4] makes no exception.
             PacketType::Puback | PacketType::Pubrec => {
                 matches!(
                     code,
@@ -166,8 +166,8 @@ impl ReasonCode {
         }
     }
 
-    /// The CONNACK return code of 3.1 and 3.1.1 with this meaning. `None`: close the connection
-    /// without a CONNACK, none fits [MQTT-3.2.2-6 of 3.1.1].
+    /// The CONNACK return code of 3.1 and 3.1.1 with this meaning. `None` if there is no
+    /// equivalent: close the connection without a CONNACK [MQTT-3.2.2-6 of 3.1.1].
     #[must_use]
     pub const fn as_connack_return_code(self) -> Option<u8> {
         match self.as_u8() {
@@ -212,7 +212,7 @@ impl TryFrom<u8> for ReasonCode {
     type Error = u8;
 
     /// # Errors
-    /// Gives a number that is no Reason Code back.
+    /// Returns the number if it is not a Reason Code.
     fn try_from(code: u8) -> Result<Self, u8> {
         Self::ALL
             .binary_search_by_key(&code, |reason_code| reason_code.as_u8())

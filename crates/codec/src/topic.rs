@@ -1,7 +1,7 @@
 //! Topic Names and Topic Filters: validated once, then trusted (section 4.7).
 //!
-//! All of them borrow from the buffer they were read from; what is kept for long is first
-//! [`detached`](TopicFilter::detached).
+//! All of them borrow from the buffer they were read from; long-lived values must be
+//! [`detached`](TopicFilter::detached) first.
 
 use std::fmt;
 use std::str::Split;

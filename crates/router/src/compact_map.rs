@@ -1,30 +1,30 @@
-//! An ordered map for the very many places that hold one or a few entries.
+//! An ordered map optimized for one or a few entries.
 //!
-//! A `BTreeMap` allocates room for eleven entries with its first one, and a trie of a million
-//! filters has millions of maps with a single entry. A sorted list is a tenth of that, but costs
-//! a move of half of it per insertion, so a map that grows becomes a `BTreeMap`.
+//! A `BTreeMap` allocates space for eleven entries on its first insert, and a trie of a million
+//! filters has millions of maps with a single entry. A sorted list needs a tenth of that memory,
+//! but moves half of its entries per insert, so a map that grows becomes a `BTreeMap`.
 //!
 //! Invariants: entries are in strictly ascending key order; `Few` holds at most [`FEW_MAX`].
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-/// Entries kept as a list; one more turns it into a tree.
+/// Maximum number of entries kept as a list; one more converts it to a tree.
 const FEW_MAX: usize = 16;
-/// A tree with this few entries turns back into a list. Half of `FEW_MAX`, so that a map at the
-/// border does not change its shape with each call.
-const FEW_AGAIN: usize = FEW_MAX / 2;
+/// A tree that shrinks to this size is converted back to a list. Half of `FEW_MAX`, so that a map
+/// near the threshold is not converted on every call.
+const SHRINK_THRESHOLD: usize = FEW_MAX / 2;
 
 /// A map from `K` to `V`, iterated in the order of `K`.
 #[derive(Clone, Debug)]
 pub(crate) enum CompactMap<K, V> {
     /// Few entries, as a list sorted by key.
     Few(Vec<(K, V)>),
-    /// Boxed, so that the usual small map is not larger for it.
+    /// Many entries, as a tree. Boxed to keep the common small map small.
     Many(Box<Tree<K, V>>),
 }
 
-/// The shape of a large map.
+/// The representation of a large map.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree<K, V>(BTreeMap<K, V>);
 
@@ -35,7 +35,7 @@ impl<K, V> Default for CompactMap<K, V> {
 }
 
 impl<K: Ord, V> CompactMap<K, V> {
-    /// How many entries there are. O(1).
+    /// Returns the number of entries. O(1).
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Few(list) => list.len(),
@@ -43,12 +43,12 @@ impl<K: Ord, V> CompactMap<K, V> {
         }
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the map is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The value at `key`. O(log len).
+    /// Returns the value at `key`. O(log len).
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -62,7 +62,7 @@ impl<K: Ord, V> CompactMap<K, V> {
         }
     }
 
-    /// The value at `key`, to be changed. O(log len).
+    /// Returns a mutable reference to the value at `key`. O(log len).
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -85,7 +85,7 @@ impl<K: Ord, V> CompactMap<K, V> {
         match self {
             Self::Few(list) => {
                 let at = position(list, &key).unwrap_or_else(|vacant| vacant);
-                // Doubling from 1, where `Vec` would start with room for 4.
+                // Double from 1; `Vec` would start with a capacity of 4.
                 if list.len() == list.capacity() {
                     list.reserve_exact(list.len().max(1));
                 }
@@ -98,7 +98,7 @@ impl<K: Ord, V> CompactMap<K, V> {
         None
     }
 
-    /// Takes the entry at `key` out. O(log len).
+    /// Removes the entry at `key`. O(log len).
     pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -127,7 +127,7 @@ impl<K: Ord, V> CompactMap<K, V> {
         }
     }
 
-    /// All entries in the order of their keys.
+    /// Iterates over the entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let (list, tree) = match self {
             Self::Few(list) => (list.as_slice(), None),
@@ -137,7 +137,7 @@ impl<K: Ord, V> CompactMap<K, V> {
         listed.chain(tree.into_iter().flatten())
     }
 
-    /// The entry `index` places behind the first. O(1) in a list, O(`index`) in a tree.
+    /// Returns the entry at `index` in key order. O(1) in a list, O(`index`) in a tree.
     pub(crate) fn nth(&self, index: usize) -> Option<(&K, &V)> {
         match self {
             Self::Few(list) => list.get(index).map(|(key, value)| (key, value)),
@@ -156,7 +156,7 @@ impl<K: Ord, V> CompactMap<K, V> {
 
     fn shrink_if_small(&mut self) {
         if let Self::Many(tree) = self
-            && tree.0.len() <= FEW_AGAIN
+            && tree.0.len() <= SHRINK_THRESHOLD
         {
             let list = std::mem::take(&mut tree.0).into_iter().collect();
             *self = Self::Few(list);
@@ -164,7 +164,7 @@ impl<K: Ord, V> CompactMap<K, V> {
     }
 }
 
-/// Where `key` is in a sorted list, or where it would go.
+/// Returns the index of `key` in a sorted list, or its insertion point.
 fn position<K: Borrow<Q>, V, Q: Ord + ?Sized>(list: &[(K, V)], key: &Q) -> Result<usize, usize> {
     list.binary_search_by(|(present, _)| present.borrow().cmp(key))
 }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     proptest! {
-        /// Growing and shrinking over the border between list and tree changes nothing.
+        /// Conversions between list and tree do not change behavior.
         #[test]
         fn behaves_like_a_btree_map(steps in prop::collection::vec(step(), 0..300)) {
             let mut map = CompactMap::default();
@@ -212,7 +212,7 @@ mod tests {
                 prop_assert!((0..40).all(|key| map.get(&key) == model.get(&key)));
                 prop_assert!((0..41).all(|at| map.nth(at) == model.iter().nth(at)));
                 let few = matches!(&map, CompactMap::Few(list) if list.len() <= FEW_MAX);
-                prop_assert!(few || map.len() > FEW_AGAIN);
+                prop_assert!(few || map.len() > SHRINK_THRESHOLD);
             }
         }
     }

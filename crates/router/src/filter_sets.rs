@@ -1,11 +1,11 @@
-//! Topic Filters as sets of topics: which contains which, and which have topics in common. A Topic
-//! Name is a filter for one topic.
+//! Topic Filters as sets of topics: containment and overlap. A Topic Name is a filter that matches
+//! one topic.
 
-/// Whether `general` matches every topic that `specific` does. A topic that begins with `$` is in
-/// none that begins with a wildcard [MQTT-4.7.2-1].
+/// Returns whether `general` matches every topic that `specific` does. A filter that starts with a
+/// wildcard matches no topic that starts with `$` [MQTT-4.7.2-1].
 ///
-/// What only several levels together show (`+/#` is as much as `#`) is not seen: then the answer is
-/// no.
+/// Levels are compared one by one, so an equivalence that spans several levels (`+/#` equals `#`)
+/// is not detected and gives `false`.
 #[must_use]
 pub fn covers(general: &str, specific: &str) -> bool {
     if specific.starts_with('$') && begins_with_wildcard(general) {
@@ -14,7 +14,7 @@ pub fn covers(general: &str, specific: &str) -> bool {
     let (mut general, mut specific) = (general.split('/'), specific.split('/'));
     loop {
         match (general.next(), specific.next()) {
-            // Also the level above [MQTT-4.7.1-2].
+            // `#` also matches the parent level [MQTT-4.7.1-2].
             (Some("#"), _) | (None, None) => return true,
             (Some("+"), Some(level)) if level != "#" => {}
             (Some(one), Some(other)) if one == other => {}
@@ -23,7 +23,7 @@ pub fn covers(general: &str, specific: &str) -> bool {
     }
 }
 
-/// Whether there is a topic that both match.
+/// Returns whether any topic matches both filters.
 #[must_use]
 pub fn overlap(one: &str, other: &str) -> bool {
     if (one.starts_with('$') && begins_with_wildcard(other))
@@ -31,7 +31,7 @@ pub fn overlap(one: &str, other: &str) -> bool {
     {
         return false;
     }
-    // Only the empty topic, which is none [MQTT-4.7.3-1].
+    // These share only the empty topic, which is invalid [MQTT-4.7.3-1].
     if matches!((one, other), ("+", "/#") | ("/#", "+")) {
         return false;
     }
@@ -121,7 +121,7 @@ mod tests {
             .collect()
     }
 
-    /// The topics that the broker itself would deliver.
+    /// Returns, for each topic, whether the router matches it to `filter`.
     fn matched(filter: &str, topics: &[TopicName]) -> Vec<bool> {
         let mut router = Router::new();
         let filter = TopicFilter::try_from(filter).unwrap();
@@ -140,7 +140,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(256))]
-        /// Against the matching of the broker, topic by topic.
+        /// Checks both functions against the router, topic by topic.
         #[test]
         fn covers_and_overlap_are_what_delivery_says(one in filter(), other in filter()) {
             let topics = topics();

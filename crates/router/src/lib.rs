@@ -1,20 +1,20 @@
-//! Topic names to subscribers: who gets a message.
+//! Topic matching: finds the subscribers of a message.
 //!
-//! Three entry points share one trie of topic levels:
-//! - [`Router`] holds the subscriptions of many subscribers and answers, for a topic, which of
-//!   them get the message, at which QoS and with which Subscription Identifiers. Its match decides.
-//! - [`RouteTable`] counts, per topic filter, the targets (shards, nodes) that have it. It only
-//!   says who is asked: a target matches again on its own subscriptions.
-//! - [`SharedTable`] finds the groups of shared subscriptions that match a topic, and their
-//!   members.
+//! Three types use the same trie of topic levels:
+//! - [`Router`] holds the subscriptions of many subscribers. For a topic, it returns which of them
+//!   receive the message, at which QoS and with which Subscription Identifiers. Its result is
+//!   authoritative.
+//! - [`RouteTable`] counts the targets (shards, nodes) of each topic filter. It only selects
+//!   candidates: each target matches again against its own subscriptions.
+//! - [`SharedTable`] finds the shared subscription groups that match a topic, and their members.
 //!
-//! [`RetainedTree`] asks the other way round: which topics a new filter matches.
+//! [`RetainedTree`] does the reverse: it finds the topics that a new filter matches.
 //!
 //! # Match rules (MQTT 5.0 and 3.1.1, section 4.7)
-//! - Levels are separated by `/` and compared byte by byte; nothing is normalised [MQTT-4.7.3-4].
+//! - Levels are separated by `/` and compared byte by byte; nothing is normalized [MQTT-4.7.3-4].
 //!   An empty level is a level: `/a`, `a/`, `a//b` and `a/b` are four topics.
-//! - `+` stands for exactly one level, also an empty one [MQTT-4.7.1-2].
-//! - `#` stands for its parent level and everything below it [MQTT-4.7.1-1].
+//! - `+` matches exactly one level, which may be empty [MQTT-4.7.1-2].
+//! - `#` matches its parent level and everything below it [MQTT-4.7.1-1].
 //! - A filter that starts with `+` or `#` matches no topic that starts with `$` [MQTT-4.7.2-1].
 //!
 //! # Cost
@@ -22,26 +22,26 @@
 //!
 //! | operation | time |
 //! |---|---|
-//! | `route` | O(trie nodes that agree with a prefix of the topic · log *b* + matches), plus a sort if several filters match |
+//! | `route` | O(trie nodes that match a prefix of the topic · log *b* + matches), plus a sort if several filters match |
 //! | `subscribe`, `unsubscribe`, `add`, `RouteTable::remove` | O(*d* · log *b*) |
 //! | `Router::remove` | the same for each filter of that subscriber |
 //! | `RouteTable::remove_target` | O(size of the table) |
 //! | `SharedTable` | as `route`, `subscribe` and `remove`, in groups instead of subscribers |
 //! | `RetainedTree::insert`, `remove`, `get` | O(log topics) |
-//! | `RetainedTree::matching` | O((matches + leaps) · log topics), bounded per page |
+//! | `RetainedTree::matching` | O((matches + seeks) · log topics), bounded per page |
 //!
-//! At most 2^*d* nodes agree with a topic, and only if that many filters with `+` exist; filters
-//! without `+` add at most *d*. Nothing recurses, so the deepest legal topic (65,536 levels) costs
-//! no stack. A match allocates only for its results and, past 16 open `+` branches, one list.
-//! A filter costs about 130 bytes for each level it shares with no other filter: the caller bounds
-//! the levels of a filter and the subscriptions of a session.
+//! At most 2^*d* nodes match a topic, and only if that many filters with `+` exist; filters without
+//! `+` add at most *d*. Nothing is recursive, so the deepest valid topic (65,536 levels) uses no
+//! extra stack. A match allocates only for its results and, beyond 16 pending `+` branches, for one
+//! list. A filter uses about 130 bytes for each level that it shares with no other filter, so the
+//! caller must limit the levels of a filter and the subscriptions of a session.
 //!
-//! A filter is taken as written: of a shared subscription (`$share/…`) the caller passes what
-//! follows its ShareName; [`SharedTable`] alone takes the whole.
+//! Filters are used as given. For a shared subscription (`$share/…`), the caller passes the part
+//! after the ShareName; only [`SharedTable`] takes the whole filter.
 //!
 //! # Determinism
-//! Equal calls give equal results, in an order that is stated at each method: replicas route alike.
-//! No clock, no thread, no hash order.
+//! Equal calls give equal results, in the order that each method documents, so all replicas route
+//! identically. The crate uses no clock, thread or hash order.
 
 mod compact_map;
 mod filter_sets;

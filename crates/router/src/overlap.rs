@@ -1,4 +1,4 @@
-//! One subscriber, several matching filters: one match.
+//! Merges a subscriber's overlapping subscriptions into one match.
 //!
 //! A message is delivered once to a session, however many of its subscriptions match, at the
 //! highest QoS among them [MQTT-3.3.4-2] and with all their identifiers [MQTT-3.3.4-4].
@@ -7,24 +7,24 @@ use codec::{Qos, SubscriptionIdentifier};
 
 use crate::router::Subscription;
 
-/// What one subscriber gets of a published message.
+/// How a published message is delivered to one subscriber.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Match<K> {
-    /// Who gets the message.
+    /// The subscriber that receives the message.
     pub subscriber: K,
     /// The highest QoS granted to a matching subscription [MQTT-3.3.4-2]. The message is delivered
     /// at the lower of this and the QoS it was published with.
     pub qos: Qos,
-    /// Whether a matching subscription keeps the RETAIN flag as published [MQTT-3.3.1-13]. The
-    /// standard leaves open what holds when they differ; one that asks for the flag gets it.
+    /// Whether any matching subscription keeps the RETAIN flag as published [MQTT-3.3.1-13]. The
+    /// standard does not define the result when they differ; here, one is enough.
     pub retain_as_published: bool,
-    /// The identifiers of all matching subscriptions that have one, ascending; one that several of
-    /// them share comes as often as they do [MQTT-3.3.4-4].
+    /// The identifiers of all matching subscriptions that have one, ascending. An identifier shared
+    /// by several subscriptions appears once for each [MQTT-3.3.4-4].
     pub identifiers: Vec<SubscriptionIdentifier>,
 }
 
 impl<K> Match<K> {
-    /// The match by one subscription alone.
+    /// Creates the match for a single subscription.
     pub(crate) fn by_one(subscriber: K, subscription: &Subscription) -> Self {
         Self {
             subscriber,
@@ -44,7 +44,7 @@ impl<K> Match<K> {
 
 /// Turns one match per subscription into one per subscriber, in the order of the subscribers.
 ///
-/// Which of two matches of a subscriber came first changes nothing.
+/// The result does not depend on the order of the input.
 pub(crate) fn resolve<K: Ord>(matches: &mut Vec<Match<K>>) {
     // The usual case: a single filter matched, whose subscribers are in order and distinct.
     if matches.is_sorted_by(|a, b| a.subscriber < b.subscriber) {

@@ -1,11 +1,11 @@
-//! Retained messages by topic, and the pages in which a new subscriber reads them.
+//! Retained messages by topic, with paginated lookup by filter.
 //!
-//! Topics lie in the order of their bytes in one sorted map, and a filter is matched by leaping:
-//! a topic that does not match says which is the least that could, and the search goes on there.
-//! This needs a tenth of the memory of a trie of levels (which pays for each level of each topic),
-//! keeps the order that paging needs, and has no depth to recurse into.
+//! Topics are stored in one map in byte order, and a filter is matched by seeking: from a topic
+//! that does not match, the search computes the smallest topic that could, and continues there.
+//! This needs a tenth of the memory of a trie (which has a node for each level of each topic),
+//! keeps the order that pagination needs, and uses no recursion.
 //!
-//! Invariant of a search: no topic between two that it looks at matches.
+//! Invariant: a search never skips a matching topic.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -16,13 +16,13 @@ use codec::{TopicFilter, TopicName};
 
 use crate::trie::split_first;
 
-/// What one page may look at: the sum of `LOOK_COST` and length over all topics looked at. About
-/// 3,000 topics of usual length, a few milliseconds.
+/// Work limit of one page: the sum of `VISIT_COST` and the length of each visited topic. About
+/// 3,000 topics of typical length, or a few milliseconds.
 const PAGE_COST_MAX: usize = 256 * 1024;
-/// What looking at a topic costs besides reading it, in bytes.
-const LOOK_COST: usize = 64;
+/// The fixed cost of visiting a topic, in addition to its length in bytes.
+const VISIT_COST: usize = 64;
 
-/// A topic as a key, found by its bytes.
+/// A topic as a map key, compared by its bytes.
 #[derive(Clone, Debug)]
 struct Key(TopicName);
 
@@ -52,19 +52,19 @@ impl Ord for Key {
     }
 }
 
-/// One value per topic. Deterministic: topics come in the order of their bytes.
+/// A map from topics to values, ordered deterministically by the topics' bytes.
 #[derive(Clone, Debug)]
 pub struct RetainedTree<V> {
     topics: BTreeMap<Key, V>,
 }
 
-/// A part of the topics that match a filter.
+/// One page of the topics that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<'a, V> {
     /// Topics with their values, in the order of their bytes.
     pub found: Vec<(&'a TopicName, &'a V)>,
-    /// What the next page goes on behind; `None`: this was the last one. A page may end before it
-    /// found anything.
+    /// The topic after which the next page starts; `None` on the last page. An empty page is not
+    /// necessarily the last.
     pub continue_after: Option<&'a TopicName>,
 }
 
@@ -77,7 +77,7 @@ impl<V> Default for RetainedTree<V> {
 }
 
 impl<V> RetainedTree<V> {
-    /// A tree without topics.
+    /// Creates an empty tree.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -93,18 +93,18 @@ impl<V> RetainedTree<V> {
         self.topics.insert(Key(topic.detached()), value)
     }
 
-    /// Takes the value at a topic out [MQTT-3.3.1-6]. O(log len).
+    /// Removes and returns the value at a topic [MQTT-3.3.1-6]. O(log len).
     pub fn remove(&mut self, topic: &TopicName) -> Option<V> {
         self.topics.remove(topic.as_bytes())
     }
 
-    /// The value at a topic. O(log len).
+    /// Returns the value at a topic. O(log len).
     #[must_use]
     pub fn get(&self, topic: &TopicName) -> Option<&V> {
         self.topics.get(topic.as_bytes())
     }
 
-    /// The value at a topic, to be changed. O(log len).
+    /// Returns a mutable reference to the value at a topic. O(log len).
     #[must_use]
     pub fn get_mut(&mut self, topic: &TopicName) -> Option<&mut V> {
         self.topics.get_mut(topic.as_bytes())
@@ -116,24 +116,24 @@ impl<V> RetainedTree<V> {
         self.topics.len()
     }
 
-    /// Whether there is no topic.
+    /// Returns whether the tree is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
 
-    /// All topics in the order of their bytes.
+    /// Iterates over all topics in byte order.
     pub fn iter(&self) -> impl Iterator<Item = (&TopicName, &V)> {
         self.topics.iter().map(|(Key(topic), value)| (topic, value))
     }
 
-    /// The topics behind `after` that match `filter`, at most `max` (at least one) of them.
+    /// Returns up to `max` topics after `after` that match `filter`. A `max` of 0 counts as 1.
     ///
-    /// The page also ends when it has looked at much that does not match, so that no filter,
-    /// however it is made, holds the caller up: read on until `continue_after` is `None`. What is
-    /// set or cleared between two pages may be in what follows or not. A filter that starts with
-    /// a wildcard matches no topic that starts with `$` [MQTT-4.7.2-1]. A filter is taken as
-    /// written: shared subscriptions get no retained messages.
+    /// A page also ends after visiting many topics that do not match, so that no filter can block
+    /// the caller for long. Continue until `continue_after` is `None`. Changes made between two
+    /// pages may or may not appear in later pages. A filter that starts with a wildcard matches no
+    /// topic that starts with `$` [MQTT-4.7.2-1]. The filter is used as given, because shared
+    /// subscriptions get no retained messages.
     #[must_use]
     pub fn matching(
         &self,
@@ -143,21 +143,21 @@ impl<V> RetainedTree<V> {
     ) -> Page<'_, V> {
         let mut found = Vec::new();
         let mut cost = 0_usize;
-        let mut leap = Vec::new();
+        let mut seek = Vec::new();
         let start = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.as_bytes()));
         let mut topics = self.topics.range::<[u8], _>((start, Bound::Unbounded));
         while let Some((Key(topic), value)) = topics.next() {
-            match look(filter.as_bytes(), topic.as_bytes(), &mut leap) {
-                Step::Match => found.push((topic, value)),
-                Step::Next => {}
-                Step::Leap => {
-                    debug_assert!(leap.as_slice() > topic.as_bytes(), "a leap goes forward");
-                    let from = Bound::Included(leap.as_slice());
+            match visit(filter.as_bytes(), topic.as_bytes(), &mut seek) {
+                Outcome::Match => found.push((topic, value)),
+                Outcome::Next => {}
+                Outcome::Seek => {
+                    debug_assert!(seek.as_slice() > topic.as_bytes(), "a seek goes forward");
+                    let from = Bound::Included(seek.as_slice());
                     topics = self.topics.range::<[u8], _>((from, Bound::Unbounded));
                 }
-                Step::End => break,
+                Outcome::End => break,
             }
-            cost = cost.saturating_add(LOOK_COST + topic.as_bytes().len());
+            cost = cost.saturating_add(VISIT_COST + topic.as_bytes().len());
             if found.len() >= max.max(1) || cost >= PAGE_COST_MAX {
                 let continue_after = Some(topic);
                 return Page {
@@ -173,35 +173,35 @@ impl<V> RetainedTree<V> {
     }
 }
 
-/// How a search goes on after a topic.
+/// How a search continues after visiting a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// It matches; with the topic that follows.
+enum Outcome {
+    /// The topic matches; continue with the next one.
     Match,
-    /// With the topic that follows.
+    /// The topic does not match; continue with the next one.
     Next,
-    /// With the least topic that is not below the bytes in `leap`: what lies between can't match.
-    Leap,
+    /// Continue at the first topic at or after the seek key. No topic before it can match.
+    Seek,
     /// The search ends: no later topic can match.
     End,
 }
 
-/// Compares a topic with a filter, level by level; `leap` is scratch space and result.
-fn look(filter: &[u8], topic: &[u8], leap: &mut Vec<u8>) -> Step {
+/// Compares a topic with a filter, level by level. For `Seek`, writes the key to `seek`.
+fn visit(filter: &[u8], topic: &[u8], seek: &mut Vec<u8>) -> Outcome {
     if topic.starts_with(b"$") && matches!(filter.first(), Some(b'+' | b'#')) {
-        return leap_to(leap, &[], b"%");
+        return seek_to(seek, &[], b"%");
     }
     let (mut wanted, mut rest) = (Some(filter), Some(topic));
-    // Ends of the last level compared, and of the last one that a `+` stood for.
+    // End offsets of the last level compared, and of the last level matched by a `+`.
     let (mut end, mut plus_end) = (0, None);
     loop {
         let (levels, text) = match (wanted, rest) {
-            // `#` matches whatever is left, also nothing: the parent level itself.
-            (Some(b"#"), _) | (None, None) => return Step::Match,
-            // What follows may have another text where the last `+` stands.
-            (Some(_), None) => return Step::Next,
-            // Everything that goes on here is too long as well.
-            (None, Some(_)) => return leap_behind(leap, topic, end),
+            // `#` matches any remainder, including none (the parent level).
+            (Some(b"#"), _) | (None, None) => return Outcome::Match,
+            // The next topic may have different text at the last `+`.
+            (Some(_), None) => return Outcome::Next,
+            // Every other topic that continues from here is also too long.
+            (None, Some(_)) => return seek_past(seek, topic, end),
             (Some(levels), Some(text)) => (levels, text),
         };
         let start = topic.len() - text.len();
@@ -209,8 +209,8 @@ fn look(filter: &[u8], topic: &[u8], leap: &mut Vec<u8>) -> Step {
         let (word, text_after) = split_first(text);
         if level != b"+" && level != word {
             let (before, text) = topic.split_at(start);
-            return leap_to_level(leap, before, text, level, levels_after)
-                .unwrap_or_else(|| plus_end.map_or(Step::End, |at| leap_behind(leap, topic, at)));
+            return seek_to_level(seek, before, text, level, levels_after)
+                .unwrap_or_else(|| plus_end.map_or(Outcome::End, |at| seek_past(seek, topic, at)));
         }
         end = start + word.len();
         if level == b"+" {
@@ -220,35 +220,36 @@ fn look(filter: &[u8], topic: &[u8], leap: &mut Vec<u8>) -> Step {
     }
 }
 
-/// To the least topic that has `level` where this one has `text`, and could match: `level` itself
-/// if the filter may end there, or what goes on behind it. `None` if that lies behind us.
-fn leap_to_level(
-    leap: &mut Vec<u8>,
+/// Seeks to the smallest possible match that has `level` where this topic has `text`: `level`
+/// itself if the filter may end there, otherwise `level/`. Returns `None` if the search has already
+/// passed it.
+fn seek_to_level(
+    seek: &mut Vec<u8>,
     before: &[u8],
     text: &[u8],
     level: &[u8],
     levels_after: Option<&[u8]>,
-) -> Option<Step> {
+) -> Option<Outcome> {
     let may_end = levels_after.is_none_or(|levels| levels == b"#");
     if may_end && level > text {
-        return Some(leap_to(leap, before, level));
+        return Some(seek_to(seek, before, level));
     }
     levels_after?;
-    let step = leap_to(leap, before, level);
-    leap.push(b'/');
-    let ahead = leap.get(before.len()..).is_some_and(|bytes| bytes > text);
-    ahead.then_some(step)
+    let outcome = seek_to(seek, before, level);
+    seek.push(b'/');
+    let ahead = seek.get(before.len()..).is_some_and(|bytes| bytes > text);
+    ahead.then_some(outcome)
 }
 
-/// Behind every topic that goes on with `/` where `topic` does, at `end`.
-fn leap_behind(leap: &mut Vec<u8>, topic: &[u8], end: usize) -> Step {
+/// Seeks past every topic that starts with `topic[..end]` followed by `/`.
+fn seek_past(seek: &mut Vec<u8>, topic: &[u8], end: usize) -> Outcome {
     // `0` is the byte after `/`.
-    leap_to(leap, topic.get(..end).unwrap_or_default(), b"0")
+    seek_to(seek, topic.get(..end).unwrap_or_default(), b"0")
 }
 
-fn leap_to(leap: &mut Vec<u8>, before: &[u8], then: &[u8]) -> Step {
-    leap.clear();
-    leap.extend_from_slice(before);
-    leap.extend_from_slice(then);
-    Step::Leap
+fn seek_to(seek: &mut Vec<u8>, before: &[u8], then: &[u8]) -> Outcome {
+    seek.clear();
+    seek.extend_from_slice(before);
+    seek.extend_from_slice(then);
+    Outcome::Seek
 }

@@ -1,20 +1,21 @@
-//! From topic filters to the targets, shards or nodes, that have a subscription with them.
+//! Maps topic filters to the targets (shards or nodes) that have a subscription to them.
 //!
-//! Every node has one and asks it at each PUBLISH who is concerned. It may name a target that no
-//! longer has a match, never miss one that does: that is the caller's order of updates.
+//! Every node has a route table, and consults it for each PUBLISH. It may list a target that no
+//! longer has a match, but must never omit one that does. The caller ensures this by the order of
+//! its updates.
 //!
-//! Invariant: a stored count is above 0, and `len` is how many there are.
+//! Invariant: every stored count is above 0, and `len` is the number of counts.
 
 use codec::{TopicFilter, TopicName};
 
 use crate::compact_map::CompactMap;
 use crate::trie::Trie;
 
-/// Map from topic filters to reference-counted targets; what every node uses to decide who is
-/// asked.
+/// A map from topic filters to reference-counted targets, which a node uses to decide where to send
+/// a message.
 #[derive(Clone, Debug)]
 pub struct RouteTable<T: Ord + Copy> {
-    /// Per filter and target, how many additions were not removed yet.
+    /// The reference count for each filter and target.
     trie: Trie<CompactMap<T, u64>>,
     len: usize,
 }
@@ -29,12 +30,12 @@ impl<T: Ord + Copy> Default for RouteTable<T> {
 }
 
 impl<T: Ord + Copy> RouteTable<T> {
-    /// A table without routes.
+    /// Creates an empty route table.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Counts one more subscription with `filter` at `target`. True if it is the first one.
+    /// Adds a reference from `filter` to `target`. Returns true if it is the first.
     ///
     /// Keeps no reference to the buffer behind `filter`. O(levels).
     pub fn add(&mut self, filter: &TopicFilter, target: T) -> bool {
@@ -51,8 +52,8 @@ impl<T: Ord + Copy> RouteTable<T> {
         is_new
     }
 
-    /// Counts one subscription with `filter` at `target` less. True if it was the last one; false
-    /// if there are more, or if there was none. O(levels).
+    /// Removes a reference from `filter` to `target`. Returns true if it was the last, and false if
+    /// others remain or there was none. O(levels).
     pub fn remove(&mut self, filter: &TopicFilter, target: T) -> bool {
         let gone = self.trie.update(filter, |slot| {
             let targets = slot.as_mut()?;
@@ -70,9 +71,8 @@ impl<T: Ord + Copy> RouteTable<T> {
         gone
     }
 
-    /// Forgets all routes to `target`, whatever their counts. O(size of the table): there is no
-    /// list of filters per target, because a target goes rarely and the list would double the
-    /// table.
+    /// Removes all routes to `target`, regardless of their counts. O(size of the table): targets
+    /// are rarely removed, and an index of filters per target would double the table's size.
     pub fn remove_target(&mut self, target: T) {
         let mut gone = 0;
         self.trie.retain(|targets| {
@@ -82,8 +82,8 @@ impl<T: Ord + Copy> RouteTable<T> {
         self.len -= gone;
     }
 
-    /// Replaces the content of `out` by the targets that have a filter matching `topic`, ascending
-    /// and each once.
+    /// Replaces the contents of `out` with the targets that have a filter matching `topic`, sorted
+    /// and without duplicates.
     pub fn route(&self, topic: &TopicName, out: &mut Vec<T>) {
         out.clear();
         self.trie.for_each_match(topic, |targets| {
@@ -95,12 +95,12 @@ impl<T: Ord + Copy> RouteTable<T> {
         }
     }
 
-    /// How many different pairs of filter and target there are. O(1).
+    /// Returns the number of distinct pairs of filter and target. O(1).
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no route.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -1,8 +1,8 @@
-//! All subscriptions of many subscribers, and who gets a message on a topic.
+//! The subscriptions of many subscribers, matched by topic.
 //!
-//! Invariant: `filters` names, for each subscriber, exactly the filters under which `trie` has a
-//! subscription of it, and `len` is their number,
-//! `wildcard_len` that of those with wildcards. A subscriber without a filter is in neither.
+//! Invariants: for each subscriber, `filters` lists exactly the filters under which `trie` has its
+//! subscriptions. `len` is their total, and `wildcard_len` counts those with wildcards. A
+//! subscriber without filters is in neither structure.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::compact_map::CompactMap;
 use crate::overlap::{self, Match};
 use crate::trie::Trie;
 
-/// What a subscriber asked for with one topic filter.
+/// The options of one subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subscription {
     /// The granted QoS and the options of the SUBSCRIBE packet.
@@ -44,7 +44,7 @@ impl<K: Ord + Clone> Default for Router<K> {
 }
 
 impl<K: Ord + Clone> Router<K> {
-    /// A router without subscriptions.
+    /// Creates a router with no subscriptions.
     pub fn new() -> Self {
         Self::default()
     }
@@ -102,7 +102,7 @@ impl<K: Ord + Clone> Router<K> {
         self.len -= filters.len();
     }
 
-    /// The subscriptions of `subscriber`, in the order of their filters.
+    /// Iterates over the subscriptions of `subscriber`, in filter order.
     pub fn subscriptions<'a>(
         &'a self,
         subscriber: &'a K,
@@ -116,11 +116,11 @@ impl<K: Ord + Clone> Router<K> {
             })
     }
 
-    /// Replaces the content of `out` by who gets a message on `topic`: one match per subscriber,
-    /// in the order of `K`.
+    /// Replaces the contents of `out` with the subscribers of `topic`: one match per subscriber, in
+    /// the order of `K`.
     ///
-    /// Subscriptions with No Local of the subscriber for which `is_publisher` is true are passed
-    /// by [MQTT-3.8.3-3]; its others match like anybody's.
+    /// Skips the No Local subscriptions of the subscriber for which `is_publisher` is true
+    /// [MQTT-3.8.3-3]. Its other subscriptions match normally.
     pub fn route(
         &self,
         topic: &TopicName,
@@ -140,17 +140,17 @@ impl<K: Ord + Clone> Router<K> {
         overlap::resolve(out);
     }
 
-    /// How many of them have wildcards. O(1).
+    /// Returns the number of subscriptions with wildcards. O(1).
     pub fn wildcard_len(&self) -> usize {
         self.wildcard_len
     }
 
-    /// How many subscriptions there are, over all subscribers. O(1).
+    /// Returns the total number of subscriptions. O(1).
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no subscription.
+    /// Returns whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

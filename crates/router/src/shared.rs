@@ -1,13 +1,13 @@
-//! Shared subscriptions: who may be chosen for a message (section 4.8.2).
+//! Shared subscriptions: the groups and members that are eligible for a message (section 4.8.2).
 //!
-//! A group is a whole filter `$share/ShareName/filter`: two filters under one ShareName are two
-//! groups, and each gets every message that matches it, for one of its members. The table finds
-//! the groups and lists their members. The caller chooses among them, with [`choose`] to spread the
-//! choice: in the broker `node/src/delivery/shared_choice.rs` picks a place, and the shard
-//! (`raft-store/src/machine/shared.rs`) or the node there picks the member.
+//! A group is identified by its whole filter, `$share/ShareName/filter`. Two filters with the same
+//! ShareName are two groups, and each delivers every matching message to one of its members. The
+//! table finds the groups and lists their members. The caller picks a member, using [`choose`] to
+//! spread the load. In the broker, `node/src/delivery/shared_choice.rs` picks a shard or node,
+//! which then picks the member (for a shard, in `raft-store/src/machine/shared.rs`).
 //!
-//! Invariants: `filters` names, for each member, exactly the groups that it is in, and `len` is the
-//! number of its entries. A group without a member, and a member without a group, are not there.
+//! Invariants: for each member, `filters` lists exactly the groups that it is in, and `len` is the
+//! total number of entries. Empty groups, and members without a group, are removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ struct Group<K, V> {
 /// Deterministic: members come in the order of `K`.
 #[derive(Clone, Debug)]
 pub struct SharedTable<K: Ord + Clone, V> {
-    /// By the filter after the ShareName, so that the `$` rule is that of any filter.
+    /// Keyed by the filter after the ShareName, so that the `$` rule applies as for any filter.
     groups: Trie<CompactMap<ShareName, Group<K, V>>>,
     filters: BTreeMap<K, CompactMap<Arc<TopicFilter>, ()>>,
     len: usize,
@@ -47,14 +47,14 @@ impl<K: Ord + Clone, V> Default for SharedTable<K, V> {
 }
 
 impl<K: Ord + Clone, V> SharedTable<K, V> {
-    /// A table without members.
+    /// Creates a table with no members.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Makes `member` one of the group `filter`, or replaces its value there and returns the old
-    /// one. A filter that is not shared has no group: nothing happens.
+    /// Adds `member` to the group `filter`, or replaces its value and returns the old one. Does
+    /// nothing if the filter is not shared.
     ///
     /// Keeps no reference to the buffer behind `filter`. O(levels · log members).
     pub fn subscribe(&mut self, member: K, filter: &TopicFilter, value: V) -> Option<V> {
@@ -78,7 +78,7 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
         replaced
     }
 
-    /// Takes `member` out of the group `filter`, compared character by character, and returns its
+    /// Removes `member` from the group `filter`, compared character by character, and returns its
     /// value. O(levels · log members).
     pub fn unsubscribe(&mut self, member: &K, filter: &TopicFilter) -> Option<V> {
         let removed = self.take_from_group(member, filter)?;
@@ -92,7 +92,7 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
         Some(removed)
     }
 
-    /// Takes `member` out of every group. O(its groups).
+    /// Removes `member` from every group. O(its groups).
     pub fn remove(&mut self, member: &K) {
         let Some(filters) = self.filters.remove(member) else {
             return;
@@ -120,7 +120,7 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
         changed.flatten()
     }
 
-    /// The value that `member` has in the group `filter`. O(levels · log members).
+    /// Returns the value of `member` in the group `filter`. O(levels · log members).
     #[must_use]
     pub fn get(&self, member: &K, filter: &TopicFilter) -> Option<&V> {
         self.members(filter).get(member)
@@ -141,7 +141,7 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
         });
     }
 
-    /// The members of exactly this group; none if there is no such group. O(levels).
+    /// Returns the members of exactly this group; empty if the group does not exist. O(levels).
     #[must_use]
     pub fn members(&self, filter: &TopicFilter) -> Members<'_, K, V> {
         let group = filter.share().and_then(|(name, inner)| {
@@ -151,7 +151,7 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
         Members(group.map(|group| &group.members))
     }
 
-    /// The groups that `member` is in, in the order of their filters.
+    /// Iterates over the groups of `member`, in filter order.
     pub fn groups_of(&self, member: &K) -> impl Iterator<Item = &Arc<TopicFilter>> {
         let filters = self.filters.get(member).into_iter();
         filters
@@ -159,13 +159,13 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
             .map(|(filter, ())| filter)
     }
 
-    /// Memberships: the sum of the members over all groups. O(1).
+    /// Returns the number of memberships across all groups. O(1).
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nobody is in any group.
+    /// Returns whether no group has a member.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -200,26 +200,25 @@ impl<K, V> Clone for Members<'_, K, V> {
 impl<K, V> Copy for Members<'_, K, V> {}
 
 impl<'a, K: Ord, V> Members<'a, K, V> {
-    /// How many there are. O(1).
+    /// Returns the number of members. O(1).
     #[must_use]
     pub fn len(self) -> usize {
         self.0.map_or(0, CompactMap::len)
     }
 
-    /// Whether there is none.
+    /// Returns whether the group has no members.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The value of one member. O(log len).
+    /// Returns the value of one member. O(log len).
     #[must_use]
     pub fn get(self, member: &K) -> Option<&'a V> {
         self.0?.get(member)
     }
 
-    /// The member `index` places behind the first. O(1) in a group of up to 16, otherwise
-    /// O(`index`).
+    /// Returns the member at `index`. O(1) in a group of up to 16, otherwise O(`index`).
     #[must_use]
     pub fn nth(self, index: usize) -> Option<(&'a K, &'a V)> {
         self.0?.nth(index)
@@ -231,11 +230,11 @@ impl<'a, K: Ord, V> Members<'a, K, V> {
     }
 }
 
-/// The place in a list of `count` that `turn` falls on; `None` if the list is empty.
+/// Maps `turn` to an index in a list of `count` items; `None` if the list is empty.
 ///
-/// A pure function, so that replicas choose alike. Turns are mixed first: each place comes about
-/// equally often whatever turns a caller passes. Plain remainders would do so only for a counter
-/// of its own per group; with one counter for all, two groups of two members that match the same
+/// The function is pure, so all replicas make the same choice. The turn is hashed first, so that
+/// each index is chosen about equally often for any sequence of turns. A plain remainder would need
+/// a counter per group: with one shared counter, two groups of two members that match the same
 /// topics would see only even and only odd turns, and use one member each.
 #[must_use]
 pub fn choose(count: usize, turn: u64) -> Option<usize> {
@@ -243,7 +242,7 @@ pub fn choose(count: usize, turn: u64) -> Option<usize> {
     usize::try_from(mix(turn) % count).ok()
 }
 
-/// A one-to-one scrambling of 64 bits (the finaliser of SplitMix64).
+/// A bijective mix of 64 bits (the SplitMix64 finalizer).
 pub(crate) const fn mix(turn: u64) -> u64 {
     let spread = turn.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let once = (spread ^ (spread >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -306,7 +305,7 @@ mod tests {
             groups(&table, "/x"),
             ["$share/g/# a0", "$share/g/+/x a0", "$share/g//# a0"]
         );
-        // The topic that reads like the filter is nobody's.
+        // A topic that looks like the shared filter matches no group.
         assert!(groups(&table, "$share/g/$SYS/x").is_empty());
     }
 
@@ -407,7 +406,7 @@ mod tests {
         });
     }
 
-    /// Whatever turns one group sees of a counter that many use, each member has its share.
+    /// Members are chosen evenly even if a group sees only some values of a shared counter.
     #[test]
     fn each_place_comes_about_equally_often() {
         assert_eq!(choose(0, 5), None);

@@ -1,10 +1,9 @@
-//! How a shared subscription is served: by turns, or always by the same member for one publisher or
-//! one topic.
+//! Strategies of shared subscriptions: round robin, or sticky by publisher or by topic.
 //!
-//! The sticky strategies use rendezvous hashing. They keep no state, so every node and replica picks
-//! the same member, and a candidate that comes or goes moves only its own share of the keys.
+//! The sticky strategies use rendezvous hashing. They keep no state, so every node and replica
+//! picks the same member, and adding or removing a candidate moves only its own share of the keys.
 //!
-//! Replicas apply these hashes to their logs: **they must never change**.
+//! Replicas use these hashes when they apply their logs: **they must never change**.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +15,7 @@ use crate::shared::mix;
 /// Decides which member of a group gets a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
-    /// Each member gets about the same number of messages.
+    /// Round robin: each member gets about the same number of messages.
     #[default]
     Turns,
     /// All messages of one client go to one member.
@@ -26,7 +25,7 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// The word for this strategy in the configuration and in the log of a shard.
+    /// Returns the name of this strategy in the configuration and in a shard's log.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -36,7 +35,7 @@ impl Strategy {
         }
     }
 
-    /// The strategy that has this [`name`](Self::name).
+    /// Returns the strategy with this [`name`](Self::name).
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let all = [Self::Turns, Self::Publisher, Self::Topic];
@@ -54,7 +53,8 @@ pub struct Strategies {
 }
 
 impl Strategies {
-    /// What ties a message to one member of the group `filter`; `None`: the group takes turns.
+    /// Returns the key that ties a message to one member of the group `filter`; `None` for round
+    /// robin.
     #[must_use]
     pub fn affinity(
         &self,
@@ -70,7 +70,7 @@ impl Strategies {
         }
     }
 
-    /// Reads what `to_string` wrote; `None` for any other text.
+    /// Parses the output of `to_string`; `None` for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('/');
@@ -79,7 +79,7 @@ impl Strategies {
         Some(Self { default, by_name })
     }
 
-    /// Reads a ShareName and its strategy, such as `orders topic`.
+    /// Parses a ShareName and its strategy, such as `orders topic`.
     #[must_use]
     pub fn parse_exception(text: &str) -> Option<(ShareName, Strategy)> {
         let (name, strategy) = text.rsplit_once(' ')?;
@@ -101,8 +101,8 @@ impl fmt::Display for Strategies {
 pub struct Affinity(u64);
 
 impl Affinity {
-    /// The position of the candidate that gets the message; `None` if there is none. Each candidate is
-    /// a name that stays the same while it is there. O(candidates).
+    /// Returns the index of the candidate that gets the message; `None` if there are no candidates.
+    /// Each candidate is identified by a stable name. O(candidates).
     #[must_use]
     pub fn choose(self, candidates: impl Iterator<Item = impl AsRef<[u8]>>) -> Option<usize> {
         let scores = candidates.map(|name| mix(self.0.wrapping_add(hash(name.as_ref()))));
@@ -111,7 +111,7 @@ impl Affinity {
     }
 }
 
-/// FNV-1a, scrambled: names that differ in their last digit get unrelated hashes.
+/// FNV-1a followed by `mix`, so that names that differ in their last digit get unrelated hashes.
 fn hash(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))

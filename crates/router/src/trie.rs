@@ -1,12 +1,12 @@
 //! The trie of topic levels: one value per topic filter, found by topic name.
 //!
-//! Each level of a filter is one step down. `+` has a place of its own in a node, and the value of
-//! a filter that ends in `#` lies in the node of its parent level, since it matches that level too.
-//! Nodes lie in one list and name each other by position: dropping, pruning and matching are loops,
-//! so no topic is too deep for the stack.
+//! Each level of a filter is one node. `+` has its own slot in a node. The value of a filter that
+//! ends in `#` is stored in the node of its parent level, since it matches that level too. Nodes
+//! are stored in one vector and refer to each other by index. Dropping, pruning and matching are
+//! iterative, so no topic can overflow the stack.
 //!
 //! Invariants:
-//! - A `NodeId` in a node names a node in use, and each node but the root is named exactly once.
+//! - Every `NodeId` in a node refers to a node in use; each node but the root has one parent.
 //! - A node other than the root has a value or a child: branches that hold nothing are pruned.
 //! - `filters` is the number of values.
 
@@ -16,7 +16,7 @@ use codec::{TopicFilter, TopicName};
 
 use crate::compact_map::CompactMap;
 
-/// The position of a node, counted from 1, so that an absent one takes no room.
+/// The index of a node, counted from 1 so that `Option<NodeId>` needs no extra space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct NodeId(NonZeroUsize);
 
@@ -99,14 +99,14 @@ impl<V> Node<V> {
     }
 }
 
-/// Which of the two values of its last node a filter has.
+/// Which of its last node's two value slots a filter uses.
 #[derive(Clone, Copy, Debug)]
 enum Ending {
     Exact,
     Subtree,
 }
 
-/// The levels of `filter` before a final `#`, if there are any, and how it ends.
+/// Splits `filter` into the levels before a final `#`, if any, and its ending.
 ///
 /// Only the last level of a filter can be `#`, and then it fills that level [MQTT-4.7.1-1].
 fn path(filter: &TopicFilter) -> (Option<&[u8]>, Ending) {
@@ -117,7 +117,7 @@ fn path(filter: &TopicFilter) -> (Option<&[u8]>, Ending) {
     }
 }
 
-/// The first level, and the rest if there is more. An empty rest is one empty level.
+/// Splits off the first level. An empty remainder is one empty level.
 pub(crate) fn split_first(levels: &[u8]) -> (&[u8], Option<&[u8]>) {
     let mut parts = levels.splitn(2, |byte| *byte == b'/');
     (parts.next().unwrap_or_default(), parts.next())
@@ -126,7 +126,7 @@ pub(crate) fn split_first(levels: &[u8]) -> (&[u8], Option<&[u8]>) {
 /// A map from topic filters to `V`, searched by topic name.
 #[derive(Clone, Debug)]
 pub(crate) struct Trie<V> {
-    /// The root is first. Nodes in `free` are empty and named by nobody.
+    /// The root is first. Nodes in `free` are empty and unreferenced.
     nodes: Vec<Node<V>>,
     free: Vec<NodeId>,
     filters: usize,
@@ -143,7 +143,7 @@ impl<V> Default for Trie<V> {
 }
 
 impl<V> Trie<V> {
-    /// The value of exactly this filter. O(levels).
+    /// Returns the value of exactly this filter. O(levels).
     pub(crate) fn get(&self, filter: &TopicFilter) -> Option<&V> {
         let (mut rest, ending) = path(filter);
         let mut id = NodeId::ROOT;
@@ -184,8 +184,8 @@ impl<V> Trie<V> {
         Some(result)
     }
 
-    /// Changes the value of `filter` if it has one; a value that `change` takes away is removed
-    /// together with every branch that only led to it. O(levels).
+    /// Changes the value of `filter` if it has one. If `change` removes the value, the branches
+    /// that led only to it are pruned. O(levels).
     pub(crate) fn update<R>(
         &mut self,
         filter: &TopicFilter,
@@ -246,7 +246,7 @@ impl<V> Trie<V> {
         }
     }
 
-    /// The step from the root, where a topic that starts with `$` passes by the wildcards
+    /// Takes the step from the root, where a topic that starts with `$` skips the wildcards
     /// [MQTT-4.7.2-1].
     fn first_step<'trie, 'topic>(
         &'trie self,
@@ -262,7 +262,8 @@ impl<V> Trie<V> {
         Some((*child, rest))
     }
 
-    /// Visits what matches at one node and says where to go on; a second way goes to `branches`.
+    /// Visits the matches at one node and returns the next branch. Pushes a second branch, if any,
+    /// to `branches`.
     fn step<'trie, 'topic>(
         &'trie self,
         id: NodeId,
@@ -271,7 +272,7 @@ impl<V> Trie<V> {
         visit: &mut impl FnMut(&'trie V),
     ) -> Option<Branch<'topic>> {
         let node = self.node(id)?;
-        // `#` matches whatever is left, also nothing: the parent level itself.
+        // `#` matches any remainder, including none (the parent level).
         if let Some(value) = &node.subtree {
             visit(value);
         }
@@ -325,8 +326,8 @@ impl<V> Trie<V> {
 
     /// Frees every node that leads to no value.
     fn prune_all(&mut self) {
-        // Parents come before their children here, so the other way round a node has lost its
-        // empty children before it is looked at itself.
+        // `order` lists parents before children, so in reverse each node is checked after its empty
+        // children have been removed.
         let mut order = vec![NodeId::ROOT];
         let mut at = 0;
         while let Some(node) = order.get(at).and_then(|id| self.node(*id)) {
@@ -360,20 +361,20 @@ impl<V> Trie<V> {
     fn free_node(&mut self, id: NodeId) {
         debug_assert!(id != NodeId::ROOT, "the root is never freed");
         if let Some(node) = self.node_mut(id) {
-            // Gives back what an emptied list of children still holds.
+            // Frees the capacity of the emptied child list.
             *node = Node::default();
             self.free.push(id);
         }
     }
 
-    /// The node `id`. `None` would mean a broken invariant: then there is nothing to find there.
+    /// Returns the node `id`. `None` would mean a broken invariant, and is treated as no match.
     fn node(&self, id: NodeId) -> Option<&Node<V>> {
         let node = self.nodes.get(id.position());
         debug_assert!(node.is_some(), "{id:?} names no node");
         node
     }
 
-    /// The node `id`, to be changed; `None` as for [`Trie::node`].
+    /// Returns the node `id` mutably; `None` as for [`Trie::node`].
     fn node_mut(&mut self, id: NodeId) -> Option<&mut Node<V>> {
         let node = self.nodes.get_mut(id.position());
         debug_assert!(node.is_some(), "{id:?} names no node");
@@ -384,15 +385,15 @@ impl<V> Trie<V> {
 /// A node, and the levels of the topic that are still to be matched below it.
 type Branch<'topic> = (NodeId, Option<&'topic [u8]>);
 
-/// Open branches that fit without an allocation: publishing is the hot path, and a topic rarely
-/// has a `+` beside a text level more than a few times.
+/// Number of pending branches stored without allocating. Publishing is the hot path, and a topic
+/// rarely matches both a `+` and a literal level more than a few times.
 const INLINE_BRANCHES: usize = 16;
 
-/// The ways not gone yet, last in first out. At most one for each level of the topic.
+/// A stack of the branches still to visit. At most one for each level of the topic.
 #[derive(Default)]
 struct Branches<'topic> {
     inline: [Option<Branch<'topic>>; INLINE_BRANCHES],
-    /// How many of `inline` are in use; all of them while `spilled` is not empty.
+    /// Number of `inline` slots in use; all of them while `spilled` is not empty.
     len: usize,
     spilled: Vec<Branch<'topic>>,
 }
@@ -457,7 +458,7 @@ mod tests {
     }
 
     impl<V> Trie<V> {
-        /// The invariants of the module, from scratch.
+        /// Checks the module's invariants by traversing the whole trie.
         fn check_invariants(&self) {
             let mut named = BTreeSet::new();
             let mut todo = vec![NodeId::ROOT];
@@ -653,7 +654,7 @@ mod tests {
         assert_eq!(branches.pop(), None);
     }
 
-    /// What one filter costs in nodes, as promised at the crate.
+    /// Checks the node size that the crate documentation relies on.
     #[test]
     fn a_node_is_small() {
         assert!(size_of::<Node<CompactMap<u64, u64>>>() <= 80);

@@ -1,31 +1,30 @@
-//! Messages as sessions hold them: stored once, referred to by every copy.
+//! Messages as sessions hold them: stored once, and referenced by every copy.
 //!
-//! A shard's sessions hold only the *names* of bodies, so that a long queue costs some tens of
-//! bytes per message and the content may stay on disk; sessions in a node's memory hold the
-//! messages themselves. A session reads nothing of a message but what [`BodyRef`] says, so it does
-//! the same with either.
+//! A shard's sessions hold only *references* to bodies, so a long queue costs tens of bytes per
+//! message and the content can stay on disk. Sessions in a node's memory hold the messages
+//! themselves. A session reads only the fields of [`BodyRef`], so it behaves the same with either.
 
 use std::sync::Arc;
 
 use codec::{Message, Qos, SubscriptionIdentifier, Timestamp, TopicFilter};
 
-/// One Application Message as its owner (a shard, or a node) keeps it in memory: once, whatever the
+/// An Application Message as its owner (a shard or a node) keeps it in memory: once, regardless of
 /// fan-out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// Names the body in its owner's store; 0 where nothing is stored.
+    /// Id of the body in its owner's store; 0 if it is not stored.
     pub id: u64,
     /// The message as published.
     pub message: Message,
-    /// Owner's time at which a copy whose delivery has not begun is dropped [MQTT-3.3.2-5].
+    /// The owner's time at which copies whose delivery has not started are dropped [MQTT-3.3.2-5].
     pub expires_at: Option<Timestamp>,
-    /// Version of the retained message that this is: the live copy of a retained publish, or one
+    /// The retained version, if this is the live copy of a retained publish or a retained message
     /// read from the store.
     pub retained_version: Option<u64>,
 }
 
 impl StoredMessage {
-    /// What a session needs to know of the message. O(user properties).
+    /// Returns the metadata that a session needs. O(user properties).
     #[must_use]
     pub fn reference(&self) -> BodyRef {
         BodyRef {
@@ -35,9 +34,9 @@ impl StoredMessage {
         }
     }
 
-    /// Whole seconds to take off the Message Expiry Interval of a copy that is sent now: what the
-    /// message waited anywhere since it was published [MQTT-3.3.2-6]. A re-send past the deadline
-    /// takes off the whole interval, so that it says 0.
+    /// Returns the whole seconds to subtract from the Message Expiry Interval of a copy sent now:
+    /// the total time that the message has waited since it was published [MQTT-3.3.2-6]. A resend
+    /// after the deadline subtracts the whole interval, which leaves 0.
     #[must_use]
     pub fn waited_s(&self, now: Timestamp) -> u32 {
         let interval = self.message.properties.message_expiry_interval;
@@ -48,36 +47,36 @@ impl StoredMessage {
     }
 }
 
-/// Names a body in its owner's store; everything that a session needs to know of it.
+/// A reference to a body in its owner's store, with all the metadata that a session needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyRef {
-    /// Names the body in its owner's store: [`StoredMessage::id`].
+    /// Id of the body in its owner's store: [`StoredMessage::id`].
     pub id: u64,
-    /// `Message::size`, what a copy counts towards the limits of a queue.
+    /// `Message::size`, which a copy counts toward the queue limits.
     pub size_bytes: u32,
     /// When the message expires, by its owner's clock: [`StoredMessage::expires_at`].
     pub expires_at: Option<Timestamp>,
 }
 
 impl BodyRef {
-    /// Whether a copy whose delivery has not begun is to be dropped [MQTT-3.3.2-5].
+    /// Returns whether a copy whose delivery has not started must be dropped [MQTT-3.3.2-5].
     #[must_use]
     pub fn is_expired(&self, now: Timestamp) -> bool {
         is_expired(self.expires_at, now)
     }
 }
 
-/// The message of a delivery, in memory or by name.
+/// The message of a delivery, in memory or by reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     /// The message itself, in memory.
     Here(Arc<StoredMessage>),
-    /// In its owner's store.
+    /// A reference to the message in its owner's store.
     Stored(BodyRef),
 }
 
 impl Body {
-    /// Names the body in its owner's store: [`StoredMessage::id`].
+    /// Returns the id of the body in its owner's store: [`StoredMessage::id`].
     #[must_use]
     pub fn id(&self) -> u64 {
         match self {
@@ -101,13 +100,13 @@ impl Body {
         }
     }
 
-    /// Whether a copy whose delivery has not begun is to be dropped [MQTT-3.3.2-5].
+    /// Returns whether a copy whose delivery has not started must be dropped [MQTT-3.3.2-5].
     #[must_use]
     pub fn is_expired(&self, now: Timestamp) -> bool {
         is_expired(self.expires_at(), now)
     }
 
-    /// The name of the body, without the message.
+    /// Returns a reference to the body, without the message.
     #[must_use]
     pub fn reference(&self) -> BodyRef {
         match self {
@@ -134,15 +133,16 @@ pub struct Delivery {
     pub retain: bool,
     /// Identifiers of all matching subscriptions [MQTT-3.3.4-3].
     pub identifiers: Vec<SubscriptionIdentifier>,
-    /// The shared subscription (`$share/…`) by which this session was chosen, if one did
-    /// (section 4.8.2). Counted, so that copies of the delivery allocate nothing.
+    /// The shared subscription (`$share/…`) that selected this session, if any (section 4.8.2).
+    /// Reference-counted, so that cloning it does not allocate.
     pub share: Option<Arc<TopicFilter>>,
 }
 
-/// Seconds of the Message Expiry Interval that are left: what is forwarded [MQTT-3.3.2-6].
+/// Returns the remaining seconds of the Message Expiry Interval, which is the value to forward
+/// [MQTT-3.3.2-6].
 ///
-/// Rounded up, so that a message that lives is not forwarded as one that has expired; 0 from
-/// `expires_at` on, also for the re-send of what was in flight before. `None`: it never expires.
+/// Rounds up, so that a live message is not forwarded as expired. Returns 0 from `expires_at` on,
+/// including for the resend of an in-flight message, and `None` if the message never expires.
 #[must_use]
 pub fn remaining_expiry_s(expires_at: Option<Timestamp>, now: Timestamp) -> Option<u32> {
     let remaining_ms = expires_at?.since(now).as_millis();
@@ -224,7 +224,8 @@ mod tests {
         assert_eq!(stored(None, None).waited_s(at(9_000)), 0);
     }
 
-    /// A copy that reached this owner late says what is left, not what is left of a new start.
+    /// A copy that reaches this owner late keeps its remaining lifetime; the interval does not
+    /// restart.
     #[test]
     fn time_spent_elsewhere_counts() {
         // 60 s when published; 20 s were left when it got here at 1,000 s.

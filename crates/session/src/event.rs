@@ -1,4 +1,4 @@
-//! The whole vocabulary of a session: what can happen to it, and what follows.
+//! The inputs and outputs of a session.
 
 use codec::{PacketId, ReasonCode, SubscriptionIdentifier, SubscriptionOptions, TopicFilter};
 
@@ -14,17 +14,17 @@ pub struct Subscription {
     pub identifier: Option<SubscriptionIdentifier>,
 }
 
-/// What happens to a session. Every variant is applied by `Session::apply`.
+/// An event that changes a session, applied by `Session::apply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// A connection opens and resumes (or begins) the session. In-flight messages are not output:
-    /// the owner reads them with `Session::resume`, sends them, and then carries out the outputs.
+    /// A connection opens and resumes (or starts) the session. In-flight messages are not output:
+    /// the owner reads them with `Session::resume`, sends them, and then executes the outputs.
     Connect {
         /// The client's Receive Maximum (65535 when it has none) [MQTT-3.3.4-9].
         receive_maximum: u16,
-        /// Seconds the session outlives its connection; `u32::MAX`: for ever.
+        /// Seconds the session outlives its connection; `u32::MAX` means that it never expires.
         session_expiry_interval_s: u32,
-        /// The bounds that the accepting node gives this session.
+        /// The limits that the accepting node sets for this session.
         limits: SessionLimits,
     },
     /// The connection is gone; expiry starts. `session_expiry_interval_s` overrides CONNECT's.
@@ -53,7 +53,7 @@ pub enum Input {
     },
     /// PUBREC from the client; a reason of 0x80 or above ends the flow [MQTT-4.3.3-4].
     Pubrec {
-        /// Packet Identifier of the PUBLISH that the PUBREC answers.
+        /// Packet Identifier of the PUBLISH that the PUBREC acknowledges.
         packet_id: PacketId,
         /// Reason Code of the PUBREC.
         reason_code: ReasonCode,
@@ -63,17 +63,17 @@ pub enum Input {
         /// Packet Identifier of the QoS 2 exchange that is complete.
         packet_id: PacketId,
     },
-    /// A QoS 2 PUBLISH from the client: remember its id until PUBREL.
+    /// A QoS 2 PUBLISH from the client: store its id until PUBREL.
     ReceiveExactlyOnce {
         /// Packet Identifier that the client chose.
         packet_id: PacketId,
     },
-    /// PUBREL from the client: forget the id.
+    /// PUBREL from the client: release the id.
     Pubrel {
         /// Packet Identifier that the client releases.
         packet_id: PacketId,
     },
-    /// The deadline that `next_deadline` named may have passed.
+    /// The deadline that `next_deadline` returned may have passed.
     Deadline,
     /// The session ends now, connected or not: Clean Start [MQTT-3.1.2-4], or an administrator.
     End,
@@ -84,25 +84,25 @@ pub enum Input {
 pub enum DropCause {
     /// The queue was full: this, the newest, message was dropped.
     QueueFullNewest,
-    /// The queue was full: the oldest queued message made room.
+    /// The queue was full: the oldest queued message was dropped to free space.
     QueueFullOldest,
     /// QoS 0 for a session without a connection.
     Offline,
-    /// Its Message Expiry Interval passed before its delivery began [MQTT-3.3.2-5].
+    /// Its Message Expiry Interval passed before its delivery started [MQTT-3.3.2-5].
     Expired,
     /// The session ended before the message was delivered.
     SessionEnded,
-    /// Nobody is left in the shared subscription that it was for (section 4.8.2).
+    /// Its shared subscription has no members left (section 4.8.2).
     NoMember,
 }
 
-/// What follows from an input, in order.
+/// A result of an input. Outputs must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Write PUBLISH with DUP=0. `packet_id` and `position` are `None` for QoS 0. The delivery is
     /// now in flight.
     Send {
-        /// Position in the session's order, which names the delivery for ever.
+        /// Position in the session's order, which permanently identifies the delivery.
         position: Option<u64>,
         /// Packet Identifier of the PUBLISH; `None` for QoS 0.
         packet_id: Option<PacketId>,
@@ -114,7 +114,7 @@ pub enum Output {
     SendPubrel {
         /// Position of the delivery, `None` for an unknown id.
         position: Option<u64>,
-        /// Place in the order of PUBRECs; `None` for an unknown id.
+        /// Position in PUBREC order; `None` for an unknown id.
         pubrec_position: Option<u64>,
         /// Packet Identifier of the PUBREL.
         packet_id: PacketId,
@@ -126,19 +126,19 @@ pub enum Output {
         /// Position in the session's order.
         position: u64,
     },
-    /// The delivery is finished and forgotten: acknowledged, refused or dropped.
+    /// The delivery is finished and removed: acknowledged, refused or dropped.
     Completed {
         /// Position that the delivery had in the session's order.
         position: u64,
     },
     /// The session no longer refers to this body (one reference).
     Released {
-        /// Names the body: its `StoredMessage::id`.
+        /// Id of the body: its `StoredMessage::id`.
         body: u64,
     },
-    /// The session ended and is not who gets this message: its owner finds another member of
-    /// `delivery.share` (section 4.8.2). The delivery is forgotten here; its reference to the body
-    /// is the owner's from now on.
+    /// The session ended without receiving this message, so its owner must find another member of
+    /// `delivery.share` (section 4.8.2). The delivery is removed, and its reference to the body
+    /// passes to the owner.
     Reassign {
         /// Position that it had.
         position: u64,
@@ -150,38 +150,37 @@ pub enum Output {
         /// Why the message was lost.
         cause: DropCause,
     },
-    /// The queue was full and the policy says: the publisher learns it (v5 0x97), nothing was
-    /// queued.
+    /// The queue was full and the policy is to notify the publisher (v5 0x97). Nothing was queued.
     Rejected,
-    /// The queue was full and the policy says: disconnect the client (0x97).
+    /// The queue was full and the policy is to disconnect the client (0x97).
     DisconnectQueueFull,
-    /// Answer to `ReceiveExactlyOnce`: whether the message is new.
+    /// Result of `ReceiveExactlyOnce`: whether the message is new.
     Received {
-        /// False: a repeat, must not be handed on again [MQTT-4.3.3-10].
+        /// False for a duplicate, which must not be forwarded again [MQTT-4.3.3-10].
         first: bool,
     },
     /// More unreleased QoS 2 ids than our Receive Maximum allows [MQTT-3.3.4-7] (0x93).
     ReceiveMaximumExceeded,
-    /// Answer to `Pubrel`: what the PUBCOMP says.
+    /// Result of `Pubrel`: the reason code for the PUBCOMP.
     PubrelAnswered {
         /// 0x00, or 0x92 when the id was unknown.
         reason_code: ReasonCode,
     },
-    /// Answer to `Subscribe`: the subscription is in force.
+    /// Result of `Subscribe`: the subscription is active.
     Subscribed {
-        /// The filter had been there before.
+        /// Whether the session already had a subscription with this filter.
         existed: bool,
     },
-    /// Answer to `Unsubscribe`: there is no such subscription any more.
+    /// Result of `Unsubscribe`: the subscription no longer exists.
     Unsubscribed {
-        /// The filter had been there.
+        /// Whether the session had a subscription with this filter.
         existed: bool,
     },
-    /// The session is over; its owner deletes it. Bodies were released before.
+    /// The session has ended, and its owner must delete it. Earlier outputs released its bodies.
     Ended,
 }
 
-/// What a resumed connection must send first, in original order [MQTT-4.4.0-1].
+/// A packet that a resumed connection must send first, in original order [MQTT-4.4.0-1].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resend {
     /// PUBLISH with DUP=1 and its original packet id.
@@ -197,9 +196,9 @@ pub enum Resend {
     Pubrel {
         /// Position in the session's order.
         position: u64,
-        /// Place in the order of PUBRECs [MQTT-4.6.0-4].
+        /// Position in PUBREC order [MQTT-4.6.0-4].
         pubrec_position: u64,
-        /// Packet Identifier of the PUBLISH that the PUBREC answered.
+        /// Packet Identifier of the PUBLISH that the PUBREC acknowledged.
         packet_id: PacketId,
     },
 }

@@ -10,7 +10,7 @@ pub(crate) const NEVER_S: u32 = u32::MAX;
 /// Whether a connection serves the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionState {
-    /// Yes; the session does not end while it lasts [MQTT-4.1.0-1].
+    /// The session has a connection, and does not end while it lasts [MQTT-4.1.0-1].
     Connected,
     /// No connection serves the session.
     Disconnected {
@@ -34,7 +34,7 @@ impl ConnectionState {
         matches!(self, Self::Connected)
     }
 
-    /// When the session ends if nobody connects.
+    /// Returns when the session ends unless the client reconnects.
     pub(crate) const fn deadline(self) -> Option<Timestamp> {
         match self {
             Self::Connected => None,

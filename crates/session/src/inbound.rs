@@ -1,11 +1,12 @@
 //! Client → broker: the QoS 2 receiver's packet ids that wait for PUBREL (method B of figure 4.3:
-//! the message is handed on at PUBLISH, the id is kept).
+//! the message is forwarded at PUBLISH, and the id is kept).
 //!
-//! QoS 1 needs no memory: after PUBACK the id is a new message [MQTT-4.3.2-5].
+//! QoS 1 needs no state: after PUBACK, the id denotes a new message [MQTT-4.3.2-5].
 //!
-//! Invariant: at most as many ids as the last `Connect` found plus our Receive Maximum; at most
-//! 65,535. Ids of earlier connections are not held against the client, whose quota starts anew with
-//! each connection (section 4.9): it may publish before it repeats its PUBRELs.
+//! Invariant: the number of ids is at most those present at the last `Connect` plus the broker's
+//! Receive Maximum, and at most 65,535. Ids from earlier connections do not count against the
+//! client, whose quota resets with each connection (section 4.9): it may publish before it resends
+//! its PUBRELs.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ impl Inbound {
         }
     }
 
-    /// As stored; `None` if there are more ids than `ids_max`.
+    /// Restores the stored ids; `None` if there are more than `ids_max`.
     pub(crate) fn restore(awaiting_pubrel: BTreeSet<PacketId>, ids_max: u16) -> Option<Self> {
         let inbound = Self {
             awaiting_pubrel,
@@ -46,12 +47,12 @@ impl Inbound {
         self.ids_max
     }
 
-    /// A new connection: our Receive Maximum counts from what is open now.
+    /// Resets the quota for a new connection: the Receive Maximum is in addition to the open ids.
     pub(crate) fn on_connect(&mut self, limits: &SessionLimits) {
         self.ids_max = self.len().saturating_add(limits.receive_maximum);
     }
 
-    /// A QoS 2 PUBLISH: remembers its id until PUBREL [MQTT-4.3.3-10].
+    /// Handles a QoS 2 PUBLISH: stores its id until PUBREL [MQTT-4.3.3-10].
     pub(crate) fn on_publish(&mut self, packet_id: PacketId) -> Output {
         if self.awaiting_pubrel.contains(&packet_id) {
             return Output::Received { first: false };
@@ -63,8 +64,8 @@ impl Inbound {
         Output::Received { first: true }
     }
 
-    /// PUBREL: after it the id is a new message [MQTT-4.3.3-12]. An unknown id is normal after a
-    /// PUBCOMP was lost [MQTT-4.3.3-11].
+    /// Handles PUBREL, after which the id denotes a new message [MQTT-4.3.3-12]. An unknown id is
+    /// normal after a lost PUBCOMP [MQTT-4.3.3-11].
     pub(crate) fn on_pubrel(&mut self, packet_id: PacketId) -> Output {
         let reason_code = if self.awaiting_pubrel.remove(&packet_id) {
             ReasonCode::Success

@@ -1,19 +1,20 @@
-//! Every bound of a session, with unit, default and the reason for it.
+//! The limits of a session, with their units, defaults and rationale.
 
-/// The bounds that the accepting node gives a session at `Connect`.
+/// The limits that the accepting node sets for a session at `Connect`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// Messages in flight to the client, below its own Receive Maximum; 1 to 65,535. The default
-    /// keeps what a dead connection may have to re-send small and still fills a wide-area link.
+    /// Maximum messages in flight to the client, further limited by its Receive Maximum; 1 to
+    /// 65,535. The default keeps resends after a lost connection small, and still fills a wide-area
+    /// link.
     pub inflight_max: u16,
     /// The Receive Maximum that we advertise: QoS 2 packet ids of the client that wait for PUBREL;
     /// 1 to 65,535. Default as `inflight_max`.
     pub receive_maximum: u16,
-    /// Messages that wait behind the window; 0: none. The default is a day of one message per
-    /// second.
+    /// Maximum messages queued behind the window; 0 disables the queue. The default holds a day of
+    /// one message per second.
     pub queue_messages_max: u32,
-    /// Bytes (`Message::size`) that wait behind the window. The default stops large messages long
-    /// before `queue_messages_max` does.
+    /// Maximum bytes (`Message::size`) queued behind the window. For large messages, the default is
+    /// reached long before `queue_messages_max`.
     pub queue_bytes_max: u64,
     /// What happens to a message that does not fit the queue.
     pub queue_overflow: QueueOverflow,
@@ -44,14 +45,14 @@ impl Default for SessionLimits {
 /// What happens to a message that does not fit the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QueueOverflow {
-    /// Its publisher is told, which only a QoS 1 publisher can act on; otherwise as `DropNewest`.
-    /// The default: the only policy under which nothing acknowledged is lost.
+    /// The publisher is notified, which works only at QoS 1; otherwise as `DropNewest`. This is the
+    /// default, and the only policy that loses no acknowledged message.
     #[default]
     Reject,
     /// The message that does not fit is lost.
     DropNewest,
-    /// The oldest messages of the queue are lost, as many as make room for it.
+    /// The oldest queued messages are dropped until the new one fits.
     DropOldest,
-    /// It is lost, and the client is disconnected if it is connected.
+    /// The message is dropped, and the client is disconnected if it is connected.
     Disconnect,
 }

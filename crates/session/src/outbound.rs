@@ -1,8 +1,8 @@
 //! Broker → client: window, packet ids, the QoS 1 and 2 sender, re-send on resumption.
 //!
-//! A delivery gets its position when it is accepted, waits in the queue while the window is full or
-//! nobody is connected, then gets a packet id and is in flight until PUBACK, PUBCOMP or a failing
-//! PUBREC. Invariants: see the crate documentation.
+//! A delivery gets its position when it is accepted, and waits in the queue while the window is
+//! full or the client is offline. It then gets a packet id, and is in flight until PUBACK, PUBCOMP
+//! or a PUBREC with an error. For the invariants, see the crate documentation.
 
 mod storage;
 
@@ -16,7 +16,7 @@ use crate::limits::{QueueOverflow, SessionLimits};
 use crate::packet_ids::PacketIds;
 use crate::queue::{self, Queue};
 
-/// What the connection and its limits allow at the moment.
+/// The time, window and limits that apply to the current input.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
     /// The time of this input.
@@ -41,7 +41,7 @@ struct InFlight {
     owed: Owed,
 }
 
-/// What the client owes next.
+/// The acknowledgment expected next from the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Owed {
     Puback(Delivery),
@@ -49,7 +49,7 @@ enum Owed {
     Pubcomp { pubrec_position: u64 },
 }
 
-/// Everything that is on its way to the client.
+/// The queued and in-flight deliveries to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outbound {
     queue: Queue,
@@ -60,7 +60,7 @@ pub(crate) struct Outbound {
 }
 
 impl Outbound {
-    /// Nothing on its way; the counters go on as given.
+    /// Creates an empty state with the given counters.
     pub(crate) fn starting_at(
         next_position: u64,
         next_pubrec_position: u64,
@@ -83,14 +83,14 @@ impl Outbound {
         self.in_flight.len()
     }
 
-    /// Number of QoS 2 deliveries whose PUBREC has come.
+    /// Returns the number of QoS 2 deliveries whose PUBREC has been received.
     pub(crate) fn awaiting_pubcomp_len(&self) -> usize {
         let all = self.in_flight.values();
         all.filter(|one| matches!(one.owed, Owed::Pubcomp { .. }))
             .count()
     }
 
-    /// Position of the oldest of them.
+    /// Returns the position of the oldest in-flight delivery.
     pub(crate) fn oldest_in_flight(&self) -> Option<u64> {
         self.in_flight.keys().next().copied()
     }
@@ -107,7 +107,7 @@ impl Outbound {
         self.next_pubrec_position
     }
 
-    /// Takes a matching message: sends it, queues it, or does what the overflow policy says.
+    /// Sends or queues a matching message, or applies the overflow policy.
     pub(crate) fn deliver(&mut self, delivery: Delivery, terms: &Terms, out: &mut Vec<Output>) {
         if delivery.body.is_expired(terms.now) {
             let cause = DropCause::Expired;
@@ -162,8 +162,8 @@ impl Outbound {
         }
     }
 
-    /// PUBREC: keeps of the delivery only its id, and answers with PUBREL [MQTT-4.3.3-4]; a
-    /// repeated one is answered again. A failing one ends the delivery and is never answered.
+    /// PUBREC: keeps only the delivery's id, and responds with PUBREL [MQTT-4.3.3-4], also to a
+    /// duplicate. A PUBREC with an error ends the delivery and gets no response.
     pub(crate) fn on_pubrec(
         &mut self,
         packet_id: PacketId,
@@ -185,7 +185,7 @@ impl Outbound {
             return;
         };
         let pubrec_position = match &in_flight.owed {
-            // A PUBREC for a QoS 1 message is the client's mistake; its PUBACK is still owed.
+            // A PUBREC for a QoS 1 message is a client error; the PUBACK is still expected.
             Owed::Puback(_) => return,
             Owed::Pubrec(_) | Owed::Pubcomp { .. } if reason_code.is_error() => {
                 self.complete(position, terms, out);
@@ -199,7 +199,7 @@ impl Outbound {
                 self.next_pubrec_position = pubrec_position.saturating_add(1);
                 pubrec_position
             }
-            // Recorded before: the PUBREL keeps its place.
+            // A duplicate: the PUBREL keeps its position.
             Owed::Pubcomp { pubrec_position } => *pubrec_position,
         };
         out.push(Output::SendPubrel {
@@ -221,7 +221,8 @@ impl Outbound {
         }
     }
 
-    /// What is in flight, for a new connection. See [`crate::Session::resume`] for the order.
+    /// Returns the packets to resend on a new connection. See [`crate::Session::resume`] for the
+    /// order.
     pub(crate) fn resume(&self) -> Vec<Resend> {
         let mut pubrels = Vec::new();
         let mut publishes = Vec::new();
@@ -252,8 +253,8 @@ impl Outbound {
         resends
     }
 
-    /// The session ends: gives up everything, in order of position. What a shared subscription
-    /// assigned goes to its owner, unless it is QoS 2 and was sent (section 4.8.2)
+    /// Discards all deliveries in position order when the session ends. Those of a shared
+    /// subscription return to the owner, unless they are QoS 2 and were sent (section 4.8.2)
     /// [MQTT-4.8.2-5].
     pub(crate) fn discard_all(&mut self, out: &mut Vec<Output>) {
         let cause = DropCause::SessionEnded;
@@ -286,7 +287,7 @@ impl Outbound {
 
     fn take_position(&mut self) -> u64 {
         let position = self.next_position;
-        // 2^63 positions last for ever; saturating keeps replicated code from panicking.
+        // 2^63 positions are never exhausted; saturating keeps replicated code from panicking.
         self.next_position = position.saturating_add(1);
         position
     }
@@ -297,9 +298,9 @@ impl Outbound {
         self.next_position.saturating_sub(queued)
     }
 
-    /// Puts a delivery in flight. The caller has seen room in the window.
+    /// Puts a delivery in flight. The caller has checked that the window is not full.
     fn send(&mut self, position: u64, delivery: Delivery, out: &mut Vec<Output>) {
-        // A window is at most 65,535, so with room in it there is a free id.
+        // A window is at most 65,535, so there is a free id unless it is full.
         let Some(packet_id) = self.packet_ids.assign(position) else {
             return;
         };
@@ -348,8 +349,8 @@ impl Outbound {
         out.push(Output::Queued { position });
     }
 
-    /// Drops what expired at the front of the queue [MQTT-3.3.2-5]. Further back it keeps its
-    /// place, since positions in the queue have no gap. O(messages dropped).
+    /// Drops expired messages at the front of the queue [MQTT-3.3.2-5]. Those further back stay,
+    /// because queued positions must have no gaps. O(messages dropped).
     fn drop_expired(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         loop {
             let position = self.first_queued_position();
@@ -381,7 +382,7 @@ impl Outbound {
         true
     }
 
-    /// Forgets a delivery, frees its id, and lets the next ones into the window.
+    /// Removes a delivery, frees its id, and refills the window.
     fn complete(&mut self, position: u64, terms: &Terms, out: &mut Vec<Output>) {
         let Some(in_flight) = self.in_flight.remove(&position) else {
             return;
@@ -396,7 +397,7 @@ impl Outbound {
         self.fill_window(terms, out);
     }
 
-    /// What is cheap enough to check after each change; `Session::check_invariants` checks all.
+    /// Checks the cheap invariants after each change; `Session::check_invariants` checks all.
     fn assert_invariants(&self, terms: &Terms) {
         debug_assert_eq!(self.in_flight.len(), self.packet_ids.len());
         debug_assert!(self.queue.is_empty() || !terms.has_room(self.in_flight.len()));
@@ -407,7 +408,7 @@ impl Outbound {
     }
 }
 
-/// A delivery is lost.
+/// Emits the outputs for a dropped delivery.
 fn give_up(position: u64, delivery: &Delivery, cause: DropCause, out: &mut Vec<Output>) {
     let body = delivery.body.id();
     out.push(Output::Completed { position });
@@ -416,7 +417,7 @@ fn give_up(position: u64, delivery: &Delivery, cause: DropCause, out: &mut Vec<O
 }
 
 impl Owed {
-    /// What a message just sent asks of the client.
+    /// Returns the first acknowledgment expected for a message that was just sent.
     fn first(delivery: Delivery) -> Self {
         match delivery.qos {
             Qos::ExactlyOnce => Self::Pubrec(delivery),

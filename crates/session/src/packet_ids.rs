@@ -1,15 +1,14 @@
-//! The packet ids in flight to the client, and the next free one. How many may be in
-//! flight (Receive Maximum): `outbound.rs`.
+//! Allocation of packet ids for messages to the client. `outbound.rs` enforces the Receive Maximum.
 //!
-//! Invariants: an id in flight names one position; no id is given twice while it is in flight
-//! [MQTT-2.2.1-4]. An id rests as long as possible after its acknowledgement, since ids are given
-//! in a circle: a client that confuses old and new exchanges is not provoked.
+//! Invariants: an id in flight maps to one position, and is not assigned again while in flight
+//! [MQTT-2.2.1-4]. Ids are assigned cyclically, so each is reused as late as possible. This
+//! protects clients that confuse old and new exchanges.
 
 use std::collections::BTreeMap;
 
 use codec::PacketId;
 
-/// Packet id → position, and the last id given.
+/// Packet id → position, and the last id assigned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PacketIds {
     in_flight: BTreeMap<PacketId, u64>,
@@ -38,8 +37,8 @@ impl PacketIds {
         self.in_flight.get(&packet_id).copied()
     }
 
-    /// Gives the next free id to `position`. `None` when all 65,535 are in flight, which a window
-    /// cannot reach. O(ids in use right after the last one given).
+    /// Assigns the next free id to `position`. Returns `None` if all 65,535 are in flight, which
+    /// the window prevents. O(ids in use directly after the last one assigned).
     pub(crate) fn assign(&mut self, position: u64) -> Option<PacketId> {
         let first = self.last.map_or(PacketId::MIN, successor);
         let id = self
@@ -50,12 +49,12 @@ impl PacketIds {
         Some(id)
     }
 
-    /// Takes an id back into flight as stored; `false` if it is in flight already.
+    /// Restores a stored in-flight id. Returns `false` if it is already in flight.
     pub(crate) fn restore(&mut self, packet_id: PacketId, position: u64) -> bool {
         self.in_flight.insert(packet_id, position).is_none()
     }
 
-    /// The id is free again.
+    /// Frees an id for reuse.
     pub(crate) fn release(&mut self, packet_id: PacketId) {
         self.in_flight.remove(&packet_id);
     }
@@ -73,7 +72,7 @@ impl PacketIds {
     }
 }
 
-/// The id after this one in the circle that leaves out 0.
+/// Returns the next id, wrapping around and skipping 0.
 fn successor(id: PacketId) -> PacketId {
     PacketId::new(id.get().wrapping_add(1)).unwrap_or(PacketId::MIN)
 }

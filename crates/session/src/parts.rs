@@ -1,8 +1,8 @@
 //! A session as plain values, for storage, snapshots and digests.
 //!
-//! `Session::parts` and `Session::from_parts` are inverse: the session that comes back is equal,
-//! but that it names bodies which the first one may have held, and so behaves equally. Nothing here
-//! knows an encoding; keys are ordered so that replicas agree.
+//! `Session::parts` and `Session::from_parts` are inverses: the restored session is equal and
+//! behaves identically, except that it holds every body by reference. This module is independent of
+//! any encoding. Keys are ordered so that replicas agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::outbound::Outbound;
 /// Counters stay below this, so that adding one never wraps.
 const COUNTER_MAX: u64 = 1 << 63;
 
-/// Everything that a session is.
+/// The complete state of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionParts {
     /// The small part of fixed size.
@@ -37,23 +37,24 @@ pub struct SessionParts {
 pub struct SessionMeta {
     /// Whether a connection serves it, and when it ends otherwise.
     pub connection: ConnectionState,
-    /// Seconds the session outlives its connection; `u32::MAX`: for ever.
+    /// Seconds the session outlives its connection; `u32::MAX` means that it never expires.
     pub session_expiry_interval_s: u32,
     /// The client's Receive Maximum at the last `Connect`.
     pub client_receive_maximum: u16,
-    /// The bounds given at the last `Connect`.
+    /// The limits set at the last `Connect`.
     pub limits: SessionLimits,
-    /// Ids that may wait for PUBREL on this connection: those it found, plus our Receive Maximum.
+    /// Maximum ids awaiting PUBREL on this connection: those open at `Connect`, plus the broker's
+    /// Receive Maximum.
     pub awaiting_pubrel_max: u16,
     /// Position of the next QoS 1 or 2 delivery; from 1.
     pub next_position: u64,
     /// Position of the next recorded PUBREC; from 1.
     pub next_pubrec_position: u64,
-    /// The packet id given last.
+    /// The last packet id assigned.
     pub last_packet_id: Option<PacketId>,
 }
 
-/// One delivery: its record, and what is known of the body that the record names.
+/// One delivery: its record, and the metadata of its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryParts {
     /// The delivery as it is stored.
@@ -64,11 +65,11 @@ pub struct DeliveryParts {
 
 /// One delivery as its owner stores it under its position.
 ///
-/// In `AwaitPubcomp` only the phase says something: `body` is 0, `qos` 2, `retain` false, and there
-/// are neither identifiers nor a share.
+/// In `AwaitPubcomp`, only the phase is meaningful: `body` is 0, `qos` is 2, `retain` is false, and
+/// there are no identifiers and no share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryRecord {
-    /// Names the body: its `StoredMessage::id`.
+    /// Id of the body: its `StoredMessage::id`.
     pub body: u64,
     /// The effective QoS, 1 or 2.
     pub qos: Qos,
@@ -78,21 +79,21 @@ pub struct DeliveryRecord {
     pub identifiers: Vec<SubscriptionIdentifier>,
     /// The shared subscription that it was assigned by.
     pub share: Option<Arc<TopicFilter>>,
-    /// How far it is.
+    /// The current phase of the delivery.
     pub phase: DeliveryPhase,
 }
 
-/// How far a delivery is.
+/// The progress of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryPhase {
     /// Waits in the queue, without packet id.
     Queued,
-    /// QoS 1: PUBLISH was sent, and PUBACK has not come.
+    /// QoS 1: PUBLISH was sent, and PUBACK is pending.
     AwaitPuback {
         /// Packet Identifier of the PUBLISH.
         packet_id: PacketId,
     },
-    /// QoS 2: PUBLISH was sent, and PUBREC has not come.
+    /// QoS 2: PUBLISH was sent, and PUBREC is pending.
     AwaitPubrec {
         /// Packet Identifier of the PUBLISH.
         packet_id: PacketId,
@@ -101,7 +102,7 @@ pub enum DeliveryPhase {
     AwaitPubcomp {
         /// Packet Identifier of the PUBREL.
         packet_id: PacketId,
-        /// Its place in the order of PUBRECs [MQTT-4.6.0-4].
+        /// Position in PUBREC order [MQTT-4.6.0-4].
         pubrec_position: u64,
     },
 }
@@ -122,7 +123,7 @@ impl DeliveryRecord {
 }
 
 impl DeliveryParts {
-    /// The copy to send; `None` if the body is not the one that the record names.
+    /// Returns the copy to send; `None` if the body does not match the record.
     fn into_delivery(self) -> Option<Delivery> {
         let DeliveryRecord {
             body: id,
@@ -143,7 +144,7 @@ impl DeliveryParts {
     }
 }
 
-/// Why stored parts are no session. Each means that the store is damaged: the replica must not
+/// The stored parts of a session are inconsistent. The store is corrupt, and the replica must not
 /// serve from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartsError {
@@ -156,44 +157,44 @@ pub enum PartsError {
         /// When the session would end.
         ends_at: Timestamp,
     },
-    /// A position that was never given.
-    #[error("delivery {position} is outside the positions given")]
+    /// A delivery has a position that was never assigned.
+    #[error("delivery {position} has a position that was never assigned")]
     PositionOutOfRange {
-        /// Position that was never given.
+        /// Position that was never assigned.
         position: u64,
     },
-    /// A queued delivery is missing, or one in flight lies behind a queued one.
+    /// A queued delivery is missing, or an in-flight delivery follows a queued one.
     #[error("the queue has a gap at or before position {position}")]
     QueueGap {
-        /// The first position that shows it.
+        /// The first position at which the gap is detected.
         position: u64,
     },
-    /// The body is missing or another one, or one is left after PUBREC.
-    #[error("delivery {position} has not the body that its record names")]
+    /// The body is missing, does not match the record, or remains after PUBREC.
+    #[error("the body of delivery {position} does not match its record")]
     BodyContradictsRecord {
-        /// Position of the delivery whose body is wrong.
+        /// Position of the delivery whose body is invalid.
         position: u64,
     },
-    /// The QoS does not fit the phase.
+    /// The QoS does not match the phase.
     #[error("the QoS of delivery {position} contradicts its phase")]
     QosContradictsPhase {
-        /// Position of the delivery whose QoS is wrong.
+        /// Position of the delivery whose QoS is invalid.
         position: u64,
     },
-    /// A place in the order of PUBRECs that was never given, or given twice.
-    #[error("delivery {position} has a PUBREC position that was not given to it")]
+    /// A PUBREC position was never assigned, or was assigned twice.
+    #[error("delivery {position} has an unassigned or duplicate PUBREC position")]
     PubrecPositionInvalid {
-        /// Position of the delivery whose PUBREC position is wrong.
+        /// Position of the delivery whose PUBREC position is invalid.
         position: u64,
     },
     /// Two deliveries in flight under one id.
-    #[error("delivery {position} is in flight under the packet id of another")]
+    #[error("delivery {position} has the same packet id as another in-flight delivery")]
     PacketIdTwice {
         /// Position of the second delivery under the id.
         position: u64,
     },
-    /// Connected, messages wait, and yet there is room.
-    #[error("messages wait although the window has room")]
+    /// The session is connected and has queued messages, but its window is not full.
+    #[error("messages are queued although the in-flight window is not full")]
     WindowHasRoom,
     /// More inbound ids than the session accepts.
     #[error("more packet ids wait for PUBREL than the session accepts")]
@@ -283,7 +284,8 @@ fn restore_delivery(
     id_is_free.then_some(()).ok_or(twice)
 }
 
-/// What is queued follows what is in flight, without a gap, up to the last position given.
+/// Checks that the queued deliveries follow those in flight, without gaps, up to the last assigned
+/// position.
 fn check_order(
     meta: &SessionMeta,
     deliveries: &BTreeMap<u64, DeliveryParts>,

@@ -1,7 +1,7 @@
 //! The messages that wait behind the window, oldest first; bounded in messages and bytes.
 //!
-//! Invariants: `bytes` is the sum of the sizes of what waits; positions have no gap, so a position
-//! is an index. Only what waits counts; what is in flight is bounded by the window.
+//! Invariants: `bytes` is the total size of the queued messages; positions have no gaps, so a
+//! position is an index. In-flight messages do not count, because the window limits them.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use codec::Timestamp;
 use crate::delivery::Delivery;
 use crate::limits::SessionLimits;
 
-/// Slots that an emptied queue keeps; beyond, its memory is given back.
+/// Capacity that an emptied queue may keep; a larger allocation is freed.
 const CAPACITY_KEPT: usize = 32;
 
 /// FIFO of deliveries without packet id.
@@ -33,7 +33,7 @@ impl Queue {
         self.bytes
     }
 
-    /// The delivery `index` places behind the oldest.
+    /// Returns the delivery at `index`, counted from the oldest.
     pub(crate) fn get(&self, index: usize) -> Option<&Delivery> {
         self.waiting.get(index)
     }
@@ -67,7 +67,7 @@ impl Queue {
         Self::default().has_room(size_bytes, limits)
     }
 
-    /// Appends; the caller has asked `has_room`.
+    /// Appends a delivery. The caller has checked `has_room`.
     pub(crate) fn push(&mut self, delivery: Delivery) {
         self.bytes = self.bytes.saturating_add(size_bytes(&delivery));
         self.waiting.push_back(delivery);
@@ -93,7 +93,7 @@ impl IntoIterator for Queue {
     }
 }
 
-/// What a delivery counts towards `queue_bytes_max`.
+/// Returns the bytes that a delivery counts toward `queue_bytes_max`.
 pub(crate) fn size_bytes(delivery: &Delivery) -> u64 {
     u64::from(delivery.body.size_bytes())
 }

@@ -23,8 +23,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session with nothing in it, not connected, with default limits; `Input::Connect` begins
-    /// it.
+    /// Creates an empty, disconnected session with default limits. `Input::Connect` starts it.
     #[must_use]
     pub fn new() -> Self {
         let limits = SessionLimits::default();
@@ -88,8 +87,8 @@ impl Session {
         }
     }
 
-    /// What is in flight, for a new connection to re-send [MQTT-4.4.0-1]. Read it *before* applying
-    /// `Input::Connect`, which may put more in flight.
+    /// Returns the in-flight packets that a new connection must resend [MQTT-4.4.0-1]. Call it
+    /// *before* applying `Input::Connect`, which may put more in flight.
     ///
     /// First the PUBRELs in the order of their PUBRECs [MQTT-4.6.0-4], then the PUBLISHes in the
     /// order they were first sent, QoS 1 and 2 together [MQTT-4.6.0-1]. The standard sets no order
@@ -113,7 +112,8 @@ impl Session {
         self.connection.is_connected()
     }
 
-    /// Seconds the session outlives its connection; `u32::MAX`: for ever. 0: a transient session.
+    /// Seconds the session outlives its connection: 0 for a transient session, `u32::MAX` for one
+    /// that never expires.
     #[must_use]
     pub fn session_expiry_interval_s(&self) -> u32 {
         self.session_expiry_interval_s
@@ -136,14 +136,13 @@ impl Session {
         self.subscriptions.as_map().len()
     }
 
-    /// The delivery at a position as it is to be stored; `None`: nothing is to be stored there (any
-    /// more). O(log in flight).
+    /// Returns the record to store for a position; `None` if it has no delivery. O(log in flight).
     #[must_use]
     pub fn delivery_record(&self, position: u64) -> Option<DeliveryRecord> {
         self.outbound.record(position)
     }
 
-    /// Positions, from one on, at which something is to be stored, ascending.
+    /// Returns the positions that have a record to store, ascending from `from`.
     pub fn delivery_positions_from(&self, from: u64) -> impl Iterator<Item = u64> {
         self.outbound.positions_from(from)
     }
@@ -171,13 +170,13 @@ impl Session {
         self.outbound.in_flight_len()
     }
 
-    /// Number of QoS 2 deliveries whose PUBREC has come. O(deliveries that have a packet id).
+    /// Number of QoS 2 deliveries whose PUBREC has been received. O(in flight).
     #[must_use]
     pub fn awaiting_pubcomp_len(&self) -> usize {
         self.outbound.awaiting_pubcomp_len()
     }
 
-    /// Position of the oldest of them.
+    /// Position of the oldest in-flight delivery.
     #[must_use]
     pub fn oldest_in_flight(&self) -> Option<u64> {
         self.outbound.oldest_in_flight()
@@ -209,7 +208,7 @@ impl Session {
         }
     }
 
-    /// The session that has these parts; it names its bodies and holds none.
+    /// Rebuilds a session from its parts. It holds every body by reference.
     ///
     /// # Errors
     /// The first invariant that the parts break.
@@ -235,12 +234,12 @@ impl Session {
     /// Checks every invariant of the crate documentation; for tests, since it is O(everything).
     ///
     /// # Errors
-    /// A sentence about the first one that is broken.
+    /// A description of the first violated invariant.
     pub fn check_invariants(&self) -> Result<(), String> {
         // Indexes, sums and counters are derived: a session equals what its parts rebuild.
         let rebuilt = Self::from_parts(self.parts()).map_err(|error| error.to_string())?;
         let mut named = self.clone();
-        named.outbound = self.outbound.with_names_alone();
+        named.outbound = self.outbound.with_body_references();
         if rebuilt != named {
             return Err(format!("{named:?} is rebuilt as {rebuilt:?}"));
         }
@@ -262,7 +261,8 @@ impl Session {
         self.outbound.fill_window(&self.terms(now), out);
     }
 
-    /// The connection is gone. Without one nothing happens: a running expiry is not started anew.
+    /// Handles the end of the connection. Does nothing if there is none, so that a running expiry
+    /// does not restart.
     fn disconnect(
         &mut self,
         now: Timestamp,

@@ -1,4 +1,4 @@
-//! This client's filters and options. Which messages match is the router's question.
+//! A client's topic filters and their options. Matching is done by the `router` crate.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub fn effective_qos(published: Qos, granted: Qos) -> Qos {
     published.min(granted)
 }
 
-/// Filter → subscription, ordered so that replicas iterate alike.
+/// Filter → subscription, ordered so that all replicas iterate identically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subscriptions(BTreeMap<TopicFilter, Subscription>);
 

@@ -1,8 +1,8 @@
 //! When the will of a connection that did not end normally is published (section 3.1.3.2.2).
 //!
-//! Who keeps the will, and what cancels it, is its owner's business: a DISCONNECT with reason 0x00
-//! removes it [MQTT-3.14.4-3], a new connection that resumes the session in time too
-//! [MQTT-3.1.3-9]. A session that ends earlier than expected (Clean Start) makes it due at once.
+//! The session's owner stores and cancels the will. A DISCONNECT with reason 0x00 cancels it
+//! [MQTT-3.14.4-3], as does a new connection that resumes the session in time [MQTT-3.1.3-9]. If
+//! the session ends early (Clean Start), the will is due immediately.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use codec::Timestamp;
 
 use crate::expiry::ConnectionState;
 
-/// When the session ends whose connection has closed.
+/// When a session ends after its connection has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEnd {
     /// With its connection: a Session Expiry Interval of 0.
     WithConnection,
-    /// At this time if nobody connects before.
+    /// At this time, unless the client reconnects first.
     At(Timestamp),
-    /// The session does not end by itself.
+    /// The session never expires.
     Never,
 }
 

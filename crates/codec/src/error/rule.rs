@@ -37,7 +37,7 @@ const ONLY_V5: &str = "none";
 /// A rule that 5.0 dropped.
 const ONLY_V311: &str = "none";
 
-/// Looks up the rule that `error` says was broken.
+/// Looks up the rule that `error` violates.
 #[rustfmt::skip]
 pub(super) const fn of(error: &DecodeError) -> Rule {
     use DecodeError as E;

@@ -5,10 +5,10 @@ use crate::error::{DecodeError, EncodeError};
 use crate::packet::{PacketType, ProtocolVersion, Sender};
 use crate::packet_id::PacketId;
 use crate::primitive::{Reader, Utf8, Writer};
-use crate::property::{Place, Properties, PropertyId};
+use crate::property::{Location, Properties, PropertyId};
 use crate::reason_code::ReasonCode;
 
-/// The answer to a PUBLISH or to another acknowledgement.
+/// The response to a PUBLISH or to another acknowledgment.
 ///
 /// Before MQTT 5.0 only the packet identifier is on the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,20 +17,20 @@ pub struct Ack {
     pub packet_id: PacketId,
     /// Success, or why the exchange failed.
     pub reason_code: ReasonCode,
-    /// For people; not to be parsed.
+    /// Human-readable text; not to be parsed.
     pub reason_string: Option<Utf8>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
 }
 
 impl Ack {
-    /// The answer "success", without properties.
+    /// Creates a successful acknowledgment without properties.
     #[must_use]
     pub const fn success(packet_id: PacketId) -> Self {
         Self::new(packet_id, ReasonCode::Success)
     }
 
-    /// The answer `reason_code`, without properties.
+    /// Creates an acknowledgment with `reason_code` and no properties.
     #[must_use]
     pub const fn new(packet_id: PacketId, reason_code: ReasonCode) -> Self {
         Self {
@@ -56,13 +56,13 @@ impl Ack {
         if reader.is_empty() {
             return Ok(ack);
         }
-        let properties = Properties::decode(reader, Place::Packet(packet), &rules.limits)?;
+        let properties = Properties::decode(reader, Location::Packet(packet), &rules.limits)?;
         ack.reason_string = properties.reason_string;
         ack.user_properties = properties.message.user_properties;
         Ok(ack)
     }
 
-    /// Uses the short forms of section 3.4.2.1 where they say the same.
+    /// Uses the short forms of section 3.4.2.1 where they are equivalent.
     pub(crate) fn write(
         &self,
         packet: PacketType,
@@ -82,9 +82,9 @@ impl Ack {
     }
 }
 
-/// What acknowledgements of MQTT 5.0 share.
+/// Fields common to the acknowledgments of MQTT 5.0.
 impl Writer<'_> {
-    /// A Reason Code, refused where it cannot stand.
+    /// Writes a Reason Code, and fails if `packet` does not allow it.
     pub(crate) fn reason_code(&mut self, packet: PacketType, code: ReasonCode) {
         if !code.is_allowed_in(packet, Sender::Server)
             && !code.is_allowed_in(packet, Sender::Client)

@@ -6,7 +6,7 @@ use crate::decode::Rules;
 use crate::error::{DecodeError, EncodeError};
 use crate::packet::{PacketType, ProtocolVersion};
 use crate::primitive::{Reader, Utf8, Writer};
-use crate::property::{Place, Properties, PropertyId};
+use crate::property::{Location, Properties, PropertyId};
 use crate::reason_code::ReasonCode;
 
 /// A step of an extended authentication.
@@ -18,7 +18,7 @@ pub struct Auth {
     pub authentication_method: Option<Utf8>,
     /// What the method exchanges, at most 65,535 bytes.
     pub authentication_data: Option<Bytes>,
-    /// For people; not to be parsed.
+    /// Human-readable text; not to be parsed.
     pub reason_string: Option<Utf8>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
@@ -35,7 +35,7 @@ impl Auth {
             });
         }
         let reason_code = ReasonCode::decode(reader.u8()?, packet, rules.sender)?;
-        let properties = Properties::decode(reader, Place::Packet(packet), &rules.limits)?;
+        let properties = Properties::decode(reader, Location::Packet(packet), &rules.limits)?;
         let auth = Self {
             reason_code,
             authentication_method: properties.authentication_method,

@@ -8,11 +8,11 @@ use crate::decode::Rules;
 use crate::error::{DecodeError, EncodeError};
 use crate::packet::{PacketType, ProtocolVersion};
 use crate::primitive::{Reader, Utf8, Writer};
-use crate::property::{Place, Properties, PropertyId};
+use crate::property::{Location, Properties, PropertyId};
 use crate::qos::Qos;
 use crate::reason_code::ReasonCode;
 
-/// The answer to CONNECT. `Connack::default()` is a plain success.
+/// The response to CONNECT. `Connack::default()` is a plain success.
 ///
 /// `None` means that the property is absent, and then the default of the standard holds.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Connack {
     pub session_present: bool,
     /// Success or why not; in 3.1.1 the return code of the same meaning.
     pub reason_code: ReasonCode,
-    /// In seconds, if it differs from what the client asked for.
+    /// In seconds, if it differs from what the client requested.
     pub session_expiry_interval: Option<u32>,
     /// How many QoS 1 and 2 publications the client may have in flight; default 65,535.
     pub receive_maximum: Option<NonZeroU16>,
@@ -35,7 +35,7 @@ pub struct Connack {
     pub assigned_client_identifier: Option<Utf8>,
     /// The highest alias the client may use; default 0.
     pub topic_alias_maximum: Option<u16>,
-    /// For people; not to be parsed.
+    /// Human-readable text; not to be parsed.
     pub reason_string: Option<Utf8>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
@@ -76,7 +76,7 @@ impl Connack {
         if rules.version == ProtocolVersion::V5 {
             let reason_code = ReasonCode::decode(code, packet, rules.sender)?;
             let session_present = decode_flags(flags, reason_code)?;
-            let properties = Properties::decode(reader, Place::Packet(packet), &rules.limits)?;
+            let properties = Properties::decode(reader, Location::Packet(packet), &rules.limits)?;
             return Ok(Self::from_properties(
                 session_present,
                 reason_code,
@@ -127,7 +127,7 @@ impl Connack {
 
     pub(crate) fn write(&self, version: ProtocolVersion, writer: &mut Writer<'_>) {
         let packet = PacketType::Connack;
-        // A refusal says nothing of the session [MQTT-3.2.2-6]; 3.1 never does.
+        // Session Present is 0 in a refusal [MQTT-3.2.2-6], and always in 3.1.
         let session_present =
             self.session_present && !self.reason_code.is_error() && version != ProtocolVersion::V31;
         writer.u8(u8::from(session_present));
@@ -145,7 +145,7 @@ impl Connack {
     fn write_properties(&self, writer: &mut Writer<'_>) {
         use PropertyId as Id;
         let receive_maximum = self.receive_maximum.map(NonZeroU16::get);
-        // "QoS 2" is said by leaving the property out (section 3.2.2.3.4).
+        // QoS 2 is expressed by omitting the property (section 3.2.2.3.4).
         let maximum_qos = self.maximum_qos.filter(|qos| *qos < Qos::ExactlyOnce);
         let maximum_packet_size = self.maximum_packet_size.map(NonZeroU32::get);
         writer.property_u32(Id::SessionExpiryInterval, self.session_expiry_interval);

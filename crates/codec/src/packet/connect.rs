@@ -10,7 +10,7 @@ use crate::error::{DecodeError, EncodeError};
 use crate::message::Message;
 use crate::packet::{PacketType, ProtocolVersion};
 use crate::primitive::{Reader, Utf8, Writer};
-use crate::property::{Place, Properties, PropertyId};
+use crate::property::{Location, Properties, PropertyId};
 use crate::qos::Qos;
 use crate::topic::TopicName;
 
@@ -50,13 +50,13 @@ pub struct Connect {
     pub maximum_packet_size: Option<NonZeroU32>,
     /// The highest alias the server may use; default 0.
     pub topic_alias_maximum: Option<u16>,
-    /// Whether the client asks for Response Information; default no.
+    /// Whether the client requests Response Information; default no.
     pub request_response_information: Option<bool>,
     /// Whether the server may add Reason String and User Properties to all packets; default yes.
     pub request_problem_information: Option<bool>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// Asks for extended authentication.
+    /// Requests extended authentication with this method.
     pub authentication_method: Option<Utf8>,
     /// What the method exchanges, at most 65,535 bytes; only with a method.
     pub authentication_data: Option<Bytes>,
@@ -151,7 +151,7 @@ impl Connect {
         }
     }
 
-    /// Whether a CONNECT whose body begins with these bytes may turn out to be one of MQTT 3.1.
+    /// Whether a CONNECT whose body starts with these bytes may be an MQTT 3.1 CONNECT.
     pub(crate) fn may_be_v31(body: &[u8]) -> bool {
         let start = b"\0\x06MQIsdp";
         start
@@ -168,8 +168,8 @@ impl Connect {
         let keep_alive_s = reader.u16()?;
         let properties = match version {
             ProtocolVersion::V5 => {
-                let place = Place::Packet(PacketType::Connect);
-                Properties::decode(reader, place, &rules.limits)?
+                let location = Location::Packet(PacketType::Connect);
+                Properties::decode(reader, location, &rules.limits)?
             }
             ProtocolVersion::V31 | ProtocolVersion::V311 => Properties::default(),
         };
@@ -272,7 +272,7 @@ impl Will {
             return Err(DecodeError::WillMissing);
         }
         let properties = match rules.version {
-            ProtocolVersion::V5 => Properties::decode(reader, Place::Will, &rules.limits)?,
+            ProtocolVersion::V5 => Properties::decode(reader, Location::Will, &rules.limits)?,
             ProtocolVersion::V31 | ProtocolVersion::V311 => Properties::default(),
         };
         if reader.is_empty() {
@@ -310,7 +310,7 @@ impl Will {
     }
 }
 
-/// MQTT 3.1 does not use bit 0, and disregards what is said of a will that is not there.
+/// MQTT 3.1 does not use bit 0, and ignores the will flags if there is no will.
 fn meaningful_flags(flags: u8, version: ProtocolVersion) -> u8 {
     let free = match version {
         ProtocolVersion::V31 if flags & WILL == 0 => RESERVED | WILL_QOS | WILL_RETAIN,
@@ -341,8 +341,8 @@ fn check_flags(flags: u8, version: ProtocolVersion) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Before MQTT 5.0 only a client without a lasting session may leave its name to the server
-/// [MQTT-3.1.3-8 of 3.1.1]; in 3.1 none may. The 23-byte limit of 3.1 is not enforced.
+/// Before MQTT 5.0, only a client with Clean Session may let the server assign its id [MQTT-3.1.3-8
+/// of 3.1.1]; in 3.1 no client may. The 23-byte limit of 3.1 is not enforced.
 fn decode_client_id(
     reader: &mut Reader,
     version: ProtocolVersion,
@@ -368,7 +368,7 @@ fn decode_credentials(
     reader: &mut Reader,
     version: ProtocolVersion,
 ) -> Result<(Option<Utf8>, Option<Bytes>), DecodeError> {
-    // In 3.1 the flags may promise what does not come ("Remaining Length takes precedence").
+    // In 3.1 a field may be absent although its flag is set ("Remaining Length takes precedence").
     let may_be_missing = version == ProtocolVersion::V31;
     let username = match (flags & USER_NAME != 0, reader.is_empty()) {
         (false, _) => None,

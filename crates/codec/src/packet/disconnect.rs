@@ -4,7 +4,7 @@ use crate::decode::Rules;
 use crate::error::{DecodeError, EncodeError};
 use crate::packet::{PacketType, ProtocolVersion, Sender};
 use crate::primitive::{Reader, Utf8, Writer};
-use crate::property::{Place, Properties, PropertyId};
+use crate::property::{Location, Properties, PropertyId};
 use crate::reason_code::ReasonCode;
 
 /// The last packet on a connection. Before MQTT 5.0 only a client sends it, and it has no fields.
@@ -14,7 +14,7 @@ pub struct Disconnect {
     pub reason_code: ReasonCode,
     /// In seconds; only from a client.
     pub session_expiry_interval: Option<u32>,
-    /// For people; not to be parsed.
+    /// Human-readable text; not to be parsed.
     pub reason_string: Option<Utf8>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
@@ -47,7 +47,7 @@ impl Disconnect {
         if reader.is_empty() {
             return Ok(disconnect);
         }
-        let properties = Properties::decode(reader, Place::Packet(packet), &rules.limits)?;
+        let properties = Properties::decode(reader, Location::Packet(packet), &rules.limits)?;
         if properties.session_expiry_interval.is_some() && rules.sender == Sender::Server {
             return Err(DecodeError::SessionExpiryFromServer);
         }

@@ -11,7 +11,7 @@ use crate::message::{Message, MessageProperties};
 use crate::packet::{PacketType, ProtocolVersion, Sender, SubscriptionIdentifier};
 use crate::packet_id::PacketId;
 use crate::primitive::{Reader, Writer};
-use crate::property::{Place, Properties, PropertyId};
+use crate::property::{Location, Properties, PropertyId};
 use crate::qos::Qos;
 use crate::topic::TopicName;
 
@@ -29,15 +29,15 @@ pub struct Publish {
     pub qos: Qos,
     /// RETAIN flag: a client sets it to have the message stored for new subscribers.
     pub retain: bool,
-    /// There exactly when the QoS is 1 or 2.
+    /// Present exactly when the QoS is 1 or 2.
     pub packet_id: Option<PacketId>,
-    /// `None`: the Topic Alias stands for it.
+    /// The Topic Name; `None` if the Topic Alias replaces it.
     pub topic: Option<TopicName>,
-    /// With a topic it defines the alias, without it uses it.
+    /// Defines the alias if there is a topic, and otherwise refers to it.
     pub topic_alias: Option<NonZeroU16>,
     /// The payload, a slice of the read buffer.
     pub payload: Bytes,
-    /// What belongs to the message.
+    /// The properties of the Application Message.
     pub properties: MessageProperties,
     /// Which subscriptions matched; only from a server.
     pub subscription_identifiers: Vec<SubscriptionIdentifier>,
@@ -58,8 +58,7 @@ impl Publish {
 }
 
 impl Publish {
-    /// Judges the lower four bits of the first byte. In MQTT 3.1 DUP says nothing at QoS 0, and is
-    /// free.
+    /// Validates the lower four bits of the first byte. MQTT 3.1 ignores DUP at QoS 0.
     pub(crate) fn check_flags(flags: u8, is_v31: bool) -> Result<(), DecodeError> {
         let qos = decode_qos(flags)?;
         if qos == Qos::AtMostOnce && flags & DUP != 0 && !is_v31 {
@@ -68,7 +67,7 @@ impl Publish {
         Ok(())
     }
 
-    /// The packet, and whether it had more User Properties than these.
+    /// Returns the packet, and whether User Properties beyond the limit were dropped.
     pub(crate) fn decode(
         flags: u8,
         reader: &mut Reader,
@@ -84,8 +83,8 @@ impl Publish {
         };
         let properties = match rules.version {
             ProtocolVersion::V5 => {
-                let place = Place::Packet(PacketType::Publish);
-                Properties::decode(reader, place, &rules.limits)?
+                let location = Location::Packet(PacketType::Publish);
+                Properties::decode(reader, location, &rules.limits)?
             }
             ProtocolVersion::V31 | ProtocolVersion::V311 => Properties::default(),
         };

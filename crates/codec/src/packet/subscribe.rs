@@ -7,7 +7,7 @@ use crate::error::{DecodeError, EncodeError};
 use crate::packet::{PacketType, ProtocolVersion};
 use crate::packet_id::PacketId;
 use crate::primitive::{Reader, Utf8, VARIABLE_BYTE_INTEGER_MAX, Writer};
-use crate::property::{Place, Properties};
+use crate::property::{Location, Properties};
 use crate::qos::Qos;
 use crate::reason_code::ReasonCode;
 use crate::topic::TopicFilter;
@@ -19,7 +19,7 @@ const RETAIN_HANDLING_SHIFT: u8 = 4;
 const RETAIN_HANDLING: u8 = 0x30;
 const RESERVED: u8 = 0xC0;
 
-/// SUBSCRIBE: asks for one or more subscriptions.
+/// SUBSCRIBE: requests one or more subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscribe {
     /// Echoed by the SUBACK [MQTT-3.8.4-2].
@@ -109,12 +109,12 @@ impl SubscriptionIdentifier {
     }
 }
 
-/// The answer to SUBSCRIBE: one code per filter, in order [MQTT-3.8.4-6].
+/// The response to SUBSCRIBE: one code per filter, in order [MQTT-3.8.4-6].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suback {
     /// The identifier of the SUBSCRIBE.
     pub packet_id: PacketId,
-    /// For people; not to be parsed.
+    /// Human-readable text; not to be parsed.
     pub reason_string: Option<Utf8>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
@@ -128,7 +128,7 @@ impl Subscribe {
         let packet_id = PacketId::decode(packet, reader)?;
         let properties = match rules.version {
             ProtocolVersion::V5 => {
-                Properties::decode(reader, Place::Packet(packet), &rules.limits)?
+                Properties::decode(reader, Location::Packet(packet), &rules.limits)?
             }
             ProtocolVersion::V31 | ProtocolVersion::V311 => Properties::default(),
         };
@@ -224,7 +224,7 @@ impl Suback {
         let packet_id = PacketId::decode(packet, reader)?;
         let properties = match rules.version {
             ProtocolVersion::V5 => {
-                Properties::decode(reader, Place::Packet(packet), &rules.limits)?
+                Properties::decode(reader, Location::Packet(packet), &rules.limits)?
             }
             ProtocolVersion::V31 | ProtocolVersion::V311 => Properties::default(),
         };
@@ -276,7 +276,7 @@ pub(crate) fn decode_reason_codes(
         .collect()
 }
 
-/// Room for one more filter?
+/// Checks that one more filter is within the limit.
 pub(crate) fn check_filter_count(count: usize, rules: &Rules) -> Result<(), DecodeError> {
     let max = rules.limits.topic_filters_max;
     if count >= max {

@@ -6,7 +6,7 @@ use crate::packet::subscribe::{check_filter_count, decode_reason_codes};
 use crate::packet::{PacketType, ProtocolVersion};
 use crate::packet_id::PacketId;
 use crate::primitive::{Reader, Utf8, Writer};
-use crate::property::{Place, Properties};
+use crate::property::{Location, Properties};
 use crate::reason_code::ReasonCode;
 use crate::topic::TopicFilter;
 
@@ -21,12 +21,12 @@ pub struct Unsubscribe {
     pub filters: Vec<TopicFilter>,
 }
 
-/// The answer to UNSUBSCRIBE.
+/// The response to UNSUBSCRIBE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsuback {
     /// The identifier of the UNSUBSCRIBE.
     pub packet_id: PacketId,
-    /// For people; not to be parsed.
+    /// Human-readable text; not to be parsed.
     pub reason_string: Option<Utf8>,
     /// Name and value pairs.
     pub user_properties: Vec<(Utf8, Utf8)>,
@@ -40,7 +40,7 @@ impl Unsubscribe {
         let packet_id = PacketId::decode(packet, reader)?;
         let properties = match rules.version {
             ProtocolVersion::V5 => {
-                Properties::decode(reader, Place::Packet(packet), &rules.limits)?
+                Properties::decode(reader, Location::Packet(packet), &rules.limits)?
             }
             ProtocolVersion::V31 | ProtocolVersion::V311 => Properties::default(),
         };
@@ -87,7 +87,7 @@ impl Unsuback {
         if rules.version < ProtocolVersion::V5 {
             return Ok(unsuback);
         }
-        let properties = Properties::decode(reader, Place::Packet(packet), &rules.limits)?;
+        let properties = Properties::decode(reader, Location::Packet(packet), &rules.limits)?;
         unsuback.reason_string = properties.reason_string;
         unsuback.user_properties = properties.message.user_properties;
         unsuback.reason_codes = decode_reason_codes(packet, reader, rules)?;

@@ -1,4 +1,4 @@
-//! What is on its way to the client, as plain values and back.
+//! Conversion of the outbound deliveries to and from plain values.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use crate::delivery::{Body, Delivery};
 use crate::parts::{DeliveryParts, DeliveryPhase, DeliveryRecord};
 
 impl Outbound {
-    /// A copy that has every body by name, as it comes back from its parts.
-    pub(crate) fn with_names_alone(&self) -> Self {
+    /// Returns a copy that holds every body by reference, as a restored session does.
+    pub(crate) fn with_body_references(&self) -> Self {
         let mut named = self.clone();
         let name = |delivery: &mut Delivery| {
             delivery.body = Body::Stored(delivery.body.reference());
@@ -25,7 +25,7 @@ impl Outbound {
         named
     }
 
-    /// One delivery as its owner stores it.
+    /// Returns the stored form of one delivery.
     pub(crate) fn record(&self, position: u64) -> Option<DeliveryRecord> {
         if let Some(in_flight) = self.in_flight.get(&position) {
             return Some(in_flight.record());
@@ -35,13 +35,13 @@ impl Outbound {
         Some(DeliveryRecord::new(Some(delivery), DeliveryPhase::Queued))
     }
 
-    /// Positions, from one on, of what is on its way.
+    /// Returns the positions of all deliveries, starting at `from`.
     pub(crate) fn positions_from(&self, from: u64) -> impl Iterator<Item = u64> {
         let in_flight = self.in_flight.range(from..).map(|(&position, _)| position);
         in_flight.chain(self.first_queued_position().max(from)..self.next_position)
     }
 
-    /// Everything on its way, by position.
+    /// Returns all deliveries, by position.
     pub(crate) fn parts(&self) -> BTreeMap<u64, DeliveryParts> {
         let body = |delivery: &Delivery| delivery.body.reference();
         let in_flight = self.in_flight.iter().map(|(&position, in_flight)| {
@@ -66,12 +66,12 @@ impl Outbound {
             .collect()
     }
 
-    /// Takes back what waits in the queue; called in order of position.
+    /// Restores a queued delivery. Call in position order.
     pub(crate) fn restore_queued(&mut self, delivery: Delivery) {
         self.queue.push(delivery);
     }
 
-    /// Takes back a QoS 1 or 2 message that was sent. `false` if its packet id is taken.
+    /// Restores a QoS 1 or 2 message that was sent. Returns `false` if its packet id is in use.
     pub(crate) fn restore_sent(
         &mut self,
         position: u64,
@@ -84,7 +84,8 @@ impl Outbound {
         self.packet_ids.restore(packet_id, position)
     }
 
-    /// Takes back a QoS 2 delivery whose PUBREC was recorded. `false` if its packet id is taken.
+    /// Restores a QoS 2 delivery whose PUBREC was recorded. Returns `false` if its packet id is in
+    /// use.
     pub(crate) fn restore_received(
         &mut self,
         position: u64,
