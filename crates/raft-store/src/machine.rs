@@ -1,30 +1,34 @@
-//! PURE. The heart of a shard: committed entries in, answers and effects out.
+//! PURE. The state machine of a shard: committed entries in, responses and effects out.
 //!
-//! Every replica applies the same entries in the same order and so holds the same state, gives the
-//! same answers and computes the same effects. A node carries out the effects that concern it and
-//! drops the others; nothing here knows which node it runs on.
+//! Every replica applies the same entries in the same order, and therefore has the same state,
+//! responses and effects. A node executes the effects that concern it and ignores the others. The
+//! state machine does not know which node it runs on.
 //!
 //! Invariants:
-//! - **`apply` never panics and never fails.** A command that makes no sense is answered `Refused`.
-//! - Time is `leader_time`, clamped to grow. There is no other clock.
-//! - A batch of a numbered proposer takes effect once; a repeat gets the stored answers.
-//! - A command of an older connection of a client changes nothing.
-//! - Each body is stored once, counts its references, and goes with the last one.
-//! - Whether a content is in memory or on disk changes nothing but how an effect carries it.
+//! - **`apply` never panics and never fails.** An invalid command gets the response `Refused`.
+//! - The only clock is `leader_time`, clamped so that it never goes backward.
+//! - A batch from a numbered proposer takes effect once; a duplicate gets the cached responses.
+//! - A command from an older connection of a client changes nothing.
+//! - Each body is stored once, is reference-counted, and is deleted with its last reference.
+//! - Whether a body's content is in memory or on disk affects only how an effect carries it.
 //!
-//! | file | what |
+//! | file | responsibility |
 //! |---|---|
-//! | `incarnations` | incarnations of nodes, fences |
-//! | `sessions`, `subscriptions`, `routes` | CONNECT to session expiry; SUBSCRIBE; what routes follow |
-//! | `publish`, `shared` | messages into sessions, acknowledgements; one member of a shared subscription |
-//! | `handover`, `outbox` | QoS 2 and wills to other shards and nodes, exactly once |
-//! | `wills`, `retained`, `retained_read` | wills; retained messages, their versions, and reads of them |
-//! | `bodies` | contents, in memory or on disk |
-//! | `storage`, `catch_up` | state as keys and records; what a node does after an installed snapshot |
-//! | `view` | what operators see of sessions, in pages |
-//! | `members` | the nodes of the cluster, and which log of each takes part |
-//! | `recover` | how a shard goes on from one node's data |
-//! | `version` | what every member of the cluster reads |
+//! | `incarnations` | node incarnations and fences |
+//! | `sessions`, `import` | sessions from CONNECT to expiry; imported sessions |
+//! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
+//! | `publish`, `shared` | delivery and acknowledgments; member selection for shared subscriptions |
+//! | `handover`, `outbox` | exactly-once forwarding of QoS 2 messages and wills |
+//! | `order` | QoS 2 order across a change between persistent and transient sessions |
+//! | `wills` | storing, scheduling and publishing wills |
+//! | `retained`, `retained_read` | versioned retained messages; reads for new subscriptions |
+//! | `bodies` | message bodies, in memory or on disk |
+//! | `storage`, `digest` | the state as keys and records; its hash |
+//! | `applied`, `catch_up` | the result of an entry; the effects of an installed snapshot |
+//! | `view`, `tally` | paginated session listings for operators; totals for gauges |
+//! | `members`, `settings` | cluster members and their replicas; replicated settings |
+//! | `recover` | recovery from one node's data |
+//! | `version` | the cluster version and the behavior that it enables |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,20 +95,20 @@ use wills::Wills;
 #[derive(Debug)]
 pub struct Machine {
     shard: ShardId,
-    /// Of the last entry that was applied; 0 after a load.
+    /// Index of the last applied entry; 0 after a load.
     index: u64,
     time: Timestamp,
     next_epoch: u64,
     next_version: u64,
     next_turn: u64,
-    /// The newest batch format that every member reads; 0: below 4.
+    /// The newest batch format that every member reads; 0 if it is below 4.
     cluster_version: u32,
-    /// Nodes whose log is not the one that they began with.
+    /// Nodes whose replica is not their original one.
     replicas: BTreeMap<NodeId, LaterReplica>,
     /// Empty until a node is added or removed.
     members: Arc<MemberTable>,
     settings: Arc<Settings>,
-    /// How shared subscriptions are served. Derived from `settings`.
+    /// Strategies of shared subscriptions. Derived from `settings`.
     strategies: router::Strategies,
     nodes: BTreeMap<NodeId, NodeRecord>,
     taken: BTreeMap<ShardId, TakenFrom>,
@@ -118,23 +122,24 @@ pub struct Machine {
     wills: Wills,
     retained: RetainedMessages,
     reads: BTreeMap<ClientId, RetainedRead>,
-    /// When disconnected sessions end. Derived from `sessions`.
+    /// Expiry times of disconnected sessions. Derived from `sessions`.
     deadlines: BTreeSet<(Timestamp, ClientId)>,
-    /// Which clients have a connection, open or not yet recorded closed, on which incarnation of a
-    /// node. Derived from `sessions`.
+    /// Clients with a connection that is not yet recorded as closed, by node incarnation. Derived
+    /// from `sessions`.
     held: BTreeSet<(NodeId, Incarnation, ClientId)>,
     /// Keys whose stored value is out of date.
     changes: BTreeSet<StateKey>,
-    /// Routes, members and settings of a loaded state; the first apply hands them out.
+    /// Routes, members and settings of a loaded state, emitted by the first apply.
     boot_effects: Vec<Effect>,
-    /// Room for one message's matches, and for one session's outputs; empty between commands.
+    /// Reusable buffers for one message's matches and one session's outputs; empty between
+    /// commands.
     matches: Vec<Match<ClientId>>,
     outputs: Vec<Output>,
-    /// The last entry wants the replicas compared.
+    /// Whether the last entry requested a replica comparison.
     is_compared: bool,
 }
 
-/// What a shard knows of a node's newest incarnation.
+/// A shard's record of a node's newest incarnation.
 #[derive(Clone, Debug)]
 struct NodeRecord {
     incarnation: Incarnation,
@@ -148,25 +153,27 @@ struct NodeRecord {
 struct SessionRecord {
     epoch: Epoch,
     holder: Option<Holder>,
-    /// Older connections not yet recorded closed. Bounded: one per incarnation of a node and epoch.
+    /// Older connections not yet recorded as closed. At most one per node incarnation and epoch.
     formers: Vec<(Epoch, Holder)>,
-    /// No later one of them had a transient session. Not stored: after a load, any of them may have.
+    /// The newest former connection that may have had a transient session. Not stored, so after a
+    /// load any of them is assumed to have had one.
     newest_transient_former: Option<Epoch>,
-    /// The user name that created it; `None`: an anonymous client. Nobody else takes it over,
-    /// resumes or clears it, as long as there is a record.
+    /// The user that created the session; `None` for an anonymous client. No other user can take
+    /// over, resume or clear the session while the record exists.
     owner: Option<Utf8>,
     session: Option<Box<Session>>,
-    /// Deliveries from this position on are in no table: those that end before the next save are
-    /// not worth a write. `u64::MAX` for a new session until its first save, since the tables may
-    /// still have deliveries of an earlier session of this client.
+    /// Deliveries from this position on are unsaved, so those that complete before the next save
+    /// are never written. `u64::MAX` for a new session until its first save, because the tables may
+    /// still contain deliveries of the client's previous session.
     unsaved_from: u64,
-    /// The client may know more than the session: its next CONNACK says that there is none.
+    /// The session was restored and may be behind its client, so the next CONNACK has Session
+    /// Present 0.
     is_restored: bool,
-    /// Its key is among the changed ones.
+    /// Whether the session's key is in `changes`.
     is_changed: bool,
 }
 
-/// What to do with a batch.
+/// Whether a batch is applied, treated as a duplicate, or refused.
 enum Admission {
     Apply,
     Repeat(Answers),
@@ -183,7 +190,7 @@ pub struct DueSession {
 }
 
 impl Machine {
-    /// A shard that has applied no entry yet.
+    /// Creates a shard with no applied entries.
     #[must_use]
     pub fn new(shard: ShardId) -> Self {
         Self {
@@ -219,7 +226,7 @@ impl Machine {
         }
     }
 
-    /// Applies one committed entry. Never panics, never fails: a bad command is `Refused`.
+    /// Applies one committed entry. Never panics or fails: an invalid command is `Refused`.
     pub fn apply(&mut self, index: u64, batch: &Batch) -> Applied {
         self.index = index;
         if batch.leader_time > self.time {
@@ -232,7 +239,7 @@ impl Machine {
         let answers = match self.admit(batch, &mut effects) {
             Admission::Apply => {
                 effects_after.reserve_exact(batch.commands.len());
-                self.apply_commands(index, batch, (&mut effects, &mut effects_after))
+                self.apply_commands(index, batch, &mut effects, &mut effects_after)
             }
             Admission::Repeat(answers) => answers,
             Admission::Refuse(refusal) => batch
@@ -250,14 +257,14 @@ impl Machine {
         }
     }
 
-    /// Shard time: the last applied leader time.
+    /// Returns the shard time, which is the last applied leader time.
     #[must_use]
     pub fn time(&self) -> Timestamp {
         self.time
     }
 
-    /// Whether anything waits for shard time to pass: a session or a message to expire, a will to
-    /// become due.
+    /// Returns whether any session expiry, message expiry or will is waiting for shard time to
+    /// advance.
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
         !self.deadlines.is_empty()
@@ -266,14 +273,14 @@ impl Machine {
             || self.retained.has_expiring()
     }
 
-    /// The newest known incarnation of each node, and whether it was declared over.
+    /// Returns the newest known incarnation of each node, and whether it was declared down.
     pub fn incarnations(&self) -> impl Iterator<Item = (NodeId, Incarnation, bool)> + '_ {
         self.nodes
             .iter()
             .map(|(node, record)| (*node, record.incarnation, record.down))
     }
 
-    /// Disconnected sessions whose deadline is not after `now`, at most `max`.
+    /// Returns up to `max` disconnected sessions whose deadline is at or before `now`.
     #[must_use]
     pub fn due(&self, now: Timestamp, max: usize) -> Vec<DueSession> {
         self.deadlines
@@ -290,31 +297,31 @@ impl Machine {
             .collect()
     }
 
-    /// Whether there is a session, or an open connection, of this client.
+    /// Returns whether this client has a session or an open connection.
     #[must_use]
     pub fn knows(&self, client_id: &ClientId) -> bool {
         self.sessions.contains_key(client_id)
     }
 
-    /// The newest connection that was opened in this shard; 0 before the first.
+    /// Returns the epoch of the newest connection opened in this shard; 0 before the first.
     #[must_use]
     pub fn newest_epoch(&self) -> Epoch {
         Epoch(self.next_epoch.saturating_sub(1))
     }
 
-    /// Messages that wait behind the window of a session of this shard.
+    /// Returns the number of messages queued behind a session's in-flight window.
     #[must_use]
     pub fn queue_len(&self, client_id: &ClientId) -> usize {
         self.session(client_id).map_or(0, Session::queue_len)
     }
 
-    /// The newest version that a retained message of this shard was given; 0 before the first.
+    /// Returns the newest retained message version in this shard; 0 before the first.
     #[must_use]
     pub fn newest_retained_version(&self) -> u64 {
         self.next_version.saturating_sub(1)
     }
 
-    /// Decides whether a batch is new, a repeat, or from an incarnation that is over.
+    /// Decides whether a batch is new, a duplicate, or from an incarnation that has ended.
     fn admit(&mut self, batch: &Batch, effects: &mut Vec<Effect>) -> Admission {
         let (node, incarnation) = match batch.proposer {
             ProposerId::Node { node, incarnation } => (node, incarnation),
@@ -330,24 +337,25 @@ impl Machine {
         if record.incarnation > incarnation || record.down {
             return Admission::Refuse(Refusal::StaleIncarnation);
         }
-        // 0 is no place in a stream: a new incarnation has applied none.
+        // 0 is not a valid sequence number: it means that the incarnation has applied no batch.
         if batch.sequence == record.last_sequence && batch.sequence > 0 {
             return Admission::Repeat(Arc::clone(&record.answers));
         }
-        // Older ones are late copies that nobody waits for; with one batch in flight per proposer
-        // there is no gap.
+        // An older sequence number is a late duplicate that no proposer waits for. There are no
+        // gaps, because each proposer has one batch in flight.
         if batch.sequence != record.last_sequence.saturating_add(1) {
             return Admission::Refuse(Refusal::Malformed);
         }
         Admission::Apply
     }
 
-    /// Applies each command and remembers the answers if the stream is numbered.
+    /// Applies each command, and caches the responses if the stream is numbered.
     fn apply_commands(
         &mut self,
         index: u64,
         batch: &Batch,
-        (effects, effects_after): (&mut Vec<Effect>, &mut Vec<usize>),
+        effects: &mut Vec<Effect>,
+        effects_after: &mut Vec<usize>,
     ) -> Answers {
         let answers: Answers = batch
             .commands
@@ -361,7 +369,7 @@ impl Machine {
                 response
             })
             .collect();
-        // A command may have begun a newer incarnation of the node, whose stream is another one.
+        // A command may have started a newer incarnation of the node, which has its own stream.
         if let ProposerId::Node { node, incarnation } = batch.proposer
             && let Some(record) = self.nodes.get_mut(&node)
             && record.incarnation == incarnation
@@ -380,7 +388,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Response {
         match command {
-            // `admit` did what there is to do.
+            // `admit` has already done the work.
             Command::Hello => Response::Done,
             Command::Compare => self.compare(),
             Command::Barrier => Response::RetainedSet {

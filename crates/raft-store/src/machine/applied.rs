@@ -1,27 +1,27 @@
-//! PURE. What applying one entry gave.
+//! PURE. The result of applying one entry.
 
 use super::Machine;
 use crate::model::batch::ProposerId;
 use crate::model::command::{Answers, Effect, Response};
 
-/// What one batch did.
+/// The result of applying one batch.
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// One response per command.
     pub answers: Answers,
-    /// What follows, in order.
+    /// The resulting effects, in order.
     pub effects: Vec<Effect>,
-    /// How many of them there are after each command: tells whose an effect is. Empty where nothing
-    /// was applied.
+    /// The length of `effects` after each command, which attributes effects to commands. Empty if
+    /// the batch was not applied.
     pub effects_after: Vec<usize>,
-    /// Whose batch it was.
+    /// The proposer of the batch.
     pub proposer: ProposerId,
-    /// Its place in that stream.
+    /// The batch's sequence number in the proposer's stream.
     pub sequence: u64,
 }
 
 impl Machine {
-    /// Index of the last entry that was applied since the state was loaded; 0 before the first.
+    /// Returns the index of the last entry applied since the state was loaded; 0 before the first.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index
@@ -32,7 +32,8 @@ impl Machine {
         Response::Done
     }
 
-    /// Whether the replicas are to be compared as they are now. Says so once.
+    /// Returns whether a replica comparison was requested at the current state, and clears the
+    /// request.
     pub fn take_comparison(&mut self) -> bool {
         std::mem::take(&mut self.is_compared)
     }

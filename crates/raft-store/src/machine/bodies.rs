@@ -1,15 +1,15 @@
-//! PURE. Message bodies: stored once whatever the fan-out, counted, and in memory only as long as
-//! memory allows.
+//! PURE. Message bodies: stored once regardless of fan-out, reference-counted, and evicted from
+//! memory when necessary.
 //!
-//! Of each body the shard knows its references and what a session must know ([`BodyRef`]). Its
-//! content is written to the tables once and may then be dropped from memory: whoever needs it
-//! reads it from there. **Nothing that is replicated depends on whether a content is in memory**:
-//! not an answer, not a record, not the digest; only an effect may carry a name instead.
+//! For each body, the shard keeps a reference count and the metadata that sessions need
+//! ([`BodyRef`]). The content is written to the tables once, and may then be evicted and read back
+//! on demand. **No replicated state depends on whether content is in memory**: responses, records
+//! and the digest are unaffected. Only an effect may carry a reference instead of the content.
 //!
 //! Invariants:
-//! - Ids grow, so the bodies that the tables do not have yet are exactly those from `saved_below`
-//!   on: what comes and goes between two saves is never looked at by one.
-//! - A body from `saved_below` on has its content; below `resident_from` none has.
+//! - Ids increase, so the unsaved bodies are exactly those from `saved_below` on. A body created
+//!   and released between two saves is never written.
+//! - Every body from `saved_below` on has its content in memory; none below `resident_from` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,27 +20,27 @@ use session::{Body, BodyRef, StoredMessage};
 use super::Machine;
 use crate::model::state::{StateKey, StateRecord};
 
-/// What a content costs in memory besides `Message::size`: the counted structs and allocations.
+/// Memory overhead of a resident body beyond `Message::size`: structs and allocations.
 const OVERHEAD_BYTES: u64 = 256;
 
 /// All bodies of a shard.
 #[derive(Debug)]
 pub(super) struct Bodies {
     known: BTreeMap<u64, KnownBody>,
-    /// The id that the next body gets.
+    /// The id for the next body.
     pub(super) next: u64,
-    /// The tables have every body below, or know that it is gone.
+    /// Every body with a lower id has been saved or deleted.
     saved_below: u64,
-    /// Every content below is on disk only.
+    /// The content of every body with a lower id is on disk only.
     resident_from: u64,
     resident_bytes: u64,
-    /// How many expire at some time. Derived from `known`.
+    /// Number of bodies with an expiry time. Derived from `known`.
     expiring: usize,
-    /// Saved bodies whose references changed.
+    /// Saved bodies whose reference count changed.
     changed: BTreeSet<u64>,
 }
 
-/// What is kept in memory of one message body.
+/// The in-memory state of one message body.
 #[derive(Debug)]
 pub(super) struct KnownBody {
     content: Option<Arc<StoredMessage>>,
@@ -51,20 +51,20 @@ pub(super) struct KnownBody {
     pub(super) retain: bool,
 }
 
-/// A body that a command brings: kept if something takes it.
+/// A body created by a command. It is kept only if a delivery or outbox item refers to it.
 pub(super) struct NewBody {
     pub(super) stored: Arc<StoredMessage>,
     pub(super) reference: BodyRef,
 }
 
-/// Where the content of a body is.
+/// The location of a body's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BodyLookup {
     /// The content is in memory.
     Here(Arc<StoredMessage>),
     /// In the tables, under [`crate::model::encoding::body_key`].
     Stored,
-    /// Nothing refers to it any more.
+    /// The body has no references left and was deleted.
     Gone,
 }
 
@@ -83,7 +83,7 @@ impl KnownBody {
 }
 
 impl Bodies {
-    /// None yet; the first one gets the id `next`.
+    /// Creates an empty set whose first body gets the id `next`.
     pub(super) fn starting_at(next: u64) -> Self {
         Self {
             known: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl Bodies {
         }
     }
 
-    /// Gives a message its id, with a first reference: that of the command which brought it.
+    /// Assigns an id to a message, with one reference held by the current command.
     fn begin(
         &mut self,
         message: &Message,
@@ -105,7 +105,7 @@ impl Bodies {
     ) -> NewBody {
         let id = self.next;
         self.next = id.saturating_add(1);
-        // Detached, so that a queued message does not pin the whole entry it came in.
+        // Copied, so that a queued message does not keep its whole entry alive.
         let stored = Arc::new(StoredMessage {
             id,
             message: message.detached(),
@@ -126,15 +126,15 @@ impl Bodies {
         NewBody { stored, reference }
     }
 
-    /// One more refers to it.
+    /// Adds a reference to a body.
     pub(super) fn retain(&mut self, id: u64) {
         if let Some(body) = self.known.get_mut(&id) {
             body.references = body.references.saturating_add(1);
-            self.note_change(id);
+            self.mark_changed(id);
         }
     }
 
-    /// One less refers to it; with the last one it goes.
+    /// Removes a reference, and deletes the body if it was the last.
     pub(super) fn release(&mut self, id: u64) {
         let Some(body) = self.known.get_mut(&id) else {
             return;
@@ -143,10 +143,10 @@ impl Bodies {
         if body.references == 0 {
             self.remove(id);
         }
-        self.note_change(id);
+        self.mark_changed(id);
     }
 
-    fn note_change(&mut self, id: u64) {
+    fn mark_changed(&mut self, id: u64) {
         if id < self.saved_below {
             self.changed.insert(id);
         }
@@ -169,7 +169,7 @@ impl Bodies {
         }
     }
 
-    /// Whether any of them expires at some time.
+    /// Returns whether any body has an expiry time.
     pub(super) fn has_expiring(&self) -> bool {
         self.expiring > 0
     }
@@ -193,7 +193,7 @@ impl Bodies {
         }
     }
 
-    /// The topic of a message whose content is in memory.
+    /// Returns the topic of a message whose content is in memory.
     pub(super) fn topic(&self, id: u64) -> Option<TopicName> {
         let content = self.known.get(&id)?.content.as_ref()?;
         Some(content.message.topic.clone())
@@ -213,7 +213,7 @@ impl Bodies {
         })
     }
 
-    /// `None`: there is no such body, or its content is on disk only.
+    /// Returns the content record; `None` if the body does not exist or is on disk only.
     pub(super) fn content_record(&self, id: u64) -> Option<StateRecord> {
         let stored = self.known.get(&id)?.content.as_ref()?;
         Some(StateRecord::Body {
@@ -223,8 +223,8 @@ impl Bodies {
         })
     }
 
-    /// The keys whose stored values are out of date; from now on they are not. A content is among
-    /// them when it is new, and when it is gone.
+    /// Returns the keys whose stored values are out of date, and marks them as saved. A content key
+    /// is included when its body is new or deleted.
     pub(super) fn take_changes(&mut self) -> Vec<StateKey> {
         let mut keys = Vec::new();
         for id in std::mem::take(&mut self.changed) {
@@ -241,7 +241,7 @@ impl Bodies {
         keys
     }
 
-    /// Takes back what the tables say; the content stays there. In the order of ids.
+    /// Restores a body's metadata, leaving its content on disk. Call in id order.
     pub(super) fn restore(&mut self, id: u64, body: KnownBody) {
         self.insert(id, body);
     }
@@ -264,7 +264,7 @@ impl Bodies {
 }
 
 impl KnownBody {
-    /// As the tables say, without content.
+    /// Creates a body from its stored metadata, without content.
     pub(super) fn stored(
         references: u64,
         size_bytes: u32,
@@ -284,7 +284,7 @@ impl KnownBody {
 }
 
 impl Machine {
-    /// Where the content of a body is.
+    /// Looks up the content of a body.
     #[must_use]
     pub fn body(&self, id: u64) -> BodyLookup {
         match self.bodies.get(id) {
@@ -296,22 +296,21 @@ impl Machine {
         }
     }
 
-    /// Drops contents from memory, oldest first, until at most this many bytes are left or only
-    /// such that [`take_changes`](Self::take_changes) has not handed out. Call it only when
-    /// everything that was handed out has been written. Changes nothing that is replicated.
-    /// O(dropped).
+    /// Evicts saved contents, oldest first, until at most `resident_bytes_max` bytes remain.
+    /// Contents that [`take_changes`](Self::take_changes) has not returned yet are kept. Call only
+    /// after all returned changes have been written. Changes no replicated state. O(evicted).
     pub fn evict(&mut self, resident_bytes_max: u64) {
         self.bodies.evict(resident_bytes_max);
     }
 
-    /// Bytes of message contents in memory; without retained messages and wills.
+    /// Returns the bytes of message contents in memory, excluding retained messages and wills.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
         self.bodies.resident_bytes
     }
 
-    /// Gives a message its id; `finish_body` must follow, and forgets it again when nothing took
-    /// it.
+    /// Assigns an id to a message. Must be followed by `finish_body`, which deletes the body if
+    /// nothing refers to it.
     pub(super) fn begin_body(
         &mut self,
         message: &Message,
@@ -325,13 +324,13 @@ impl Machine {
         self.bodies.release(body.reference.id);
     }
 
-    /// When a message that is accepted now expires [MQTT-3.3.2-5].
+    /// Returns the expiry time of a message that is accepted now [MQTT-3.3.2-5].
     pub(super) fn expiry_of(&self, message: &Message) -> Option<Timestamp> {
         let interval_s = message.properties.message_expiry_interval?;
         self.expiry_in(Some(u64::from(interval_s).saturating_mul(1000)))
     }
 
-    /// When something expires that has this much left.
+    /// Converts a remaining lifetime to an expiry time.
     pub(super) fn expiry_in(&self, left_ms: Option<u64>) -> Option<Timestamp> {
         let at = self.time.as_millis().saturating_add(left_ms?);
         Some(Timestamp::from_millis(at))

@@ -1,5 +1,5 @@
-//! PURE. What a node does when an installed snapshot replaces its replica: the effects of the
-//! entries in between were never handed out here.
+//! PURE. Catching up after an installed snapshot replaces a replica. The node never saw the effects
+//! of the skipped entries, so they are derived from the two states.
 
 use std::sync::Arc;
 
@@ -11,32 +11,31 @@ use crate::model::command::{CloseReason, Effect, OutboxTarget};
 use crate::model::ids::Holder;
 
 impl Machine {
-    /// Brings a node from the effects of `old` to those of this newer state of the same shard;
-    /// called once, before the first apply. In this order:
-    /// - the routes of this state, then off with those of `old`: the table misses none meanwhile;
-    /// - the nodes of the cluster, its settings, then incarnations that began or ended;
-    /// - `Close` for connections that this state does not have any more;
-    /// - `Resumed` for those that `old` did not have, as if everything in flight had been sent
-    ///   before;
-    /// - `Resync` for those of hosted sessions that both have;
-    /// - `FencesOver` where that may have been missed;
-    /// - `LiveOutbox` for everything that waits for nodes. A node passes by the numbers that it
-    ///   has.
+    /// Returns the effects that bring a node from `old` to this newer state of the same shard. Call
+    /// once, before the first apply. The effects are, in order:
+    /// - this state's routes, then the removal of `old`'s, so that no route is ever missing;
+    /// - the members, the settings, then incarnations that started or ended;
+    /// - `Close` for connections that this state no longer has;
+    /// - `Resumed` for connections that `old` did not have, treating everything in flight as
+    ///   already sent;
+    /// - `Resync` for connections of hosted sessions that both states have;
+    /// - `FencesOver` where it may have been missed;
+    /// - `LiveOutbox` for every item waiting for a node. Nodes skip numbers that they already have.
     ///
-    /// What was `Dropped` meanwhile was counted by those who applied it.
+    /// Skipped `Dropped` effects were counted by the replicas that applied them.
     pub fn catch_up(&mut self, old: &Self) -> Vec<Effect> {
         self.boot_effects = Vec::new();
         let mut effects = self.all_routes(Change::Added);
-        // A state that was loaded and has applied nothing has not handed its routes out.
+        // A loaded state that has applied nothing has not emitted its routes yet.
         if old.boot_effects.is_empty() {
             effects.extend(old.all_routes(Change::Removed));
         }
         effects.extend(self.members_effect());
-        // Not only when they differ: `old` may have been loaded and never have handed its own out.
+        // Emitted even if equal: `old` may have been loaded without ever emitting its settings.
         if !(self.settings().is_empty() && old.settings().is_empty()) {
             effects.push(Effect::Settings(Arc::clone(self.settings())));
         }
-        self.catch_up_lives(old, &mut effects);
+        self.catch_up_incarnations(old, &mut effects);
         for (client_id, before) in &old.sessions {
             if let Some(holder) = before.holder
                 && self.holder(client_id) != Some(holder)
@@ -53,7 +52,7 @@ impl Machine {
         effects
     }
 
-    fn catch_up_lives(&self, old: &Self, effects: &mut Vec<Effect>) {
+    fn catch_up_incarnations(&self, old: &Self, effects: &mut Vec<Effect>) {
         for (&node, record) in &self.nodes {
             let incarnation = record.incarnation;
             let before = old.nodes.get(&node);

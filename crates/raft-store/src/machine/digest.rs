@@ -6,9 +6,9 @@ use crate::machine::Machine;
 use crate::model::encoding::{encode_key, encode_record};
 
 impl Machine {
-    /// Hash of the state, to compare replicas: equal states give equal digests, live or replayed,
-    /// whatever is in memory. The contents of bodies are left out: they never change, and the
-    /// tables check them themselves. O(state).
+    /// Hashes the state to compare replicas. Equal states have equal digests, whether live or
+    /// replayed and regardless of what is in memory. Body contents are excluded: they never change,
+    /// and the tables verify them. O(state).
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hasher = Xxh3::new();

@@ -1,10 +1,10 @@
-//! PURE. Messages on their way from shard to shard and to nodes: into this shard's outbox, out of
-//! it, and out of the outboxes of others.
+//! PURE. Forwarding of messages to other shards and nodes: adding and removing items in this
+//! shard's outbox, and taking items from the outboxes of other shards.
 //!
-//! A shared item (one with a `share`) is for a single member. It leaves a shard's lane when that
-//! shard took it or refused it for lack of a member, and a node's lane when the node claimed it or
-//! its incarnation ended. What was not taken waits among the unplaced until the leader finds
-//! another place.
+//! A shared item (one with a `share`) is for a single member. It leaves a shard's queue when that
+//! shard takes it, or refuses it for lack of a member. It leaves a node's queue when the node
+//! claims it or its incarnation ends. Items that were not taken wait in the unplaced queue until
+//! the leader finds a new target.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::model::state::{StateKey, StateRecord};
 pub(super) struct TakenFrom {
     /// Number of the last item.
     pub(super) upto: u64,
-    /// Items that were refused and that the source has not settled: offered again, they are refused
-    /// again, or they would reach two members.
+    /// Refused items that the source has not settled. If resent they are refused again; otherwise
+    /// they could reach two members.
     pub(super) refused: BTreeSet<u64>,
 }
 
@@ -42,7 +42,7 @@ impl TakenFrom {
     }
 }
 
-/// The caller counts its reference to the body.
+/// Creates an outbox item. The caller must count its reference to the body.
 fn new_item(publisher: &ClientId, body: &NewBody, share: Option<Arc<TopicFilter>>) -> Item {
     Item {
         publisher: publisher.clone(),
@@ -53,8 +53,8 @@ fn new_item(publisher: &ClientId, body: &NewBody, share: Option<Arc<TopicFilter>
 }
 
 impl Machine {
-    /// Records the packet id and hands the message on, in one step: a crash between the two can
-    /// neither lose nor repeat it [MQTT-4.3.3-8, -10].
+    /// Records the packet id and forwards the message atomically, so that a crash can neither lose
+    /// nor duplicate it [MQTT-4.3.3-8, -10].
     pub(super) fn receive_exactly_once(
         &mut self,
         received: ReceiveExactlyOnce,
@@ -80,11 +80,11 @@ impl Machine {
             _ => return Response::ReceiveMaximumExceeded,
         }
         self.changes.insert(StateKey::Inbound(client_id.clone()));
-        self.hand_on(&client_id, &message, retained_version, targets, effects);
+        self.forward(&client_id, &message, retained_version, targets, effects);
         Response::Received { first: true }
     }
 
-    /// PUBREL: the id is free for a new message.
+    /// Handles PUBREL, which frees the packet id for a new message.
     pub(super) fn release(
         &mut self,
         client_id: &ClientId,
@@ -108,9 +108,9 @@ impl Machine {
         }
     }
 
-    /// A message that this shard accepted: to its own sessions at once, to everyone else through
-    /// the outbox.
-    pub(super) fn hand_on(
+    /// Forwards a message that this shard accepted: directly to its own sessions, and through the
+    /// outbox to all other targets.
+    pub(super) fn forward(
         &mut self,
         publisher: &ClientId,
         message: &Message,
@@ -128,21 +128,22 @@ impl Machine {
             }
         }
         for (node, incarnation) in targets.nodes {
-            // An incarnation that is over has no transient session any more.
+            // An incarnation that has ended has no transient sessions.
             if !self.is_incarnation_over(node, incarnation) {
                 let target = OutboxTarget::Node(node, incarnation);
                 let number = self.put_into_outbox(target, publisher, &body);
-                self.show_to_node(target, number, effects);
+                self.notify_node(target, number, effects);
             }
         }
         for (filter, target) in targets.shared {
-            self.hand_on_shared(publisher, &body, filter, target, effects);
+            self.forward_shared(publisher, &body, filter, target, effects);
         }
         self.finish_body(&body);
     }
 
-    /// To one member of a shared subscription, where the publishing node found one.
-    fn hand_on_shared(
+    /// Forwards a message to one member of a shared subscription, at the target that the publishing
+    /// node chose.
+    fn forward_shared(
         &mut self,
         publisher: &ClientId,
         body: &NewBody,
@@ -177,7 +178,7 @@ impl Machine {
             None => self.unplace(item, effects),
             Some(target) => {
                 let number = self.put_item(target, item);
-                self.show_to_node(target, number, effects);
+                self.notify_node(target, number, effects);
             }
         }
     }
@@ -192,7 +193,7 @@ impl Machine {
         self.put_item(target, new_item(publisher, body, None))
     }
 
-    /// The item's reference to its body comes along.
+    /// Adds an item to the outbox, which takes over its reference to the body.
     fn put_item(&mut self, target: OutboxTarget, item: Item) -> u64 {
         let number = self.outbox.push(target, item);
         self.changes.insert(StateKey::Outbox(target));
@@ -200,14 +201,14 @@ impl Machine {
         number
     }
 
-    /// The item's reference to its body comes along.
+    /// Removes an item from the outbox. The caller takes over its reference to the body.
     fn take_item(&mut self, target: OutboxTarget, number: u64) -> Option<Item> {
         let item = self.outbox.take(target, number)?;
         self.item_left(target, number, self.outbox.unsaved_from(target));
         Some(item)
     }
 
-    /// What the tables never had needs no write.
+    /// Marks a removed item for deletion from the tables, unless it was never saved.
     fn item_left(&mut self, target: OutboxTarget, number: u64, unsaved_from: u64) {
         let key = StateKey::OutboxItem(target, number);
         if number >= unsaved_from {
@@ -217,9 +218,9 @@ impl Machine {
         }
     }
 
-    /// A node takes its items as its own replica applies them; an item stays until the node says
-    /// so.
-    fn show_to_node(&self, target: OutboxTarget, number: u64, effects: &mut Vec<Effect>) {
+    /// Emits `LiveOutbox` if the target is a node. The node takes the item when its own replica
+    /// applies the entry; the item remains until the node confirms it.
+    fn notify_node(&self, target: OutboxTarget, number: u64, effects: &mut Vec<Effect>) {
         let OutboxTarget::Node(node, incarnation) = target else {
             return;
         };
@@ -234,8 +235,8 @@ impl Machine {
         }
     }
 
-    /// A session ended without having got this shared message: someone else must (section 4.8.2).
-    /// The delivery's reference to its body comes along.
+    /// Reassigns a shared message whose session ended before receiving it (section 4.8.2). The new
+    /// item takes over the delivery's reference to the body.
     pub(super) fn reassign(&mut self, member: &ClientId, delivery: Delivery) {
         let item = Item {
             publisher: member.clone(),
@@ -246,7 +247,7 @@ impl Machine {
         self.put_item(OutboxTarget::Unplaced, item);
     }
 
-    /// Items of another shard's outbox: each is taken once, in order, or refused once.
+    /// Takes items from another shard's outbox. Each is taken or refused exactly once, in order.
     pub(super) fn take_outbox(&mut self, take: TakeOutbox, effects: &mut Vec<Effect>) -> Response {
         let TakeOutbox {
             source,
@@ -270,8 +271,8 @@ impl Machine {
             }
             next = next.saturating_add(1);
         }
-        // Also those of earlier batches: `Taken` is cumulative, and the one that named them may be
-        // lost.
+        // Include refusals from earlier batches: `Taken` is cumulative, and the one that listed
+        // them may have been lost.
         let refused = taken.refused.iter().copied().collect();
         if taken.upto > 0 {
             self.taken.insert(source, taken);
@@ -280,7 +281,7 @@ impl Machine {
         Response::TookOutbox { refused }
     }
 
-    /// False: it is for a member of a shared subscription that has none here.
+    /// Delivers one item. Returns false if its shared subscription has no member in this shard.
     fn take_outbox_item(&mut self, item: OutboxItem, effects: &mut Vec<Effect>) -> bool {
         let expires_at = self.expiry_in(item.expires_in_ms);
         let (message, version) = (&item.body.message, item.body.retained_version);
@@ -307,7 +308,7 @@ impl Machine {
         taken
     }
 
-    /// A target has taken its items up to a number, and refused some shared ones.
+    /// Records that a target has taken its items up to `upto`, except the refused shared ones.
     pub(super) fn outbox_taken(
         &mut self,
         target: OutboxTarget,
@@ -315,7 +316,7 @@ impl Machine {
         refused: &[u64],
         effects: &mut Vec<Effect>,
     ) -> Response {
-        // A shard's lane must not get gaps: its items travel without their numbers.
+        // A shard's queue must not have gaps, because its items are sent without their numbers.
         let movable_upto = match target {
             OutboxTarget::Shard(_) => upto,
             OutboxTarget::Node(..) => u64::MAX,
@@ -339,7 +340,7 @@ impl Machine {
         Response::Done
     }
 
-    /// The node owns the item from now on: nobody else gets it, also if the node dies.
+    /// Transfers a shared item to its node. No other target receives it, even if the node fails.
     pub(super) fn claim(&mut self, target: OutboxTarget, number: u64) -> Response {
         let item = self.outbox.item(target, number);
         let is_shared = item.is_some_and(|item| item.share.is_some());
@@ -351,7 +352,7 @@ impl Machine {
         Response::Claimed { claimed }
     }
 
-    /// An item without a place gets one. It stays where it is if the place is no good.
+    /// Assigns a target to an unplaced item. The item stays unplaced if the target is unusable.
     pub(super) fn place(
         &mut self,
         number: u64,
@@ -394,13 +395,13 @@ impl Machine {
             None => self.bodies.release(item.body),
             Some(target) => {
                 let number = self.put_item(target, item);
-                self.show_to_node(target, number, effects);
+                self.notify_node(target, number, effects);
             }
         }
         true
     }
 
-    /// To a member in this shard; the content of the body is not needed.
+    /// Delivers an item to a member in this shard, without needing the body's content.
     fn deliver_item(&mut self, item: &Item, effects: &mut Vec<Effect>) -> bool {
         let (Some(share), Some(body)) = (&item.share, self.bodies.get(item.body)) else {
             return false;
@@ -410,13 +411,14 @@ impl Machine {
             body: body.reference(item.body),
             qos: body.qos,
             retain: body.retain,
-            // Its topic may be on disk only, and not on every replica alike.
+            // The topic may be in memory on some replicas and only on disk on others.
             affinity: None,
         };
         self.deliver_shared_or_drop(&copy, effects)
     }
 
-    /// An incarnation of a node is over: its sessions are gone, but shared items are for anybody.
+    /// Removes the outbox queue of an ended incarnation. Its sessions are gone, but its shared
+    /// items can still go to other members.
     pub(super) fn end_outbox_target(&mut self, target: OutboxTarget, effects: &mut Vec<Effect>) {
         let unsaved_from = self.outbox.unsaved_from(target);
         for (number, item) in self.outbox.remove(target) {
@@ -430,8 +432,8 @@ impl Machine {
         self.changes.insert(StateKey::Outbox(target));
     }
 
-    /// A shared item whose place was no good. At QoS 0 it gets no other: the durable plane takes
-    /// none of that kind, and nobody waits for it.
+    /// Moves a shared item with an unusable target to the unplaced queue. A QoS 0 item is dropped
+    /// instead: the durable plane does not carry QoS 0, and no publisher waits for it.
     fn unplace(&mut self, item: Item, effects: &mut Vec<Effect>) {
         let qos = self.bodies.get(item.body).map(|body| body.qos);
         if qos == Some(Qos::AtMostOnce) {
@@ -443,7 +445,7 @@ impl Machine {
         }
     }
 
-    /// Items of one outbox target after a number, at most `max_items` and about `max_bytes`.
+    /// Returns a target's items after number `after`: at most `max_items`, and about `max_bytes`.
     #[must_use]
     pub fn outbox_items(
         &self,
@@ -468,20 +470,20 @@ impl Machine {
         })
     }
 
-    /// What became of every item of a target up to this number is recorded; what `TakeOutbox` tells
-    /// that target.
+    /// Returns the number up to which the outcome of every item of a target is recorded.
+    /// `TakeOutbox` reports it to that target.
     #[must_use]
     pub fn outbox_settled(&self, target: OutboxTarget) -> u64 {
         self.outbox.settled(target)
     }
 
-    /// Targets that have items waiting.
+    /// Returns the targets that have items waiting.
     #[must_use]
     pub fn outbox_targets(&self) -> Vec<OutboxTarget> {
         self.outbox.waiting_targets()
     }
 
-    /// Bytes waiting in the outbox.
+    /// Returns the bytes waiting in the outbox.
     #[must_use]
     pub fn outbox_bytes(&self) -> u64 {
         self.outbox.bytes()

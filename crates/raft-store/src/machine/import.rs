@@ -1,5 +1,5 @@
-//! PURE. A session that comes from another broker. Within one command it is opened, subscribes and is
-//! left, as its client would do it; then its queue is filled.
+//! PURE. Import of a session from another broker. One command connects, subscribes and disconnects
+//! as the client would, and then fills the queue.
 
 use codec::Qos;
 use session::{Body, Delivery};
@@ -10,8 +10,8 @@ use crate::model::command::{
 };
 use crate::model::ids::{ConnectionId, Holder, Incarnation, NodeId};
 
-/// Holds the session while it is made. No node has the number 0, so none acts on its effects.
-const NOBODY: Holder = Holder {
+/// Placeholder holder during the import. No node has id 0, so no node executes its effects.
+const PLACEHOLDER_HOLDER: Holder = Holder {
     node: NodeId(0),
     incarnation: Incarnation(0),
     connection: ConnectionId(0),
@@ -29,7 +29,7 @@ impl Machine {
         }
         let connect = Connect {
             client_id: client_id.clone(),
-            holder: NOBODY,
+            holder: PLACEHOLDER_HOLDER,
             clean_start: true,
             session_expiry_interval_s: import.session_expiry_interval_s,
             receive_maximum: 1,

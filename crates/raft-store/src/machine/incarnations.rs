@@ -1,4 +1,4 @@
-//! PURE. Incarnations of nodes: what begins and ends with them, and the fences between connections.
+//! PURE. The start and end of node incarnations, and the fences between connections.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ impl NodeRecord {
 }
 
 impl Machine {
-    /// Begins the incarnation that is named after this entry. A process whose log was replaced must
-    /// not end the incarnation of its successor.
+    /// Starts the incarnation numbered with this entry's index. A process whose replica was
+    /// replaced must not end the incarnation of its successor.
     pub(super) fn node_up(
         &mut self,
         node: NodeId,
@@ -33,14 +33,14 @@ impl Machine {
         if !self.members.may_serve(node) || (is_replaced && self.checks_replicas()) {
             return Response::Refused(Refusal::OtherMembers);
         }
-        // An entry may hold the same proposal twice; the second changes nothing.
+        // An entry may contain the same proposal twice; the second changes nothing.
         let incarnation = Incarnation(self.index);
         self.begin_incarnation(node, incarnation, effects);
         Response::NodeUp { incarnation }
     }
 
-    /// A newer incarnation of a node: every earlier one is over. The same again (a repeat within
-    /// one entry) changes nothing.
+    /// Starts a newer incarnation of a node and ends all earlier ones. A duplicate within one entry
+    /// changes nothing.
     pub(super) fn begin_incarnation(
         &mut self,
         node: NodeId,
@@ -51,7 +51,7 @@ impl Machine {
         if known.is_some_and(|known| known >= incarnation) {
             return;
         }
-        // Also incarnations that this shard knows only as targets of its outbox.
+        // This includes incarnations that this shard knows only as outbox targets.
         let earlier = Incarnation(incarnation.0.saturating_sub(1));
         self.end_incarnations(node, earlier, effects);
         if let Some(incarnation) = known {
@@ -68,7 +68,7 @@ impl Machine {
         effects.push(Effect::NodeUp { node, incarnation });
     }
 
-    /// Declares one incarnation over, and with it all earlier ones; never a later one.
+    /// Ends one incarnation and all earlier ones, but never a later one.
     pub(super) fn declare_down(
         &mut self,
         node: NodeId,
@@ -92,15 +92,15 @@ impl Machine {
         effects.push(Effect::NodeDown { node, incarnation });
     }
 
-    /// Nothing that is sent to this incarnation is taken any more.
+    /// Returns whether an incarnation has ended and accepts no more messages.
     pub(super) fn is_incarnation_over(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.nodes.get(&node).is_some_and(|known| {
             known.incarnation > incarnation || (known.incarnation == incarnation && known.down)
         })
     }
 
-    /// Records every connection of these incarnations closed, and forgets what only they could
-    /// take.
+    /// Records every connection of these incarnations as closed, and drops the outbox items that
+    /// only they could take.
     fn end_incarnations(&mut self, node: NodeId, upto: Incarnation, effects: &mut Vec<Effect>) {
         let held: Vec<ClientId> = self
             .held
@@ -116,7 +116,7 @@ impl Machine {
         }
     }
 
-    /// One client's connections on ended incarnations of a node.
+    /// Closes one client's connections on the ended incarnations of a node.
     fn end_connections(
         &mut self,
         client_id: &ClientId,
@@ -179,7 +179,8 @@ impl Machine {
         Response::Done
     }
 
-    /// A publish from this connection must change nothing any more.
+    /// Returns whether this connection is fenced or replaced, so that its publishes must be
+    /// refused.
     pub(super) fn is_stale_publisher(&self, client_id: &ClientId, epoch: Epoch) -> bool {
         let fenced = self
             .fences

@@ -1,10 +1,11 @@
-//! PURE. The nodes of the cluster, and which log of each takes part.
+//! PURE. The cluster's members, and the current replica of each.
 //!
-//! Without a table the members are those that the nodes are configured with. The first change of
-//! them makes one; from then on it counts, and the configuration only says where to ask.
+//! Initially the members are those in the nodes' configuration. The first membership change creates
+//! the member table. From then on the table is authoritative, and the configuration only lists the
+//! peers to contact.
 //!
-//! A node whose disk was emptied has forgotten what it voted for and what it acknowledged. It comes
-//! back with another log, and the old one never counts again.
+//! A node whose disk was wiped has lost its votes and acknowledgments. It rejoins with a new
+//! replica, and the old one never counts again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,24 +16,24 @@ use crate::model::ids::{NodeId, ReplicaId};
 use crate::model::member_table::{Member, MemberTable};
 use crate::model::state::{StateKey, StateRecord};
 
-/// A log that a node has instead of its first.
+/// A replica that has replaced a node's original one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaterReplica {
-    /// Id of the log that takes part now.
+    /// The node's current replica id.
     pub replica: ReplicaId,
-    /// Since when, in seconds since 1970.
+    /// Unix time at which it became current, in seconds.
     pub unix_s: u64,
 }
 
 impl Machine {
-    /// The nodes of the cluster; an empty table as long as they are those of the configuration.
+    /// Returns the member table, which is empty while the members are those of the configuration.
     #[must_use]
     pub fn members(&self) -> &Arc<MemberTable> {
         &self.members
     }
 
-    /// Replaces the table of members. The logs of nodes that it does not name any more never count
-    /// again, also when such a node comes back.
+    /// Replaces the member table. The replicas of removed nodes never count again, even if such a
+    /// node returns.
     pub(super) fn set_members(&mut self, set: SetMembers, effects: &mut Vec<Effect>) -> Response {
         let SetMembers {
             after,
@@ -48,7 +49,7 @@ impl Machine {
         Response::Done
     }
 
-    /// `gone`: nodes whose logs are never to count again.
+    /// Installs a new member table, and permanently retires the replicas of the nodes in `gone`.
     pub(super) fn replace_members(
         &mut self,
         members: BTreeMap<NodeId, Member>,
@@ -61,11 +62,11 @@ impl Machine {
             let earlier = self
                 .later_replica(*node)
                 .map_or(0, |earlier| earlier.unix_s);
-            let nobody = LaterReplica {
+            let tombstone = LaterReplica {
                 replica: ReplicaId::nobody(*node, change),
                 unix_s: unix_s.max(earlier.saturating_add(1)),
             };
-            self.replicas.insert(*node, nobody);
+            self.replicas.insert(*node, tombstone);
             self.changes.insert(StateKey::Replica(*node));
         }
         self.members = Arc::new(MemberTable {
@@ -76,13 +77,13 @@ impl Machine {
         effects.extend(self.members_effect());
     }
 
-    /// Whether a node that was added has come with a log of its own.
+    /// Returns whether an added node has joined with its own replica.
     pub(crate) fn has_log(&self, node: NodeId) -> bool {
         let later = self.later_replica(node);
         later.is_some_and(|later| !later.replica.is_nobody())
     }
 
-    /// `None` as long as there is no table.
+    /// Returns the `Members` effect; `None` until the member table exists.
     pub(super) fn members_effect(&self) -> Option<Effect> {
         (self.members.change > 0).then(|| Effect::Members(Arc::clone(&self.members)))
     }
@@ -91,7 +92,7 @@ impl Machine {
         (self.members.change > 0).then(|| StateRecord::Members(Arc::clone(&self.members)))
     }
 
-    /// The log with which a node takes part.
+    /// Returns the current replica id of a node.
     #[must_use]
     pub fn replica_of(&self, node: NodeId) -> ReplicaId {
         match self.later_replica(node) {
@@ -100,22 +101,22 @@ impl Machine {
         }
     }
 
-    /// The log that a node has, and since when, if it is not its first.
+    /// Returns a node's replacement replica; `None` if it still has its original one.
     #[must_use]
     pub fn later_replica(&self, node: NodeId) -> Option<LaterReplica> {
         self.replicas.get(&node).copied()
     }
 
-    /// Nodes that have another log than their first one, or none any more.
+    /// Returns the nodes whose original replica was replaced or removed.
     pub fn later_replicas(&self) -> impl Iterator<Item = (NodeId, LaterReplica)> + '_ {
         self.replicas.iter().map(|(node, later)| (*node, *later))
     }
 
-    /// Takes a node's new log in place of the one that it had. Nothing changes while the node still
-    /// serves with that one, nor for a node that has another by now.
+    /// Replaces a node's replica. Does nothing while the node still serves with the old replica, or
+    /// if that replica has already been replaced.
     pub(super) fn admit_replica(&mut self, instead_of: ReplicaId, later: LaterReplica) -> Response {
         let node = instead_of.node();
-        // Clocks differ and jump; which log is the newest must still show.
+        // Clocks can differ and jump, but the newest replica must have the latest timestamp.
         let earlier = self.later_replica(node).map_or(0, |earlier| earlier.unix_s);
         let later = LaterReplica {
             unix_s: later.unix_s.max(earlier.saturating_add(1)),
@@ -135,7 +136,7 @@ impl Machine {
         Some(StateRecord::Replica { replica, unix_s })
     }
 
-    /// Keys of what the cluster has agreed on.
+    /// Returns the keys of the cluster-wide state: version, replicas, members and settings.
     pub(super) fn cluster_keys(&self) -> impl Iterator<Item = StateKey> + '_ {
         let version = self.version_record().map(|_| StateKey::ClusterVersion);
         let replicas = self.replicas.keys().map(|node| StateKey::Replica(*node));

@@ -1,10 +1,10 @@
-//! PURE. Keeps a client's QoS 2 messages in order when it changes between a persistent and a transient
-//! session (G4).
+//! PURE. Keeps a client's QoS 2 messages in order when it changes between a persistent and a
+//! transient session (G4).
 //!
 //! A persistent publisher's QoS 2 messages pass through the outbox of its shard; a transient
-//! publisher's go directly to their targets. Each route is first in, first out, but one can overtake
-//! the other. These queries tell a new connection what is still in flight on the other route. They
-//! change no state, so replicas need not agree on them.
+//! publisher's go directly to their targets. Each route is first in, first out, but one can
+//! overtake the other. These queries report to a new connection what is still in flight on the
+//! other route. They change no state, so replicas need not agree on them.
 
 use codec::ClientId;
 
@@ -13,18 +13,18 @@ use super::outbox::Item;
 use crate::model::command::OutboxTarget;
 use crate::model::ids::{Epoch, Incarnation, NodeId};
 
-/// Outbox items that are searched per target. Any older item is assumed to be the client's: a backlog
-/// must not make the search expensive.
+/// Outbox items that are searched per target. Any older item is assumed to be the client's: a
+/// backlog must not make the search expensive.
 const SEARCHED_ITEMS_MAX: usize = 4096;
 
-/// Outbox items that precede a connection's messages: at most one per target, which takes its items in
-/// order.
+/// Outbox items that precede a connection's messages: at most one per target, which takes its items
+/// in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutboxMarks(Box<[(OutboxTarget, u64)]>);
 
 impl Machine {
-    /// The newest outbox items of a publisher; `None` if its targets have taken all of them.
-    /// O(targets × 4096) at worst.
+    /// Returns the newest outbox items of a publisher; `None` if its targets have taken all of
+    /// them. O(targets × 4096) at worst.
     #[must_use]
     pub fn outbox_marks(&self, publisher: &ClientId) -> Option<OutboxMarks> {
         let marks = self.outbox.targets().filter_map(|(target, queue)| {
@@ -40,15 +40,15 @@ impl Machine {
         (!marks.is_empty()).then_some(OutboxMarks(marks))
     }
 
-    /// Whether all marked items have left the outbox.
+    /// Returns whether all marked items have left the outbox.
     #[must_use]
     pub fn has_forwarded(&self, marks: &OutboxMarks) -> bool {
         let mut marks = marks.0.iter();
         marks.all(|(target, number)| self.outbox.item(*target, *number).is_none())
     }
 
-    /// Whether an earlier connection of this client had a transient session and is not yet recorded
-    /// closed, so that its messages may still be in flight.
+    /// Returns whether an earlier connection of this client had a transient session and is not yet
+    /// recorded as closed, so that its messages may still be in flight.
     #[must_use]
     pub fn has_transient_former(&self, client_id: &ClientId) -> bool {
         self.sessions.get(client_id).is_some_and(|record| {
@@ -57,7 +57,7 @@ impl Machine {
         })
     }
 
-    /// No later connection of this client with a transient session is open.
+    /// Returns the newest open connection of this client that may have a transient session.
     pub(super) fn newest_transient_connection(&self, client_id: &ClientId) -> Option<Epoch> {
         let record = self.sessions.get(client_id)?;
         if record.holder.is_some() && record.session.is_none() {
@@ -66,7 +66,7 @@ impl Machine {
         record.newest_transient_former
     }
 
-    /// The incarnations in `live` that have ended according to this shard.
+    /// Returns the incarnations in `live` that have ended according to this shard.
     #[must_use]
     pub fn ended_among(&self, mut live: Vec<(NodeId, Incarnation)>) -> Vec<(NodeId, Incarnation)> {
         live.retain(|(node, incarnation)| self.is_incarnation_over(*node, *incarnation));

@@ -1,9 +1,9 @@
 //! PURE. A shard's outbox: messages that this shard accepted and other shards, nodes or a single
 //! member of a shared subscription must take.
 //!
-//! Items are numbered per target when they are put in, so every replica names them alike and each
-//! target takes each item once, whoever leads. A number is never given twice. Bodies are named, not
-//! held: an item that moves from one target to another takes its reference along.
+//! Items are numbered per target on insertion, so all replicas agree on the numbers and each target
+//! takes each item once, across leader changes. Numbers are never reused. Items refer to bodies by
+//! id, and keep their reference when they move to another target.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,34 +14,34 @@ use super::Machine;
 use crate::model::command::{Lane, OutboxTarget};
 use crate::model::ids::{Incarnation, NodeId, ShardId};
 
-/// All targets with what waits for them.
+/// The outbox queues of all targets.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
     targets: BTreeMap<OutboxTarget, TargetQueue>,
     bytes: u64,
-    /// How many items were put in for shards, since this replica was loaded.
+    /// Number of items added for shards since this replica was loaded.
     pushes: u64,
 }
 
-/// What waits for one target.
+/// The outbox queue of one target.
 #[derive(Clone, Debug)]
 pub(super) struct TargetQueue {
     pub(super) next_number: u64,
     pub(super) items: BTreeMap<u64, Item>,
-    /// Items from this number on are in no table: those that leave before the next save are not
-    /// worth a write.
+    /// Items from this number on are unsaved, so those removed before the next save are never
+    /// written.
     unsaved_from: u64,
 }
 
-/// One message that waits.
+/// A message waiting in the outbox.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     /// Client that published the message; its own No Local subscriptions do not get it.
     pub(super) publisher: ClientId,
-    /// Name of the body; the item holds one reference.
+    /// Id of the body. The item holds one reference.
     pub(super) body: u64,
     pub(super) size_bytes: u32,
-    /// The shared subscription of which one member must get it.
+    /// The shared subscription to deliver to one member of.
     pub(super) share: Option<Arc<TopicFilter>>,
 }
 
@@ -56,13 +56,13 @@ impl Default for TargetQueue {
 }
 
 impl Machine {
-    /// Changes with each item that is put into the outbox for a shard.
+    /// Returns a counter that changes whenever an item is added for a shard.
     #[must_use]
     pub fn outbox_pushes(&self) -> u64 {
         self.outbox.pushes
     }
 
-    /// Each shard for which something may wait here, with the number of its newest item.
+    /// Returns each shard that has items waiting here, with the number of its newest item.
     #[must_use]
     pub fn outbox_ends(&self) -> Vec<(ShardId, u64)> {
         let waiting = self.outbox.targets.iter();
@@ -74,7 +74,7 @@ impl Machine {
         .collect()
     }
 
-    /// The outboxes between this shard and another one, for the other one to go on with.
+    /// Returns the outbox progress between this shard and `other`, for the recovery of `other`.
     #[must_use]
     pub fn lane(&self, other: ShardId) -> Lane {
         let taken = self.taken.get(&other);
@@ -86,7 +86,7 @@ impl Machine {
         }
     }
 
-    /// The number of the last item that this shard has taken from the outbox of another one.
+    /// Returns the number of the last item that this shard has taken from the outbox of `source`.
     #[must_use]
     pub fn taken_from(&self, source: ShardId) -> u64 {
         self.taken.get(&source).map_or(0, |taken| taken.upto)
@@ -107,14 +107,14 @@ impl Outbox {
         number
     }
 
-    /// Takes one item out.
+    /// Removes and returns one item.
     pub(super) fn take(&mut self, target: OutboxTarget, number: u64) -> Option<Item> {
         let item = self.targets.get_mut(&target)?.items.remove(&number)?;
         self.bytes = self.bytes.saturating_sub(u64::from(item.size_bytes));
         Some(item)
     }
 
-    /// Takes out the items up to a number; of a node only the unshared ones.
+    /// Removes and returns the items up to `upto`. A node's shared items are kept.
     pub(super) fn trim(&mut self, target: OutboxTarget, upto: u64) -> Vec<(u64, Item)> {
         let Some(queue) = self.targets.get_mut(&target) else {
             return Vec::new();
@@ -131,7 +131,7 @@ impl Outbox {
         trimmed
     }
 
-    /// Forgets a target; returns everything that waits for it.
+    /// Removes a target and returns its waiting items.
     pub(super) fn remove(&mut self, target: OutboxTarget) -> Vec<(u64, Item)> {
         let Some(queue) = self.targets.remove(&target) else {
             return Vec::new();
@@ -141,7 +141,7 @@ impl Outbox {
         items
     }
 
-    /// Items from now on get higher numbers than `upto`. Nothing up to there waits any more.
+    /// Ensures that future items are numbered above `upto`. No item up to `upto` may be waiting.
     pub(super) fn number_after(&mut self, target: OutboxTarget, upto: u64) {
         let queue = self.targets.entry(target).or_default();
         queue.next_number = queue.next_number.max(upto.saturating_add(1));
@@ -162,21 +162,21 @@ impl Outbox {
         queue.unsaved_from = next_number;
     }
 
-    /// The tables have everything of a target up to now.
-    pub(super) fn note_saved(&mut self, target: OutboxTarget) {
+    /// Marks all current items of a target as saved.
+    pub(super) fn mark_saved(&mut self, target: OutboxTarget) {
         if let Some(queue) = self.targets.get_mut(&target) {
             queue.unsaved_from = queue.next_number;
         }
     }
 
-    /// The first number of a target that is in no table.
+    /// Returns the first unsaved item number of a target.
     pub(super) fn unsaved_from(&self, target: OutboxTarget) -> u64 {
         self.targets
             .get(&target)
             .map_or(0, |queue| queue.unsaved_from)
     }
 
-    /// Restores one item from storage. False: its number was never given.
+    /// Restores one item from storage. Returns false if its number was never assigned.
     pub(super) fn restore_item(&mut self, target: OutboxTarget, number: u64, item: Item) -> bool {
         let Some(queue) = self.targets.get_mut(&target) else {
             return false;
@@ -201,7 +201,7 @@ impl Outbox {
         self.targets.get(&target)?.items.get(&number)
     }
 
-    /// Targets on the incarnations of a node up to and including one.
+    /// Returns the targets on a node's incarnations up to and including `upto`.
     pub(super) fn node_targets(&self, node: NodeId, upto: Incarnation) -> Vec<OutboxTarget> {
         let belongs = |target: &OutboxTarget| match target {
             OutboxTarget::Node(of, incarnation) => *of == node && *incarnation <= upto,
@@ -222,7 +222,7 @@ impl Outbox {
             .collect()
     }
 
-    /// Every item of a target up to this number was taken out.
+    /// Returns the number up to which every item of a target has been removed.
     pub(super) fn settled(&self, target: OutboxTarget) -> u64 {
         self.targets.get(&target).map_or(0, |queue| {
             let first = queue.items.keys().next().unwrap_or(&queue.next_number);
@@ -230,7 +230,7 @@ impl Outbox {
         })
     }
 
-    /// Items after a number, at most `max_items` and about `max_bytes`.
+    /// Returns the items after number `after`: at most `max_items`, and about `max_bytes`.
     pub(super) fn items(
         &self,
         target: OutboxTarget,

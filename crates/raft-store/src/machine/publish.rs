@@ -1,4 +1,4 @@
-//! PURE. Messages into the sessions of this shard, and their acknowledgements.
+//! PURE. Delivery of messages to this shard's sessions, and their acknowledgments.
 
 use codec::Timestamp;
 use codec::{ClientId, Message, Qos, TopicName};
@@ -18,20 +18,20 @@ pub(super) struct Reached {
     pub(super) rejected: bool,
 }
 
-/// What a session did with a copy.
+/// The outcome of offering a copy to a session.
 pub(super) enum Offered {
     /// There is no such session here.
     NoSession,
-    /// It is queued or sent.
+    /// The copy was queued or sent.
     Taken,
-    /// The queue had no room for it.
+    /// The session's queue was full.
     Full,
     /// The message had expired and was dropped.
     Dropped,
 }
 
 impl Machine {
-    /// A message from another shard's or this shard's client: into every matching session here.
+    /// Delivers a message from a client of any shard to every matching session in this shard.
     pub(super) fn publish(&mut self, publish: &Publish, effects: &mut Vec<Effect>) -> Response {
         let Publish {
             client_id,
@@ -51,8 +51,8 @@ impl Machine {
         }
     }
 
-    /// One copy for each session of this shard that takes the message on the durable plane. Without
-    /// one it gets no body.
+    /// Delivers a copy to each session of this shard that receives the message on the durable
+    /// plane. Creates no body if there is no such session.
     pub(super) fn deliver_message(
         &mut self,
         publisher: &ClientId,
@@ -72,8 +72,8 @@ impl Machine {
         reached
     }
 
-    /// One copy of a message that has a body already, for each session of this shard that takes it
-    /// on the durable plane.
+    /// Delivers a copy of an existing body to each session of this shard that receives it on the
+    /// durable plane.
     pub(super) fn deliver_body(
         &mut self,
         publisher: &ClientId,
@@ -86,8 +86,8 @@ impl Machine {
         self.matches = matches;
     }
 
-    /// Who takes a message of this QoS on the durable plane; at QoS 0 it travels on the live plane
-    /// (DESIGN section 3). The list is `self.matches`, to be given back.
+    /// Returns the sessions that receive a message of this QoS on the durable plane. QoS 0 uses the
+    /// live plane (DESIGN section 3). The caller must return the buffer to `self.matches`.
     fn durable_matches(
         &mut self,
         publisher: &ClientId,
@@ -124,7 +124,7 @@ impl Machine {
         let message = &body.stored.message;
         let client_id = matched.subscriber;
         let version = body.stored.retained_version;
-        let has_room = version.is_none_or(|_| self.can_note(&client_id, &message.topic));
+        let has_room = version.is_none_or(|_| self.can_track(&client_id, &message.topic));
         let delivery = Delivery {
             body: Body::Stored(body.reference),
             qos: effective_qos(message.qos, matched.qos),
@@ -145,7 +145,7 @@ impl Machine {
                     self.note_live_copy(&client_id, &message.topic, version);
                 }
             }
-            // A QoS 2 publisher cannot be told: the loss is counted.
+            // A QoS 2 publisher cannot be notified, so the loss is counted.
             Offered::Full if message.qos == Qos::ExactlyOnce => {
                 let cause = DropCause::QueueFullNewest;
                 effects.push(Effect::Dropped { cause });
@@ -155,8 +155,9 @@ impl Machine {
         reached.matched = reached.matched.saturating_add(1);
     }
 
-    /// Offers a copy to a session. `Full`: nothing of it is left here, and nobody was told; without
-    /// `is_quiet` only if the policy is to tell the publisher, otherwise the loss is counted.
+    /// Offers a copy to a session. `Full` means that the copy was not stored and that the caller
+    /// must report it. Without `is_quiet`, that happens only under the reject policy; other
+    /// policies count the loss here.
     pub(super) fn offer(
         &mut self,
         client_id: &ClientId,
@@ -206,16 +207,16 @@ impl Machine {
         }
         match offered {
             Offered::Taken => self.bodies.retain(id),
-            // The next member is asked: only what happened to other messages counts.
+            // The caller tries the next member, so keep only the outputs about other messages.
             Offered::Full if is_quiet => outputs.retain(|output| !is_of_new_message(output)),
             Offered::Full | Offered::Dropped | Offered::NoSession => {}
         }
-        self.carry_out(client_id, &mut outputs, effects);
+        self.process_outputs(client_id, &mut outputs, effects);
         self.outputs = outputs;
         offered
     }
 
-    /// Names the session that had no room for a message.
+    /// Returns the effect that identifies a session with a full queue.
     pub(super) fn queue_full(&self, client_id: &ClientId, topic: Option<TopicName>) -> Effect {
         let record = self.sessions.get(client_id);
         Effect::QueueFull {
@@ -225,7 +226,7 @@ impl Machine {
         }
     }
 
-    /// PUBACK, PUBREC and PUBCOMP from a receiver.
+    /// Applies PUBACK, PUBREC and PUBCOMP packets from a subscriber.
     pub(super) fn acknowledge(
         &mut self,
         client_id: &ClientId,
@@ -251,13 +252,13 @@ impl Machine {
                 session.apply(now, input, &mut outputs);
             }
         }
-        self.carry_out(client_id, &mut outputs, effects);
+        self.process_outputs(client_id, &mut outputs, effects);
         self.outputs = outputs;
         Response::Done
     }
 
     /// Turns a session's outputs into effects for its connection and into changed keys.
-    pub(super) fn carry_out(
+    pub(super) fn process_outputs(
         &mut self,
         client_id: &ClientId,
         outputs: &mut Vec<Output>,
@@ -317,7 +318,7 @@ impl Machine {
                         });
                     }
                 }
-                // Answers, read by the caller; a copy without id never enters a hosted session.
+                // The caller reads these results. A hosted session never sends without a packet id.
                 Output::Send { .. }
                 | Output::Rejected
                 | Output::Received { .. }
@@ -330,8 +331,8 @@ impl Machine {
         }
     }
 
-    /// Notes that the session changes. Its connection, and from which position on its deliveries
-    /// are in no table.
+    /// Marks the session as changed. Returns its connection and its first unsaved delivery
+    /// position.
     fn session_changes(&mut self, client_id: &ClientId) -> (Option<Holder>, u64) {
         let key = || StateKey::Session(client_id.clone());
         let Some(record) = self.sessions.get_mut(client_id) else {
@@ -344,8 +345,8 @@ impl Machine {
         (record.holder, record.unsaved_from)
     }
 
-    /// From `unsaved_from` on a save looks at what the session has then: what came and went in
-    /// between is never noted.
+    /// Marks a saved delivery as changed. Positions from `unsaved_from` on need no tracking,
+    /// because the next save writes whichever of them still exist.
     fn delivery_changed(&mut self, client_id: &ClientId, position: u64, unsaved_from: u64) {
         if position < unsaved_from {
             self.changes
@@ -354,7 +355,7 @@ impl Machine {
     }
 }
 
-/// What a session says about a message for which it has no room.
+/// Returns whether an output reports that the new message was refused by a full queue.
 fn is_of_new_message(output: &Output) -> bool {
     matches!(
         output,
@@ -366,7 +367,7 @@ fn is_of_new_message(output: &Output) -> bool {
     )
 }
 
-/// Whether a session had no room for a message, even if it dropped an older one to make room.
+/// Returns whether an output reports a full queue, including the drop of an older message.
 fn is_for_full_queue(output: &Output) -> bool {
     let cause = DropCause::QueueFullOldest;
     is_of_new_message(output) || *output == Output::Dropped { cause }

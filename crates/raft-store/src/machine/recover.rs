@@ -1,7 +1,7 @@
-//! PURE. What a shard does when its cluster goes on from one node's data, which may lack the end.
+//! PURE. Recovery of a shard from one node's data, which may lack the latest entries.
 //!
-//! Clients and other shards may know of things that this state has never seen. So nothing is left here
-//! that only makes sense together with what they know: connections, handshakes, gaps between outboxes.
+//! Clients and other shards may be ahead of this state. Recovery therefore discards everything that
+//! must agree with them: connections, handshakes in progress, and gaps between outboxes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,14 @@ use crate::model::command::{Effect, Lane, OutboxTarget, Recover, Response};
 use crate::model::ids::{NodeId, ShardId};
 use crate::model::state::StateKey;
 
-/// Epochs and versions that the lost part may have given: more than any node gives in the time that a
-/// follower can lag.
+/// Epochs and versions to skip because the lost entries may have used them. This exceeds what any
+/// node can assign in the time that a follower can lag.
 const NUMBERS_SKIPPED: u64 = 1 << 32;
-/// Half of the packet ids.
+/// Packet ids to skip: half of the id space.
 const IDS_SKIPPED: u16 = 1 << 15;
 
 impl Machine {
-    /// Goes on as a cluster of these members alone.
+    /// Recovers this shard for a cluster of only the given members.
     pub(super) fn recover(&mut self, recover: Recover, effects: &mut Vec<Effect>) -> Response {
         let live = self.nodes.iter().filter(|(_, known)| !known.down);
         let live = live.map(|(node, known)| (*node, known.incarnation));
@@ -40,12 +40,12 @@ impl Machine {
         }
         self.forget_handshakes();
         if !recover.members.is_empty() {
-            // Also those that were members without a table.
+            // Include nodes that were members before the member table existed.
             let served = self.nodes.keys().copied();
             let gone = served
                 .chain(self.members.members.keys().copied())
                 .chain(recover.members.keys().copied());
-            // Those that are to come begin with empty logs: whatever they have is of another past.
+            // Nodes that rejoin must start with empty logs, because their data has diverged.
             let counts = |node: &NodeId| {
                 recover
                     .members
@@ -58,8 +58,9 @@ impl Machine {
         Response::Done
     }
 
-    /// Of two shards one may lack more than the other. What one has taken is not sent again, what the
-    /// other one no longer has is not waited for, and no number is given twice.
+    /// Reconciles the outboxes of two shards, one of which may have lost more entries. Items
+    /// already taken are not resent, items that the source no longer has are not awaited, and no
+    /// number is reused.
     fn join_lanes(&mut self, other: ShardId, lane: &Lane, effects: &mut Vec<Effect>) {
         let target = OutboxTarget::Shard(other);
         self.outbox_taken(target, lane.taken, &lane.refused, effects);
@@ -67,15 +68,16 @@ impl Machine {
         self.changes.insert(StateKey::Outbox(target));
         let upto = self.taken_from(other).max(lane.settled);
         if upto > 0 {
-            // The other shard finds another place for what was refused.
+            // The other shard finds a new target for the refused items.
             let refused = BTreeSet::new();
             self.taken.insert(other, TakenFrom { upto, refused });
             self.changes.insert(StateKey::Taken(other));
         }
     }
 
-    /// A client may have gone on with packet ids of which nothing is known here. Messages in flight
-    /// wait in the queue again, with other ids, and the client is told to forget its own.
+    /// Resets all handshakes, because a client may have used packet ids unknown to this state.
+    /// In-flight messages are queued again and get new ids, and Session Present 0 makes the client
+    /// discard its own state.
     fn forget_handshakes(&mut self) {
         let clients: Vec<_> = self.sessions.keys().cloned().collect();
         for client_id in clients {
@@ -106,7 +108,7 @@ impl Machine {
 fn without_handshakes(mut parts: SessionParts) -> SessionParts {
     parts.awaiting_pubrel.clear();
     let all = std::mem::take(&mut parts.deliveries).into_values();
-    // What the client has confirmed to have is not sent again.
+    // Messages whose receipt the client has confirmed are not resent.
     let kept = all.filter(|delivery| delivery.body.is_some());
     let kept: Vec<_> = kept.collect();
     let count = u64::try_from(kept.len()).unwrap_or(0);

@@ -1,11 +1,10 @@
-//! PURE. The retained messages of the topics of this shard, and what a session gets of them when it
-//! subscribes.
+//! PURE. The retained messages of this shard, and their delivery to new subscriptions.
 //!
-//! Each `SetRetained`, also one that clears a topic, gets a version from one counter of the shard,
-//! so that all values that a topic ever had are in order, also across its clearing and expiry. Live
-//! copies of a retained message carry its version. While retained messages are read for a session,
-//! the session notes which versions it got live: a retained copy that is not newer is dropped, so
-//! that the last value a new subscriber sees is never a stale one (`retained_read`).
+//! Each `SetRetained`, including one that clears a topic, gets a version from a per-shard counter.
+//! This orders all values of a topic, even across clearing and expiry. Live copies of a retained
+//! message carry its version. During a read of retained messages, the session records the versions
+//! that it receives live and drops any retained copy that is not newer. The last value that a new
+//! subscriber sees is therefore never stale (see `retained_read`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,13 +15,13 @@ use session::{Body, Delivery, DropCause, StoredMessage};
 
 use super::Machine;
 use super::publish::Offered;
-use super::retained_read::NOTES_MAX;
+use super::retained_read::TRACKED_TOPICS_MAX;
 use crate::model::command::{
     DeliverRetained, Effect, Refusal, Response, RetainedCopy, RetainedLimits, SetRetained,
 };
 use crate::model::state::{StateKey, StateRecord};
 
-/// Expired messages that one entry removes at most; bounds its work.
+/// Maximum number of expired messages that one entry removes, to bound its work.
 const PURGED_MAX: usize = 16;
 
 /// The retained messages of a shard.
@@ -34,13 +33,13 @@ pub(super) struct RetainedMessages {
     bytes: u64,
 }
 
-/// A part of the retained messages that match a filter.
+/// One page of the retained messages that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedPage {
-    /// Each has its version and when it expires; its id is 0.
+    /// The messages, each with its version and expiry time, and with id 0.
     pub messages: Vec<Arc<StoredMessage>>,
-    /// What the next page goes on behind; `None`: this was the last one. A page may be empty and
-    /// yet not be the last.
+    /// The topic after which the next page starts; `None` on the last page. An empty page is not
+    /// necessarily the last.
     pub continue_after: Option<TopicName>,
 }
 
@@ -68,7 +67,7 @@ impl RetainedMessages {
         removed.is_some()
     }
 
-    /// Takes what is no longer among the topics out of the sums.
+    /// Removes a replaced or deleted message from the byte count and the expiry index.
     fn forget(&mut self, gone: &StoredMessage) {
         self.bytes = self.bytes.saturating_sub(size_bytes(&gone.message));
         let Some(expires_at) = gone.expires_at else {
@@ -81,7 +80,7 @@ impl RetainedMessages {
         }
     }
 
-    /// Whether a message may be stored. What makes less of an excess is always welcome.
+    /// Returns whether a message is within the limits. A smaller replacement is always accepted.
     fn has_room(&self, message: &Message, limits: RetainedLimits) -> bool {
         let replaced = self.topics.get(&message.topic);
         let before = replaced.map_or(0, |stored| size_bytes(&stored.message));
@@ -92,13 +91,13 @@ impl RetainedMessages {
         has_place && (bytes <= limits.bytes_max || size < before)
     }
 
-    /// The message that expired longest ago.
+    /// Returns the topic of the message that expired first.
     fn expired(&self, now: Timestamp) -> Option<TopicName> {
         let (expires_at, topic) = self.expiring.first()?;
         (*expires_at <= now).then(|| topic.clone())
     }
 
-    /// Whether any of them expires at some time.
+    /// Returns whether any retained message has an expiry time.
     pub(super) fn has_expiring(&self) -> bool {
         !self.expiring.is_empty()
     }
@@ -163,7 +162,7 @@ impl Machine {
         Response::RetainedSet { version }
     }
 
-    /// Removes what expired longest ago; part of every entry, so that nobody has to ask for it.
+    /// Removes the oldest expired messages. Runs on every entry, so it needs no command.
     pub(super) fn purge_retained(&mut self) {
         for _ in 0..PURGED_MAX {
             let Some(topic) = self.retained.expired(self.time) else {
@@ -174,8 +173,8 @@ impl Machine {
         }
     }
 
-    /// One page of the retained messages that match a filter, in the order of their topics, at most
-    /// `max_items` and about `max_bytes`; those that have expired are passed by.
+    /// Returns one page of the unexpired retained messages that match a filter, in topic order: at
+    /// most `max_items`, and about `max_bytes`.
     #[must_use]
     pub fn retained(
         &self,
@@ -208,35 +207,36 @@ impl Machine {
         (!expired).then_some(stored)
     }
 
-    /// Topics with a retained message.
+    /// Returns the number of topics with a retained message.
     #[must_use]
     pub fn retained_count(&self) -> usize {
         self.retained.topics.len()
     }
 
-    /// Bytes (`Message::size`) of the retained messages.
+    /// Returns the total size (`Message::size`) of the retained messages.
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {
         self.retained.bytes
     }
 
-    /// Whether a live copy of a retained message can be noted, if it must be.
-    pub(super) fn can_note(&self, client_id: &ClientId, topic: &TopicName) -> bool {
+    /// Returns whether a live copy of a retained message can be tracked, or needs no tracking.
+    pub(super) fn can_track(&self, client_id: &ClientId, topic: &TopicName) -> bool {
         let read = self.reads.get(client_id);
-        read.is_none_or(|read| read.can_note(topic))
+        read.is_none_or(|read| read.can_track(topic))
     }
 
-    /// The session took a live copy: of its topic only newer versions may follow.
+    /// Records that the session received a live copy, so that only newer versions of the topic may
+    /// follow.
     pub(super) fn note_live_copy(&mut self, client_id: &ClientId, topic: &TopicName, version: u64) {
         if let Some(read) = self.reads.get_mut(client_id) {
-            read.note(topic, version.saturating_add(1));
+            read.track(topic, version.saturating_add(1));
             self.changes
                 .insert(StateKey::RetainedRead(client_id.clone()));
         }
     }
 
-    /// Retained messages for a new subscription [MQTT-3.3.1-9]: sent with RETAIN 1, each once, and
-    /// only if the session got nothing newer on the topic meanwhile.
+    /// Delivers retained messages to a new subscription [MQTT-3.3.1-9]. Each is sent once with
+    /// RETAIN 1, unless the session has since received a newer message on the topic.
     pub(super) fn deliver_retained(
         &mut self,
         deliver: DeliverRetained,
@@ -273,7 +273,7 @@ impl Machine {
         Response::RetainedDelivered { dropped }
     }
 
-    /// False: the queue had no room.
+    /// Delivers one retained copy. Returns false if the queue was full.
     fn deliver_retained_copy(
         &mut self,
         client_id: &ClientId,
@@ -299,7 +299,7 @@ impl Machine {
         self.finish_body(&body);
         match offered {
             Offered::Taken => {
-                self.note_retained_copy(client_id, topic, copy.version);
+                self.track_retained_copy(client_id, topic, copy.version);
                 true
             }
             Offered::Dropped | Offered::NoSession => true,
@@ -312,14 +312,15 @@ impl Machine {
         }
     }
 
-    /// Of two reads under way the later one may have seen a newer version, and come first. The same
-    /// version goes to both: each subscription gets its own copy.
-    fn note_retained_copy(&mut self, client_id: &ClientId, topic: &TopicName, version: u64) {
+    /// Records a delivered version during concurrent reads, because the later read may deliver a
+    /// newer version first. An equal version is still delivered: each subscription gets its own
+    /// copy.
+    fn track_retained_copy(&mut self, client_id: &ClientId, topic: &TopicName, version: u64) {
         if let Some(read) = self.reads.get_mut(client_id)
             && read.open > 1
-            && read.wanted_from.len() < NOTES_MAX
+            && read.wanted_from.len() < TRACKED_TOPICS_MAX
         {
-            read.note(topic, version);
+            read.track(topic, version);
             self.changes
                 .insert(StateKey::RetainedRead(client_id.clone()));
         }

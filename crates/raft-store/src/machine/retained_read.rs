@@ -1,14 +1,14 @@
-//! PURE. Reads of retained messages for a session: what it got live meanwhile, and what is left to
-//! read.
+//! PURE. The state of a session's reads of retained messages: the versions received live, and the
+//! read positions.
 //!
-//! What is left when a connection ends waits in the session for the next one, which goes on behind
-//! the last copies that the session took: each is delivered once, whichever connections came
-//! between.
+//! If a connection ends during a read, the session keeps the position. The next connection resumes
+//! after the last copies that the session accepted, so each message is delivered once across
+//! reconnects.
 //!
-//! A read begins with barriers. What is newer than these comes live and is not read. The next
-//! connection puts up barriers of its own, behind everything that came live until then: a copy that
-//! it reads is never older than that. So while the session waits only those notes are kept that are
-//! about versions which may be read, or the same message would come twice.
+//! A read starts with barriers. Versions newer than the barriers are delivered live and are not
+//! read. The next connection issues its own barriers, which follow everything delivered live so
+//! far, so it never reads an older copy. A paused read therefore tracks only the versions that may
+//! still be read, which would otherwise be delivered twice.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,28 +20,29 @@ use crate::model::command::RetainedRest;
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 
-/// Topics that a session notes during one read. With more, live copies of retained messages on
-/// further topics count as if its queue were full.
-pub(super) const NOTES_MAX: usize = 65_536;
-/// Topics that a session notes while no connection reads. With more, a message may come once live
-/// and once as retained.
-const NOTES_WAITING_MAX: usize = 1024;
+/// Maximum number of topics that a session tracks during a read. Beyond it, live copies of retained
+/// messages on other topics are treated as if the queue were full.
+pub(super) const TRACKED_TOPICS_MAX: usize = 65_536;
+/// Maximum number of topics that a session tracks while its read is paused. Beyond it, a message
+/// may be delivered both live and as retained.
+const TRACKED_TOPICS_PAUSED_MAX: usize = 1024;
 
-/// What a session got while retained messages are read for it, and what is left to read.
+/// The versions that a session received during a read of retained messages, and the read positions.
 #[derive(Debug, Default)]
 pub(super) struct RetainedRead {
-    /// Reads under way; 0: what is left waits for the session's next connection.
+    /// Number of reads in progress; 0 if the remainder waits for the session's next connection.
     pub(super) open: u32,
-    /// Per topic the lowest version that may still be delivered.
+    /// The lowest version that may still be delivered, per topic.
     pub(super) wanted_from: BTreeMap<TopicName, u64>,
-    /// By subscription, so there are no more than of these.
+    /// Read positions, at most one per subscription.
     rests: BTreeMap<TopicFilter, RetainedRest>,
-    /// What the rests read together, derived when it is first asked for while `open` is 0.
+    /// The union of the versions that `rests` read. Computed lazily while `open` is 0.
     together: Option<RetainedRest>,
 }
 
 impl RetainedRest {
-    /// Whether this version of a topic may still be read: it comes live if it is newer.
+    /// Returns whether this version of a topic may still be read. Newer versions are delivered
+    /// live.
     fn reads(&self, topic: &TopicName, version: u64) -> bool {
         let shards = u16::try_from(self.newest.len()).unwrap_or(u16::MAX);
         let shard = ShardId::of_topic(topic.as_str(), shards);
@@ -59,37 +60,37 @@ impl RetainedRead {
         }
     }
 
-    /// Rows of their own, which come after it.
+    /// Restores a read position. Positions are separate rows that sort after the read's row.
     pub(super) fn restore_rest(&mut self, filter: TopicFilter, rest: RetainedRest) {
         self.rests.insert(filter, rest);
     }
 
-    /// Subscriptions with something left to read.
+    /// Returns the subscriptions with an unfinished read.
     pub(super) fn unread(&self) -> impl Iterator<Item = (&TopicFilter, &RetainedRest)> {
         self.rests.iter()
     }
 
-    /// Whether a live copy can be noted; one that is not worth a note always can.
-    pub(super) fn can_note(&self, topic: &TopicName) -> bool {
-        let has_room = self.open == 0 || self.wanted_from.len() < NOTES_MAX;
+    /// Returns whether a live copy can be tracked, or needs no tracking.
+    pub(super) fn can_track(&self, topic: &TopicName) -> bool {
+        let has_room = self.open == 0 || self.wanted_from.len() < TRACKED_TOPICS_MAX;
         has_room || self.wanted_from.contains_key(topic)
     }
 
-    /// Its connection is gone: keeps the notes that say more than the barriers of the next one
-    /// will.
-    fn wait(&mut self) {
+    /// Pauses the read when its connection ends. Keeps only the tracked versions that the next
+    /// connection's barriers do not cover.
+    fn pause(&mut self) {
         self.open = 0;
         self.together = None;
         for (topic, wanted_from) in mem::take(&mut self.wanted_from) {
-            self.note(&topic, wanted_from);
+            self.track(&topic, wanted_from);
         }
     }
 
-    /// Whether a note has a place while no connection reads.
+    /// Returns whether a version is needed and can be tracked while the read is paused.
     fn outlasts_barriers(&mut self, topic: &TopicName, wanted_from: u64) -> bool {
         let rests = &self.rests;
-        let together = self.together.get_or_insert_with(|| read_by_any(rests));
-        let has_room = self.wanted_from.len() < NOTES_WAITING_MAX;
+        let together = self.together.get_or_insert_with(|| union_of(rests));
+        let has_room = self.wanted_from.len() < TRACKED_TOPICS_PAUSED_MAX;
         together.reads(topic, wanted_from.saturating_sub(1))
             && (has_room || self.wanted_from.contains_key(topic))
     }
@@ -105,20 +106,20 @@ impl RetainedRead {
         }
     }
 
-    pub(super) fn note(&mut self, topic: &TopicName, wanted_from: u64) {
+    pub(super) fn track(&mut self, topic: &TopicName, wanted_from: u64) {
         if self.open == 0 && !self.outlasts_barriers(topic, wanted_from) {
             return;
         }
-        if let Some(noted) = self.wanted_from.get_mut(topic) {
-            *noted = wanted_from.max(*noted);
+        if let Some(tracked) = self.wanted_from.get_mut(topic) {
+            *tracked = wanted_from.max(*tracked);
         } else {
             self.wanted_from.insert(topic.detached(), wanted_from);
         }
     }
 }
 
-/// Of each shard the newest version that one of these reads.
-fn read_by_any(rests: &BTreeMap<TopicFilter, RetainedRest>) -> RetainedRest {
+/// Returns, for each shard, the newest version that any of these reads covers.
+fn union_of(rests: &BTreeMap<TopicFilter, RetainedRest>) -> RetainedRest {
     let mut rests = rests.values();
     let mut together = rests.next().cloned().unwrap_or_default();
     for rest in rests {
@@ -134,8 +135,8 @@ fn read_by_any(rests: &BTreeMap<TopicFilter, RetainedRest>) -> RetainedRest {
 }
 
 impl Machine {
-    /// A read begins with the subscriptions that it is for. `unread`: those of which the session
-    /// keeps what is left.
+    /// Starts a read for new subscriptions. The session keeps a read position for each filter in
+    /// `unread`.
     pub(super) fn begin_retained_read(&mut self, client_id: &ClientId, unread: Vec<TopicFilter>) {
         let read = self.reads.entry(client_id.clone()).or_default();
         read.open = read.open.saturating_add(1);
@@ -148,7 +149,7 @@ impl Machine {
         }
     }
 
-    /// Its connection is gone: what is left to read waits for the next one.
+    /// Pauses a session's reads until its next connection.
     pub(super) fn pause_retained_reads(&mut self, client_id: &ClientId) {
         let Some(read) = self.reads.get_mut(client_id) else {
             return;
@@ -157,12 +158,12 @@ impl Machine {
             self.end_retained_reads(client_id);
             return;
         }
-        read.wait();
+        read.pause();
         self.changes
             .insert(StateKey::RetainedRead(client_id.clone()));
     }
 
-    /// A new connection of the session goes on with what is left, in one read.
+    /// Resumes a session's paused reads as a single read on its new connection.
     pub(super) fn resume_retained_reads(&mut self, client_id: &ClientId) {
         if let Some(read) = self.reads.get_mut(client_id) {
             read.open = 1;
@@ -171,7 +172,7 @@ impl Machine {
         }
     }
 
-    /// The stored record of what is left to read for a subscription, if anything is.
+    /// Returns the record of a subscription's read position, if its read is unfinished.
     pub(super) fn retained_rest(
         &self,
         client_id: &ClientId,
@@ -181,7 +182,7 @@ impl Machine {
         Some(StateRecord::RetainedRest(rest.clone()))
     }
 
-    /// Everything was read, or the session is over.
+    /// Removes a session's read state when all reads are complete or the session ends.
     pub(super) fn end_retained_reads(&mut self, client_id: &ClientId) {
         let Some(read) = self.reads.remove(client_id) else {
             return;
@@ -194,7 +195,8 @@ impl Machine {
         }
     }
 
-    /// What is left to read for a subscription; `None`: nothing. Only if something was left before.
+    /// Updates a subscription's read position; `None` marks the read as complete. Does nothing if
+    /// the subscription has no position.
     pub(super) fn set_retained_rest(
         &mut self,
         client_id: &ClientId,

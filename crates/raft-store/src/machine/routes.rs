@@ -1,12 +1,12 @@
-//! PURE. What the subscriptions of this shard's sessions add to every node's route table.
+//! PURE. The entries that this shard's subscriptions add to every node's route table.
 //!
 //! | subscription | granted 1 or 2 | granted 0 |
 //! |---|---|---|
 //! | always | `Shard` | |
 //! | while connected | `NodeAtMostOnce`, and of a shared one `ConnectedShard` | `Node` |
 //!
-//! With QoS 0 granted a session takes every message live, else only those published at QoS 0
-//! (DESIGN section 3).
+//! A subscription granted QoS 0 receives every message on the live plane. Others receive only
+//! messages published at QoS 0 that way (DESIGN section 3).
 
 use codec::{Qos, TopicFilter};
 use session::Session;
@@ -33,7 +33,7 @@ impl Change {
 }
 
 impl Machine {
-    /// What a subscription stands for while `holder` is connected.
+    /// Emits the routes of a subscription, including those of its connection if `holder` is set.
     pub(super) fn route_subscription(
         &self,
         change: Change,
@@ -50,7 +50,7 @@ impl Machine {
         }
     }
 
-    /// What all subscriptions of a session stand for only while it is connected.
+    /// Emits the routes that a session's subscriptions have only while it is connected.
     pub(super) fn route_connection(
         &self,
         change: Change,
@@ -64,7 +64,7 @@ impl Machine {
         }
     }
 
-    /// Every route entry that this state stands for; a loaded replica starts its node's table with
+    /// Returns every route of this state. A loaded replica initializes its node's route table with
     /// them.
     pub(super) fn all_routes(&self, change: Change) -> Vec<Effect> {
         let mut out = Vec::new();

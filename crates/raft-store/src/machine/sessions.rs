@@ -1,4 +1,4 @@
-//! PURE. Sessions of a shard: CONNECT with take-over, disconnect and expiry.
+//! PURE. Sessions of a shard: CONNECT with takeover, disconnect and expiry.
 
 use codec::ClientId;
 use session::will::SessionEnd;
@@ -10,21 +10,21 @@ use crate::model::command::{CloseReason, Connect, Disconnect, Effect, Ending, Re
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
 
-/// The session that a CONNECT finds.
+/// The existing session that a CONNECT finds.
 struct Previous {
     /// Epoch of the client's last connection.
     epoch: Epoch,
-    /// That one is open.
+    /// Whether that connection is still open.
     connected: bool,
-    /// `None`: a transient one, which ends here.
+    /// The hosted session; `None` for a transient one, which ends now.
     session: Option<Box<Session>>,
     unsaved_from: u64,
     is_restored: bool,
 }
 
 impl Machine {
-    /// Takes the session over, resumes or clears it [MQTT-3.1.2-4..6, 3.1.4-3]. Of another user's
-    /// it does none of that.
+    /// Takes over, resumes or clears the session [MQTT-3.1.2-4..6, 3.1.4-3]. Refuses if the session
+    /// belongs to another user.
     pub(super) fn connect(&mut self, connect: Connect, effects: &mut Vec<Effect>) -> Response {
         if self.belongs_to_another(&connect) {
             return Response::Refused(Refusal::NotOwner);
@@ -50,7 +50,8 @@ impl Machine {
         let session_present = resumed.is_some();
         let hosted = session_present || connect.session_expiry_interval_s > 0;
         let mut session = resumed.or_else(|| hosted.then(|| Box::new(Session::new())));
-        // What is in flight is read before the window is filled anew: the rest is sent without DUP.
+        // Collect the in-flight messages before refilling the window: new ones are sent without
+        // DUP.
         self.resume_retained_reads(&client_id);
         let resumed = self.resumed(&client_id, holder, session.as_deref());
         let mut outputs = Vec::new();
@@ -62,7 +63,7 @@ impl Machine {
             };
             session.apply(self.time, input, &mut outputs);
             self.route_connection(Change::Added, session, holder.node, effects);
-            self.show_connection(&client_id, session, true);
+            self.set_shared_connected(&client_id, session, true);
         }
         let former_connections = !formers.is_empty();
         self.held
@@ -80,7 +81,7 @@ impl Machine {
         };
         self.sessions.insert(client_id.clone(), record);
         effects.push(resumed);
-        self.carry_out(&client_id, &mut outputs, effects);
+        self.process_outputs(&client_id, &mut outputs, effects);
         Response::Connected {
             epoch,
             session_present: session_present && !is_restored,
@@ -89,21 +90,21 @@ impl Machine {
         }
     }
 
-    /// Whether there is a session of this client that another user created. One whose time is up is
-    /// nobody's, although no timer has ended it yet; what its last connections still have under way
-    /// is. That of an anonymous client goes to whoever shows to be somebody, and never the other
-    /// way round.
+    /// Returns whether this client's session belongs to another user. An expired session has no
+    /// owner even before its timer fires, unless former connections may still have commands in
+    /// flight. An authenticated user may take over an anonymous client's session, but not the
+    /// reverse.
     fn belongs_to_another(&self, connect: &Connect) -> bool {
         let Some(record) = self.sessions.get(&connect.client_id) else {
             return false;
         };
         let deadline = record.session.as_ref().and_then(|s| s.next_deadline());
         let is_over = record.formers.is_empty() && deadline.is_some_and(|at| at <= self.time);
-        let is_for_the_taking = record.owner.is_none() && self.gives_sessions_away();
-        record.owner != connect.owner && !is_over && !is_for_the_taking
+        let is_adoptable = record.owner.is_none() && self.adopts_anonymous_sessions();
+        record.owner != connect.owner && !is_over && !is_adoptable
     }
 
-    /// What a connection must send first.
+    /// Builds the `Resumed` effect for a new connection.
     pub(super) fn resumed(
         &self,
         client_id: &ClientId,
@@ -133,7 +134,7 @@ impl Machine {
         }
     }
 
-    /// What a session has in flight, with the contents that are in memory.
+    /// Returns a session's in-flight messages, with the contents that are in memory.
     pub(super) fn in_flight(&self, session: &Session) -> Vec<Resend> {
         let mut in_flight = session.resume();
         for resend in &mut in_flight {
@@ -145,7 +146,7 @@ impl Machine {
         in_flight
     }
 
-    /// Removes the client's record; its open connection becomes a former one and is told to close.
+    /// Removes the client's record. Its open connection becomes a former connection and is closed.
     fn take_over(
         &mut self,
         client_id: &ClientId,
@@ -176,8 +177,8 @@ impl Machine {
         (formers, Some(previous))
     }
 
-    /// The session to resume, unless it is to be discarded or has ended. Decides on the will of its
-    /// last connection.
+    /// Returns the session to resume, unless it is discarded or has ended. Also cancels or
+    /// schedules the will of its last connection.
     fn keep_or_discard(
         &mut self,
         client_id: &ClientId,
@@ -200,7 +201,7 @@ impl Machine {
             self.deadlines.remove(&(deadline, client_id.clone()));
         }
         let expired = deadline.is_some_and(|deadline| deadline <= self.time);
-        // With an interval of 0 the session ends when the take-over closes its connection.
+        // With an interval of 0, the session ends when the takeover closes its connection.
         let ends_with_connection = connected && session.session_expiry_interval_s() == 0;
         if clean_start || expired || ends_with_connection {
             self.end_will(epoch, connected);
@@ -211,15 +212,16 @@ impl Machine {
         Some(session)
     }
 
-    /// The session has ended. If its connection was open, its will waits until that is recorded
-    /// closed: it may have sent DISCONNECT with 0x00 before it learns of the take-over.
+    /// Makes the will of an ended session due. If the connection is still open, the will waits
+    /// until it is recorded as closed, because it may have sent DISCONNECT with 0x00 before the
+    /// takeover.
     fn end_will(&mut self, epoch: Epoch, connected: bool) {
         if !connected {
             self.will_due_now(epoch);
         }
     }
 
-    /// The connection is closed, and everything that it sent has been answered.
+    /// Records that a connection is closed and that all of its commands have completed.
     pub(super) fn disconnect(
         &mut self,
         disconnect: &Disconnect,
@@ -285,14 +287,14 @@ impl Machine {
         if let Some(deadline) = session.next_deadline() {
             self.deadlines.insert((deadline, client_id.clone()));
         }
-        self.show_connection(client_id, &session, false);
+        self.set_shared_connected(client_id, &session, false);
         if let Some(record) = self.sessions.get_mut(client_id) {
             record.session = Some(session);
         }
-        self.carry_out(client_id, &mut outputs, effects);
+        self.process_outputs(client_id, &mut outputs, effects);
     }
 
-    /// An older connection is recorded closed; with the last one the newest learns it.
+    /// Records a former connection as closed. Emits `FencesOver` if it was the last one.
     pub(super) fn former_closed(
         &mut self,
         client_id: &ClientId,
@@ -354,7 +356,7 @@ impl Machine {
         self.forget_if_empty(client_id);
     }
 
-    /// The hosted session of a client, if this is its open connection.
+    /// Returns a client's hosted session, if `epoch` is its open connection.
     pub(super) fn current_session(
         &mut self,
         client_id: &ClientId,
@@ -376,7 +378,7 @@ impl Machine {
         }
     }
 
-    /// Ends a session: forgets its subscriptions, deliveries and bodies.
+    /// Ends a session, and removes its subscriptions, deliveries and bodies.
     fn discard(
         &mut self,
         client_id: &ClientId,
@@ -391,10 +393,10 @@ impl Machine {
         self.end_retained_reads(client_id);
         let mut outputs = Vec::new();
         session.apply(self.time, Input::End, &mut outputs);
-        self.carry_out(client_id, &mut outputs, effects);
+        self.process_outputs(client_id, &mut outputs, effects);
     }
 
-    /// A record without connection, session and former connections says nothing.
+    /// Removes a record that has no connection, session or former connections.
     fn forget_if_empty(&mut self, client_id: &ClientId) {
         let empty = self.sessions.get(client_id).is_some_and(|record| {
             record.holder.is_none() && record.session.is_none() && record.formers.is_empty()

@@ -1,5 +1,5 @@
-//! PURE. What operators set while the cluster runs, as names with values. Those of shard 0 mean
-//! something to the nodes. Each shard reads one itself: the strategies of shared subscriptions.
+//! PURE. Named settings that operators change at run time. Nodes use the settings of shard 0. Each
+//! shard also reads one setting of its own: the strategies of shared subscriptions.
 
 use std::sync::Arc;
 
@@ -12,17 +12,18 @@ use crate::model::command::{Command, Effect, Refusal, Response, SettingChange};
 use crate::model::settings::{Setting, Settings};
 use crate::model::state::{StateKey, StateRecord};
 
-/// Name of the setting that says how shared subscriptions are served.
+/// Name of the setting that holds the strategies of shared subscriptions.
 const STRATEGIES: &str = "shared_strategy";
 
 impl Machine {
-    /// What operators have set.
+    /// Returns all current settings.
     #[must_use]
     pub fn settings(&self) -> &Arc<Settings> {
         &self.settings
     }
 
-    /// The command that makes this shard serve shared subscriptions as `wanted`; `None`: it does.
+    /// Returns the command that sets this shard's strategies to `wanted`; `None` if they already
+    /// match.
     #[must_use]
     pub fn change_strategies(&self, wanted: &Strategies) -> Option<Command> {
         if self.strategies == *wanted {
@@ -36,7 +37,7 @@ impl Machine {
         }]))
     }
 
-    /// Sets and removes all of these, or nothing.
+    /// Applies all of the changes, or none of them.
     pub(super) fn set_settings(
         &mut self,
         index: u64,
@@ -50,7 +51,7 @@ impl Machine {
         {
             return Response::Refused(Refusal::OtherSettings);
         }
-        // Copies the table unless nobody looks at it any more: a bulk change is one command.
+        // Copies the table if it is still shared. A bulk change is one command, so it copies once.
         let settings = Arc::make_mut(&mut self.settings);
         for SettingChange { name, value, .. } in changes {
             if name.as_str() == STRATEGIES {
@@ -58,7 +59,7 @@ impl Machine {
             }
             match value {
                 Some(value) => {
-                    // The command's bytes are not to stay for it.
+                    // Copied, so that the setting does not keep the command's bytes alive.
                     let (version, value) = (index, Bytes::copy_from_slice(&value));
                     settings.insert(name.clone(), Setting { version, value });
                 }
@@ -72,7 +73,7 @@ impl Machine {
         Response::Done
     }
 
-    /// `None` as long as there are no settings.
+    /// Returns the `Settings` effect; `None` if there are no settings.
     pub(super) fn settings_effect(&self) -> Option<Effect> {
         let has_some = !self.settings.is_empty();
         has_some.then(|| Effect::Settings(Arc::clone(&self.settings)))
@@ -90,7 +91,7 @@ impl Machine {
     }
 }
 
-/// A value that makes no sense means turns, on every replica alike.
+/// Parses the strategies. An invalid value means round robin on every replica.
 fn strategies_in(value: &[u8]) -> Strategies {
     let text = str::from_utf8(value).ok();
     text.and_then(Strategies::parse).unwrap_or_default()

@@ -1,10 +1,10 @@
-//! PURE. Shared subscriptions: which sessions of this shard are members, and who gets the next
+//! PURE. Shared subscriptions: the members in this shard, and the choice of a member for each
 //! message (section 4.8.2).
 //!
-//! The publishing node picks the place; this picks the member: a connected one before an offline
-//! one, by the group's strategy, and the next one if a queue is full. Turn and strategy are
-//! replicated, so every replica picks the same member.
-//! Members granted QoS 0 are not listed: they take part on the live plane.
+//! The publishing node chooses the shard, and this module chooses the member: by the group's
+//! strategy, preferring connected members, and skipping those with a full queue. The round-robin
+//! counter and the strategy are replicated, so every replica chooses the same member. Members
+//! granted QoS 0 are not listed, because they use the live plane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use super::Machine;
 use super::publish::Offered;
 use crate::model::command::{Effect, PublishShared, Refusal, Response};
 
-/// Members asked in vain before a message counts as refused; bounds the work of one message.
-const ASKED_MAX: usize = 32;
+/// Maximum number of members tried before a message counts as refused, to bound its work.
+const ATTEMPTS_MAX: usize = 32;
 
 /// The members of all shared subscriptions in this shard. Derived from the sessions.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct SharedMembers {
     groups: BTreeMap<TopicFilter, Group>,
 }
 
-/// The members of one; both lists are sorted.
+/// The members of one shared subscription. Each list is sorted.
 #[derive(Debug, Default)]
 struct Group {
     connected: Vec<ClientId>,
@@ -41,17 +41,17 @@ pub(super) struct SharedCopy<'a> {
     pub(super) qos: Qos,
     /// The RETAIN flag it was published with.
     pub(super) retain: bool,
-    /// Ties the message to one member; `None`: members take turns.
+    /// Ties the message to one member; `None` for round robin.
     pub(super) affinity: Option<Affinity>,
 }
 
-/// What became of a shared message.
+/// The outcome of delivering a shared message.
 pub(super) enum SharedReach {
     /// There is no member here.
     NoMember,
     /// One member has it, or it had expired.
     Delivered,
-    /// No queue had room.
+    /// Every queue that was tried was full.
     Full,
 }
 
@@ -66,7 +66,7 @@ impl Group {
 }
 
 impl SharedMembers {
-    /// A session is a member, or its state changed.
+    /// Adds a member, or updates whether it is connected.
     pub(super) fn set(&mut self, filter: &TopicFilter, member: &ClientId, connected: bool) {
         if !self.groups.contains_key(filter) {
             self.groups.insert(filter.detached(), Group::default());
@@ -98,7 +98,7 @@ impl SharedMembers {
         }
     }
 
-    /// Memberships, over all groups.
+    /// Returns the number of memberships across all groups.
     pub(super) fn len(&self) -> usize {
         let groups = self.groups.values();
         groups
@@ -110,11 +110,11 @@ impl SharedMembers {
         self.groups.contains_key(filter)
     }
 
-    /// Whom to ask at this turn after so many others.
-    fn candidate(&self, copy: &SharedCopy<'_>, turn: u64, asked: usize) -> Option<&ClientId> {
+    /// Returns the next member to try in this `turn`, after `tried` unsuccessful attempts.
+    fn candidate(&self, copy: &SharedCopy<'_>, turn: u64, tried: usize) -> Option<&ClientId> {
         let group = self.groups.get(&**copy.share)?;
-        let (list, place) = match asked.checked_sub(group.connected.len()) {
-            None => (&group.connected, asked),
+        let (list, place) = match tried.checked_sub(group.connected.len()) {
+            None => (&group.connected, tried),
             Some(place) => (&group.offline, place),
         };
         if place >= list.len() {
@@ -130,7 +130,7 @@ impl SharedMembers {
 }
 
 impl Machine {
-    /// A message for one member here; the publisher's node waits for the answer.
+    /// Delivers a message to one member in this shard. The publisher's node awaits the response.
     pub(super) fn publish_shared(
         &mut self,
         publish: PublishShared,
@@ -181,8 +181,9 @@ impl Machine {
         }
     }
 
-    /// To one member here. False: there is none. Where no queue has room the message is lost and
-    /// counted, as nobody can be told.
+    /// Delivers a message to one member in this shard, and returns false if there is none. If all
+    /// queues are full, the message is dropped and counted, because the publisher cannot be
+    /// notified.
     pub(super) fn deliver_shared_or_drop(
         &mut self,
         copy: &SharedCopy<'_>,
@@ -204,8 +205,8 @@ impl Machine {
         self.next_turn = turn.wrapping_add(1);
         let mut reach = SharedReach::NoMember;
         let mut last_full = None;
-        for asked in 0..ASKED_MAX {
-            let Some(member) = self.shared.candidate(copy, turn, asked) else {
+        for tried in 0..ATTEMPTS_MAX {
+            let Some(member) = self.shared.candidate(copy, turn, tried) else {
                 break;
             };
             let member = member.clone();
@@ -221,15 +222,15 @@ impl Machine {
                 }
             }
         }
-        // One stands for all.
+        // Report only the last full queue.
         if let Some(member) = last_full {
             effects.push(self.queue_full(&member, self.bodies.topic(copy.body.id)));
         }
         reach
     }
 
-    /// The copy for a member: only its own identifier [MQTT-3.3.4-3], its own granted QoS
-    /// [MQTT-4.8.2-3]. `None`: it takes no part on the durable plane.
+    /// Builds a member's copy, with only its own identifier [MQTT-3.3.4-3] and its granted QoS
+    /// [MQTT-4.8.2-3]. Returns `None` if the member does not use the durable plane.
     fn shared_delivery(&self, member: &ClientId, copy: &SharedCopy<'_>) -> Option<Delivery> {
         let subscription = self.session(member)?.subscription(copy.share)?;
         let qos = effective_qos(copy.qos, subscription.options.qos);

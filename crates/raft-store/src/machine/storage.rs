@@ -1,4 +1,4 @@
-//! PURE. A shard's state as keys and records: what changed, everything for a digest, and back.
+//! PURE. Conversion of a shard's state to and from keys and records, for saves, digests and loads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,38 +23,38 @@ use crate::model::encoding::{
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 
-/// Why stored state is no shard. The replica must not serve from it.
+/// The stored state of a shard is invalid. The replica must not serve from it.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// Bytes that are no key or record.
-    #[error("state of shard {shard}: {source}")]
+    /// A key or record cannot be decoded.
+    #[error("corrupt state in shard {shard}: {source}")]
     Encoding {
-        /// Shard whose stored state is broken.
+        /// Shard whose stored state is corrupt.
         shard: ShardId,
-        /// What is wrong with the bytes.
+        /// The underlying decoding error.
         source: EncodingError,
     },
     /// The parts of a session contradict each other.
-    #[error("state of shard {shard}: session {client_id}: {source}")]
+    #[error("corrupt state in shard {shard}: session {client_id}: {source}")]
     Session {
-        /// Shard whose stored state is broken.
+        /// Shard whose stored state is corrupt.
         shard: ShardId,
         /// Client that the session belongs to.
         client_id: ClientId,
         /// How the parts of the session contradict each other.
         source: PartsError,
     },
-    /// A record refers to something that is not there.
-    #[error("state of shard {shard}: {what} is missing")]
+    /// A record refers to one that does not exist.
+    #[error("corrupt state in shard {shard}: {what} is missing")]
     Missing {
-        /// Shard whose stored state is broken.
+        /// Shard whose stored state is corrupt.
         shard: ShardId,
-        /// What the record refers to, in words.
+        /// Description of the missing record.
         what: &'static str,
     },
 }
 
-/// Parts of the sessions while they come in.
+/// Session parts collected during a load.
 #[derive(Default)]
 struct Incoming {
     metas: BTreeMap<ClientId, SessionMeta>,
@@ -64,14 +64,14 @@ struct Incoming {
 }
 
 impl SessionRecord {
-    /// Positions of deliveries that the tables never had.
+    /// Returns the positions of the unsaved deliveries.
     fn unsaved(&self) -> impl Iterator<Item = u64> {
         let session = self.session.as_deref().into_iter();
         session.flat_map(|session| session.delivery_positions_from(self.unsaved_from))
     }
 
-    /// The tables have everything up to now.
-    fn note_saved(&mut self) {
+    /// Marks the session as saved.
+    fn mark_saved(&mut self) {
         self.is_changed = false;
         if let Some(session) = &self.session {
             self.unsaved_from = session.meta().next_position;
@@ -80,7 +80,7 @@ impl SessionRecord {
 }
 
 impl Machine {
-    /// Keys changed since the last call, each with its encoded value or `None` when it is gone.
+    /// Returns the keys changed since the last call, with their encoded values (`None` if deleted).
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let bodies = self.bodies.take_changes();
         let changes = std::mem::take(&mut self.changes);
@@ -91,9 +91,9 @@ impl Machine {
             {
                 let key = |position| StateKey::Delivery(client_id.clone(), position);
                 deliveries.extend(record.unsaved().map(key));
-                record.note_saved();
+                record.mark_saved();
             } else if let StateKey::Outbox(target) = key {
-                self.outbox.note_saved(*target);
+                self.outbox.mark_saved(*target);
             }
         }
         changes
@@ -109,11 +109,11 @@ impl Machine {
             .collect()
     }
 
-    /// Builds a shard from its stored pairs, in key order. The contents of bodies
-    /// ([`crate::model::encoding::BODIES_FROM`]) may be left out: they are passed by.
+    /// Builds a shard from its stored pairs, in key order. Body contents
+    /// ([`crate::model::encoding::BODIES_FROM`]) are skipped and may be omitted.
     ///
     /// # Errors
-    /// The pairs are damaged or contradict each other.
+    /// Fails if the pairs are corrupt or inconsistent.
     pub fn load(
         shard: ShardId,
         entries: &mut dyn Iterator<Item = (Box<[u8]>, Box<[u8]>)>,
@@ -136,7 +136,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// The record under a key, `None` when there is none.
+    /// Returns the record for a key, if there is one.
     pub(crate) fn record(&self, key: &StateKey) -> Option<StateRecord> {
         match key {
             StateKey::Counters => Some(StateRecord::Counters {
@@ -206,7 +206,7 @@ impl Machine {
         }
     }
 
-    /// Every key of the state but the contents of bodies, in order.
+    /// Returns every key of the state in order, except those of body contents.
     pub(crate) fn keys(&self) -> BTreeSet<StateKey> {
         let mut keys = BTreeSet::from([StateKey::Counters]);
         keys.extend(self.cluster_keys());
@@ -323,7 +323,7 @@ impl Machine {
                 },
             ) => {
                 if id >= self.bodies.next {
-                    return Err(self.missing("the counter that a body's id came from"));
+                    return Err(self.missing("the body id counter"));
                 }
                 let body = KnownBody::stored(references, size_bytes, expires_at, qos, retain);
                 self.bodies.restore(id, body);
@@ -395,7 +395,7 @@ impl Machine {
                     share,
                 },
             ) => {
-                self.wills.note_published(&publisher, self.time);
+                self.wills.record_published(&publisher, self.time);
                 let item = Item {
                     publisher,
                     body,
@@ -433,8 +433,8 @@ impl Machine {
                     expires_at,
                 },
             ) => self.retained.restore(message, version, expires_at),
-            // `decode_record` gives the record that the key asks for.
-            _ => return Err(self.missing("the record that a key names")),
+            // `decode_record` always returns the variant that matches the key.
+            _ => return Err(self.missing("the record for a key")),
         }
         Ok(())
     }
@@ -474,7 +474,7 @@ impl Machine {
         }
     }
 
-    /// Puts a restored session in its place and into the derived indexes.
+    /// Installs a restored session and adds it to the derived indexes.
     fn index_session(&mut self, client_id: &ClientId, session: Session) {
         let connected = session.is_connected();
         for (filter, subscription) in session.subscriptions() {
@@ -485,7 +485,7 @@ impl Machine {
         }
         if let Some(record) = self.sessions.get_mut(client_id) {
             record.session = Some(Box::new(session));
-            record.note_saved();
+            record.mark_saved();
         }
     }
 

@@ -1,5 +1,5 @@
-//! PURE. SUBSCRIBE and UNSUBSCRIBE of hosted sessions: the session, the router or the members of
-//! shared subscriptions, and the route entries.
+//! PURE. SUBSCRIBE and UNSUBSCRIBE for hosted sessions. Updates the session, the router or the
+//! shared subscription members, and the routes.
 
 use codec::{ClientId, Qos, RetainHandling, TopicFilter};
 use session::{Input, Output, Session, Subscription};
@@ -47,7 +47,7 @@ impl Machine {
                 subscription,
             };
             self.apply_to_session(client_id, input);
-            // Added before the old one is removed: the route never flickers.
+            // Add the new route before removing the old one, so that it is never missing.
             self.route_subscription(Change::Added, &filter, qos, Some(holder), effects);
             if let Some(replaced) = replaced {
                 self.route_subscription(Change::Removed, &filter, replaced, Some(holder), effects);
@@ -89,7 +89,7 @@ impl Machine {
         Response::Unsubscribed { existed }
     }
 
-    /// Who gets what by a subscription: one way for each kind.
+    /// Adds a subscription to the router or, if it is shared, to its group.
     pub(super) fn index_subscription(
         &mut self,
         client_id: &ClientId,
@@ -111,7 +111,8 @@ impl Machine {
         }
     }
 
-    /// `holder`: `None` where the node's entries are gone already.
+    /// Removes a subscription from the indexes and routes. `holder` is `None` if the connection's
+    /// routes are already removed.
     pub(super) fn forget_subscription(
         &mut self,
         client_id: &ClientId,
@@ -130,11 +131,16 @@ impl Machine {
             .insert(StateKey::Subscription(client_id.clone(), filter.clone()));
     }
 
-    /// The members of its shared subscriptions learn whether a session is connected.
-    pub(super) fn show_connection(&mut self, client_id: &ClientId, session: &Session, is: bool) {
+    /// Marks a session as connected or offline in each of its shared subscriptions.
+    pub(super) fn set_shared_connected(
+        &mut self,
+        client_id: &ClientId,
+        session: &Session,
+        connected: bool,
+    ) {
         for (filter, subscription) in session.subscriptions() {
             if filter.is_shared() && subscription.options.qos != Qos::AtMostOnce {
-                self.shared.set(filter, client_id, is);
+                self.shared.set(filter, client_id, connected);
             }
         }
     }
@@ -144,7 +150,7 @@ impl Machine {
         Some(subscription.options.qos)
     }
 
-    /// Applies an input whose outputs are only answers.
+    /// Applies an input whose outputs can be ignored.
     fn apply_to_session(&mut self, client_id: &ClientId, input: Input) {
         let now = self.time;
         let session = self
@@ -152,14 +158,14 @@ impl Machine {
             .get_mut(client_id)
             .and_then(|record| record.session.as_mut());
         if let Some(session) = session {
-            let mut answers: Vec<Output> = Vec::new();
-            session.apply(now, input, &mut answers);
+            let mut outputs: Vec<Output> = Vec::new();
+            session.apply(now, input, &mut outputs);
         }
     }
 }
 
-/// Whether retained messages are read for a subscription [MQTT-3.3.1-9] [MQTT-3.3.1-10]
-/// [MQTT-3.3.1-11]; never for a shared one.
+/// Returns whether retained messages are read for a subscription [MQTT-3.3.1-9] [MQTT-3.3.1-10]
+/// [MQTT-3.3.1-11]. They never are for a shared subscription.
 fn is_read(filter: &TopicFilter, subscription: &Subscription, existed: bool) -> bool {
     let wants = match subscription.options.retain_handling {
         RetainHandling::Send => true,

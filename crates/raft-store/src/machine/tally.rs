@@ -1,4 +1,5 @@
-//! What the sessions of a shard hold together, for gauges: page by page, so that nobody waits long.
+//! Totals over a shard's sessions, for gauges. Computed in pages so that apply is not blocked for
+//! long.
 
 use std::ops::Bound;
 
@@ -7,18 +8,18 @@ use session::Session;
 
 use super::Machine;
 
-/// What many sessions hold together.
+/// Totals over a set of sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionTally {
-    /// Messages behind the windows.
+    /// Messages queued behind the in-flight windows.
     pub queued_messages: u64,
     /// Size of the queued messages, in bytes.
     pub queued_bytes: u64,
-    /// Messages with a packet id, on their way to clients.
+    /// Messages in flight to clients.
     pub inflight: u64,
-    /// Of these, QoS 2 ones whose PUBREC has come.
+    /// In-flight QoS 2 messages whose PUBREC has been received.
     pub awaiting_pubcomp: u64,
-    /// QoS 2 messages of clients that these have not released.
+    /// Inbound QoS 2 messages that clients have not released.
     pub awaiting_pubrel: u64,
 }
 
@@ -39,7 +40,7 @@ impl SessionTally {
         );
     }
 
-    /// The sums of both.
+    /// Returns the sum of two tallies.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -53,26 +54,26 @@ impl SessionTally {
 }
 
 impl Machine {
-    /// Registered sessions: connected ones, and persistent ones without a connection.
+    /// Returns the number of registered sessions, both connected and offline.
     #[must_use]
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Sessions with a connection that is not recorded closed.
+    /// Returns the number of sessions with a connection that is not recorded as closed.
     #[must_use]
     pub fn connected_count(&self) -> usize {
         self.held.len()
     }
 
-    /// Subscriptions of the sessions that live here, shared ones included.
+    /// Returns the number of subscriptions of hosted sessions, including shared ones.
     #[must_use]
     pub fn subscription_count(&self) -> usize {
         self.router.len().saturating_add(self.shared.len())
     }
 
-    /// Sums over up to `max` sessions behind the one of `after`, and where the next ones begin;
-    /// `None`: there are none.
+    /// Sums up to `max` sessions after `after`. Also returns the cursor for the next page, or
+    /// `None` at the end.
     #[must_use]
     pub fn tally(&self, after: Option<&ClientId>, max: usize) -> (SessionTally, Option<ClientId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -90,7 +91,7 @@ impl Machine {
         (tally, last)
     }
 
-    /// Subscriptions here: without wildcards, with, and shared ones.
+    /// Returns the numbers of exact, wildcard and shared subscriptions.
     #[must_use]
     pub fn subscription_kinds(&self) -> (usize, usize, usize) {
         let wildcard = self.router.wildcard_len();
@@ -101,7 +102,7 @@ impl Machine {
         )
     }
 
-    /// Position of the oldest message that is in flight to the client of a session of this shard.
+    /// Returns the position of a session's oldest in-flight message.
     #[must_use]
     pub fn oldest_in_flight(&self, client_id: &ClientId) -> Option<u64> {
         self.session(client_id)?.oldest_in_flight()

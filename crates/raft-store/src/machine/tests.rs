@@ -1,5 +1,4 @@
-//! What is easier to read as a story than as a property: one command after the other into one
-//! shard.
+//! Example-based tests that apply a sequence of commands to one shard.
 
 #![allow(
     clippy::wildcard_enum_match_arm,
@@ -38,7 +37,7 @@ use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ShardI
 const SHARD: ShardId = ShardId(0);
 const OTHER: ShardId = ShardId(1);
 
-/// A shard and how far its log is.
+/// A shard under test and its log position.
 struct Tested {
     machine: Machine,
     index: u64,
@@ -235,7 +234,7 @@ fn will(delay_interval_s: u32) -> Will {
     }
 }
 
-/// Payloads of the messages that are sent, or `?` where only the name is there.
+/// Returns the payloads of the sent messages, or `?` for a body held by reference.
 fn sent(effects: &[Effect]) -> Vec<String> {
     let payload = |effect: &Effect| match effect {
         Effect::Send { delivery, .. } => Some(match &delivery.body {
@@ -249,7 +248,7 @@ fn sent(effects: &[Effect]) -> Vec<String> {
     effects.iter().filter_map(payload).collect()
 }
 
-/// Whoever waits for a message is told by which command it came.
+/// Each effect can be attributed to the command that caused it.
 #[test]
 fn each_effect_is_told_with_its_command() {
     let mut shard = Tested::new();

@@ -1,25 +1,25 @@
 //! PURE. The cluster version: the newest batch format that every member is known to read.
 //!
-//! Replicas of two releases must stay equal while nodes are replaced one by one. So what is new in
-//! a command's effect waits for `RaiseVersion`, which older binaries refuse to read: from that
-//! entry on every replica does it, and before it none.
+//! Replicas on different releases must stay identical during a rolling upgrade. New command
+//! behavior therefore waits for `RaiseVersion`, which older binaries refuse to read. Every replica
+//! uses the new behavior from that entry on, and none does before it.
 
 use super::Machine;
 use crate::model::command::Response;
 use crate::model::state::{StateKey, StateRecord};
 
-/// As of the first release, where no entry says anything else.
+/// The version of the first release, which applies until an entry raises it.
 const FIRST: u32 = 3;
-/// From here on a session keeps what its connection has left to read of retained messages.
+/// From this version on, a session keeps the position of an unfinished read of retained messages.
 const KEEPS_RESTS: u32 = 4;
-/// From here on the session of an anonymous client goes to the first user who connects as that
-/// client.
-const GIVES_SESSIONS_AWAY: u32 = 4;
-/// From here on `NodeUp` is refused for a log that was replaced.
+/// From this version on, an anonymous client's session passes to the first user that connects with
+/// its client id.
+const ADOPTS_ANONYMOUS_SESSIONS: u32 = 4;
+/// From this version on, `NodeUp` is refused for a replica that was replaced.
 const CHECKS_REPLICAS: u32 = 6;
 
 impl Machine {
-    /// The newest batch format that every member is known to read.
+    /// Returns the newest batch format that every member is known to read.
     #[must_use]
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version.max(FIRST)
@@ -33,13 +33,13 @@ impl Machine {
         Response::Done
     }
 
-    /// None as long as it says nothing that an older binary does not know.
+    /// Returns the version record; `None` at the first version, which older binaries do not store.
     pub(super) fn version_record(&self) -> Option<StateRecord> {
         (self.cluster_version > FIRST).then_some(StateRecord::ClusterVersion(self.cluster_version))
     }
 
-    pub(super) fn gives_sessions_away(&self) -> bool {
-        self.cluster_version >= GIVES_SESSIONS_AWAY
+    pub(super) fn adopts_anonymous_sessions(&self) -> bool {
+        self.cluster_version >= ADOPTS_ANONYMOUS_SESSIONS
     }
 
     pub(super) fn checks_replicas(&self) -> bool {

@@ -1,5 +1,5 @@
-//! PURE. What operators see of the sessions of a shard, in pages: entries wait while one is read,
-//! so each says how much it looks at.
+//! PURE. Paginated views of a shard's sessions for operators. Reading a page blocks apply, so each
+//! query has a limit.
 
 use std::ops::Bound;
 
@@ -14,23 +14,23 @@ use crate::model::ids::{Epoch, Holder};
 pub struct SessionView {
     /// Client identifier that is registered.
     pub client_id: ClientId,
-    /// The user name that it belongs to; `None`: an anonymous client's.
+    /// The owning user; `None` for an anonymous client.
     pub owner: Option<Utf8>,
     /// Epoch of the client's last connection.
     pub epoch: Epoch,
-    /// Where that connection is; `None`: it is closed.
+    /// Location of that connection; `None` if it is closed.
     pub holder: Option<Holder>,
-    /// Its session; `None`: it lives in the memory of the node that holds the connection.
+    /// The hosted session; `None` if it is in the memory of the connection's node.
     pub stored: Option<StoredSession>,
 }
 
-/// What a shard holds of one session.
+/// A summary of one hosted session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredSession {
-    /// Seconds that it outlives its connection; `u32::MAX`: for ever.
+    /// Seconds that the session outlives its connection; `u32::MAX` means that it never expires.
     pub session_expiry_interval_s: u32,
-    /// What is left of that in milliseconds, by the time of the shard; `None`: a connection is
-    /// open, or it never ends.
+    /// Milliseconds until expiry, in shard time; `None` if the session is connected or never
+    /// expires.
     pub expires_in_ms: Option<u64>,
     /// Number of the session's subscriptions.
     pub subscriptions: usize,
@@ -40,7 +40,7 @@ pub struct StoredSession {
     pub queued: usize,
     /// Size of the queued deliveries, in bytes.
     pub queued_bytes: u64,
-    /// QoS 2 messages of the client that it has not released.
+    /// Inbound QoS 2 messages that the client has not released.
     pub awaiting_pubrel: usize,
 }
 
@@ -49,15 +49,15 @@ pub struct StoredSession {
 pub struct SubscriberView {
     /// Client that the subscriptions belong to.
     pub client_id: ClientId,
-    /// Where its connection is, if it is open.
+    /// Location of its connection, if it is open.
     pub holder: Option<Holder>,
-    /// In the order of their filters; `None`: they are in the memory of the
-    /// node that holds the connection.
+    /// The subscriptions in filter order; `None` if they are in the memory of the connection's
+    /// node.
     pub stored: Option<Vec<(TopicFilter, Subscription)>>,
 }
 
 impl Machine {
-    /// Clients behind `after`, in the order of their ids, at most `max`. O(log sessions + max).
+    /// Returns up to `max` clients after `after`, in client id order. O(log sessions + max).
     #[must_use]
     pub fn sessions_after(&self, after: Option<&ClientId>, max: usize) -> Vec<SessionView> {
         self.records_after(after)
@@ -66,16 +66,16 @@ impl Machine {
             .collect()
     }
 
-    /// What the shard holds of one client; `None` if the client is not registered here.
+    /// Returns the view of one client; `None` if it is not registered in this shard.
     #[must_use]
     pub fn session_view(&self, client_id: &ClientId) -> Option<SessionView> {
         let record = self.sessions.get(client_id)?;
         Some(self.view(client_id, record))
     }
 
-    /// Subscriptions of the clients behind `after`, in the order of their ids: of at most
-    /// `clients_max` clients, and of fewer once there are `subscriptions_max`. A client that has
-    /// none is in the page as well, so that the next one goes on behind it.
+    /// Returns the subscriptions of up to `clients_max` clients after `after`, in client id order.
+    /// The page ends early once it has `subscriptions_max` subscriptions. Clients without
+    /// subscriptions are included, so that the next page can start after them.
     #[must_use]
     pub fn subscribers_after(
         &self,
@@ -101,8 +101,8 @@ impl Machine {
         page
     }
 
-    /// The subscriptions of a session, in the order of their filters; they are bounded per session.
-    /// `None`: no such session lives here.
+    /// Returns a session's subscriptions in filter order; their number is limited per session.
+    /// Returns `None` if the session is not hosted here.
     #[must_use]
     pub fn subscriptions_of(
         &self,
@@ -116,8 +116,8 @@ impl Machine {
         )
     }
 
-    /// Deliveries of a session from a position on, in their order, at most `max`: first what is in
-    /// flight, then what is queued. `None`: no such session lives here.
+    /// Returns up to `max` deliveries of a session in order, starting at position `from`: in-flight
+    /// ones first, then queued ones. Returns `None` if the session is not hosted here.
     #[must_use]
     pub fn deliveries_from(
         &self,
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(names(&first), ["a", "b", "c"]);
         let last = machine.sessions_after(Some(&first[2].client_id), 3);
         assert_eq!(names(&last), ["d"]);
-        // One that is gone meanwhile is still a place to go on from.
+        // A client id that no longer exists is still a valid cursor.
         assert_eq!(
             names(&machine.sessions_after(Some(&client("bb")), 1)),
             ["c"]

@@ -1,20 +1,19 @@
-//! PURE. Wills: kept from CONNECT on, published once when their connection is lost
-//! [MQTT-3.1.2-8].
+//! PURE. Wills: stored at CONNECT, and published once when their connection is lost [MQTT-3.1.2-8].
 //!
-//! A will is named by the epoch of the connection that set it, so that a client which connects many
-//! times may have several that wait. Its fate is decided by the log:
+//! A will is identified by the epoch of the connection that set it, so a client that reconnects may
+//! have several pending. The log decides the outcome:
 //!
-//! | what happens | the will |
+//! | event | the will |
 //! |---|---|
-//! | DISCONNECT with 0x00 | goes [MQTT-3.14.4-3] |
-//! | any other end, also the node's | is due after its delay, or when the session ends if that is sooner |
-//! | a connection resumes the session before it is due | goes [MQTT-3.1.3-9] |
-//! | it resumes the session of an open connection | goes if it has a delay, else is due when that connection is recorded closed, unless it ended with 0x00 |
-//! | the session ends | is due now |
-//! | `PublishWill` | goes, with its message on its way |
+//! | DISCONNECT with 0x00 | is discarded [MQTT-3.14.4-3] |
+//! | any other close, including node failure | is due after its delay, or when the session ends if that is sooner |
+//! | a connection resumes the session before it is due | is discarded [MQTT-3.1.3-9] |
+//! | a connection resumes the session of an open connection | is discarded if it has a delay; otherwise is due when the old connection is recorded as closed, unless it ended with 0x00 |
+//! | the session ends | is due immediately |
+//! | `PublishWill` | is removed, and its message is forwarded |
 //!
-//! A node asks for [`Machine::former_will`] before it lets a new connection publish: the wills of
-//! the client's earlier connections come first (decision 0038).
+//! A node checks [`Machine::former_will`] before it lets a new connection publish, so that the
+//! wills of the client's earlier connections come first (decision 0038).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -27,9 +26,9 @@ use crate::model::command::{Effect, Ending, PublishWill, Response};
 use crate::model::ids::Epoch;
 use crate::model::state::{StateKey, StateRecord};
 
-/// For how long a published will counts as such. By then whoever serves has applied it, and taken
-/// what it left in the outbox.
-const JUST_PUBLISHED: Duration = Duration::from_secs(10);
+/// How long a will counts as recently published. By then every serving node has applied it and
+/// taken its outbox items.
+const RECENTLY_PUBLISHED: Duration = Duration::from_secs(10);
 
 /// All wills of a shard.
 #[derive(Debug, Default)]
@@ -40,7 +39,7 @@ pub(super) struct Wills {
     /// Wills that wait to be published, by client. Derived from `kept`.
     due_of: BTreeSet<(ClientId, Epoch)>,
     published: Published,
-    /// How often a will became due or went, since this replica was loaded.
+    /// Number of times that a will was scheduled or removed since this replica was loaded.
     changes: u64,
 }
 
@@ -49,21 +48,21 @@ pub(super) struct Wills {
 struct KeptWill {
     client_id: ClientId,
     will: Will,
-    /// `None`: the connection is open, or not recorded closed.
+    /// When the will is due; `None` until its connection is recorded as closed.
     due: Option<Timestamp>,
 }
 
-/// Where the will of an earlier connection of a client is.
+/// The status of the will of a client's earlier connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormerWill {
-    /// It is due; or its connection is not recorded closed, and it is not known whether it will be.
+    /// The will is due, or may become due because its connection is not yet recorded as closed.
     Waits,
-    /// It was published a short time ago: not everybody need have it yet.
+    /// The will was published recently, and may not have reached every subscriber yet.
     Published,
 }
 
-/// Clients of which a will was published within [`JUST_PUBLISHED`]. In no table: after a load
-/// everybody counts of whom something waits in the outbox.
+/// Clients with a will published within [`RECENTLY_PUBLISHED`]. Not stored: after a load, every
+/// publisher with an item in the outbox is included.
 #[derive(Debug, Default)]
 struct Published {
     in_order: VecDeque<(Timestamp, ClientId)>,
@@ -71,7 +70,7 @@ struct Published {
 }
 
 impl Published {
-    fn note(&mut self, client_id: &ClientId, now: Timestamp) {
+    fn insert(&mut self, client_id: &ClientId, now: Timestamp) {
         if self.newest.get(client_id) == Some(&now) {
             return;
         }
@@ -80,7 +79,7 @@ impl Published {
     }
 
     fn forget_old(&mut self, now: Timestamp) {
-        let is_old = |(at, _): &mut (Timestamp, ClientId)| now.since(*at) > JUST_PUBLISHED;
+        let is_old = |(at, _): &mut (Timestamp, ClientId)| now.since(*at) > RECENTLY_PUBLISHED;
         while let Some((at, client_id)) = self.in_order.pop_front_if(is_old) {
             if self.newest.get(&client_id) == Some(&at) {
                 self.newest.remove(&client_id);
@@ -90,16 +89,16 @@ impl Published {
 
     fn contains(&self, client_id: &ClientId, now: Timestamp) -> bool {
         let newest = self.newest.get(client_id);
-        newest.is_some_and(|at| now.since(*at) <= JUST_PUBLISHED)
+        newest.is_some_and(|at| now.since(*at) <= RECENTLY_PUBLISHED)
     }
 }
 
 /// A will that is to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueWill {
-    /// The connection that set it.
+    /// Epoch of the connection that set the will.
     pub epoch: Epoch,
-    /// Its client, the publisher.
+    /// The client that set the will, which is its publisher.
     pub client_id: ClientId,
     /// The message that is to be published.
     pub message: Message,
@@ -116,7 +115,7 @@ impl Wills {
         Some(kept)
     }
 
-    /// Sets when a will is due; an earlier time that was set before stays.
+    /// Sets when a will is due, unless it is already due earlier.
     fn set_due(&mut self, epoch: Epoch, due: Timestamp) -> bool {
         let Some(kept) = self.kept.get_mut(&epoch) else {
             return false;
@@ -153,13 +152,13 @@ impl Wills {
         self.kept.insert(epoch, kept);
     }
 
-    /// This client's will was published, or may have been.
-    pub(super) fn note_published(&mut self, client_id: &ClientId, now: Timestamp) {
+    /// Records that this client's will was, or may have been, published.
+    pub(super) fn record_published(&mut self, client_id: &ClientId, now: Timestamp) {
         self.published.forget_old(now);
-        self.published.note(client_id, now);
+        self.published.insert(client_id, now);
     }
 
-    /// Whether any of them becomes due by itself.
+    /// Returns whether any will has a due time.
     pub(super) fn has_due(&self) -> bool {
         !self.due.is_empty()
     }
@@ -178,15 +177,16 @@ impl Wills {
 }
 
 impl Machine {
-    /// Changes whenever a will becomes due or goes; not when the time of one has come.
+    /// Returns a counter that changes when a will is scheduled or removed, but not when its due
+    /// time arrives.
     #[must_use]
     pub fn will_changes(&self) -> u64 {
         self.wills.changes
     }
 
-    /// Whether a will of an earlier connection of this client is to come, or came a short time ago,
-    /// as seen by the connection of `epoch`. One whose delay is not over counts for nothing: nobody
-    /// knows whether it will come.
+    /// Returns whether a connection of this client before `epoch` has a will that is pending or was
+    /// published recently. A will whose delay has not elapsed is ignored, because it may never be
+    /// published.
     #[must_use]
     pub fn former_will(&self, client_id: &ClientId, epoch: Epoch) -> Option<FormerWill> {
         let earlier = (client_id.clone(), Epoch(0))..(client_id.clone(), epoch);
@@ -205,7 +205,7 @@ impl Machine {
         is_new.then_some(FormerWill::Published)
     }
 
-    /// Wills that are due at `now`, at most `max`, in the order in which they became due.
+    /// Returns up to `max` wills that are due at `now`, earliest first.
     #[must_use]
     pub fn due_wills(&self, now: Timestamp, max: usize) -> Vec<DueWill> {
         self.wills
@@ -224,7 +224,7 @@ impl Machine {
             .collect()
     }
 
-    /// CONNECT had a will.
+    /// Stores the will of a CONNECT.
     pub(super) fn keep_will(&mut self, client_id: &ClientId, epoch: Epoch, will: Will) {
         let will = Will {
             message: will.message.detached(),
@@ -235,7 +235,7 @@ impl Machine {
         self.changes.insert(StateKey::Will(epoch));
     }
 
-    /// The client's last connection is closed.
+    /// Discards or schedules the will when the client's newest connection closes.
     pub(super) fn close_will(&mut self, epoch: Epoch, ending: Ending, session_ends: SessionEnd) {
         match ending {
             Ending::Normal => self.remove_will(epoch),
@@ -249,20 +249,21 @@ impl Machine {
         }
     }
 
-    /// A former connection is recorded closed, or the session of the last one has ended. What is
-    /// still there of its will is not cancelled by the connection that came after it.
+    /// Makes a will due now, because its former connection is recorded as closed or its session has
+    /// ended. A later connection no longer cancels it.
     pub(super) fn will_due_now(&mut self, epoch: Epoch) {
         self.set_will_due(epoch, self.time);
     }
 
-    /// A new connection resumes the session.
+    /// Cancels the will if a new connection resumes the session before it is due.
     pub(super) fn resume_cancels_will(&mut self, epoch: Epoch, was_connected: bool) {
         let Some(kept) = self.wills.kept.get(&epoch) else {
             return;
         };
         let in_time = match kept.due {
-            // Of an open connection: with a delay the new one came before its end, always. Without
-            // one its fate shows when it is recorded closed: it may have sent a DISCONNECT.
+            // The old connection is still open, so the new one is always within any delay. Without
+            // a delay, the outcome is decided when the old one is recorded as closed, because it
+            // may have sent a DISCONNECT.
             None => was_connected && kept.will.delay_interval_s > 0,
             Some(due) => due > self.time,
         };
@@ -283,8 +284,8 @@ impl Machine {
         }
     }
 
-    /// Consumes a due will and hands its message on, in one step: whoever leads, and however often
-    /// this is proposed, it is published once [MQTT-3.1.2-10]. Its lifetime begins now.
+    /// Atomically consumes a due will and forwards its message, so that it is published once
+    /// despite leader changes and repeated proposals [MQTT-3.1.2-10]. Its lifetime starts now.
     pub(super) fn publish_will(
         &mut self,
         will: PublishWill,
@@ -307,14 +308,14 @@ impl Machine {
         let KeptWill {
             client_id, will, ..
         } = kept;
-        self.hand_on(
+        self.forward(
             &client_id,
             &will.message,
             retained_version,
             targets,
             effects,
         );
-        self.wills.note_published(&client_id, now);
+        self.wills.record_published(&client_id, now);
         Response::Claimed { claimed: true }
     }
 }

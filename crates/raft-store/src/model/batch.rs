@@ -12,34 +12,35 @@ pub enum ProposerId {
     Node {
         /// Node that proposes for its connections.
         node: NodeId,
-        /// The proposing node's incarnation, that is the process run that proposes.
+        /// Incarnation (process run) of the proposing node.
         incarnation: Incarnation,
     },
-    /// The outbox of another shard, drained by that shard's leader. Its commands carry item numbers
-    /// of their own, so its `sequence` is not checked.
+    /// The outbox of another shard, drained by that shard's leader. Its commands carry their own
+    /// item numbers, so `sequence` is not checked.
     Outbox {
-        /// The shard whose outbox it is.
+        /// The shard that owns the outbox.
         source: ShardId,
     },
-    /// Commands that are harmless when repeated: timers, `NodeUp`, `NodeDown`. Not numbered.
+    /// Commands that are safe to repeat: timers, `NodeUp`, `NodeDown`. Not numbered.
     Idempotent,
 }
 
-/// One Raft entry's content.
+/// The content of one Raft entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Whose stream it belongs to.
+    /// The stream that the batch belongs to.
     pub proposer: ProposerId,
-    /// Position in that stream, from 1 without gaps; 0 where the stream is not numbered.
+    /// Position in the stream, from 1 without gaps; 0 if the stream is not numbered.
     pub sequence: u64,
-    /// The leader's shard time when it accepted the batch; clamped to grow at apply.
+    /// The leader's shard time when it accepted the batch. `apply` clamps it so that time never
+    /// goes backward.
     pub leader_time: Timestamp,
     /// Encoded commands, opaque until apply.
     pub commands: Vec<Bytes>,
 }
 
-/// How large a batch is for adaptive batching: each command counts, and each half KiB,
-/// since one command may stand for many messages.
+/// Returns the weight of a batch for adaptive batching: one per command plus one per 512 bytes,
+/// because one command may carry many messages.
 pub(crate) fn weight(commands: usize, bytes: usize) -> usize {
     commands.saturating_add(bytes / 512)
 }

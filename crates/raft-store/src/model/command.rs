@@ -1,5 +1,4 @@
-//! The vocabulary of a shard: commands in, responses and effects out. It may only grow (DESIGN
-//! section 7).
+//! The commands, responses and effects of a shard. The set may only be extended (DESIGN section 7).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,27 +26,27 @@ pub use sessions::{
 /// One deterministic state change of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// First in every shard for each incarnation of a node: its batch declares the earlier
-    /// incarnations over, and once it is applied, so is everything committed before it (a read
-    /// index).
+    /// The first command of each node incarnation in every shard. Its batch ends the earlier
+    /// incarnations, and it acts as a read index: once it is applied, so is everything committed
+    /// before it.
     Hello,
-    /// Shard 0: a new incarnation of a node begins; its incarnation is this entry's log index.
+    /// Shard 0: starts a new incarnation of a node, numbered with this entry's log index.
     NodeUp {
-        /// Node that begins a new incarnation.
+        /// Node that starts a new incarnation.
         node: NodeId,
-        /// The log of the proposing process; earlier releases name none.
+        /// Replica id of the proposing process. Earlier releases omit it.
         replica: Option<ReplicaId>,
     },
-    /// One incarnation of a node is over. Decided in shard 0, copied by the other shards' leaders.
+    /// Ends one incarnation of a node. Decided in shard 0, and copied by the other shards' leaders.
     NodeDown {
-        /// Node whose incarnation is over.
+        /// Node whose incarnation has ended.
         node: NodeId,
-        /// The incarnation that ended; later ones are not touched.
+        /// The incarnation that ended. Later ones are unaffected.
         incarnation: Incarnation,
     },
-    /// A client connects: takes the session over, resumes or clears it.
+    /// Opens a connection, and takes over, resumes or clears the client's session.
     Connect(Box<Connect>),
-    /// A connection is closed and all that it sent was answered.
+    /// Records that a connection is closed and that all of its commands have completed.
     Disconnect(Disconnect),
     /// SUBSCRIBE of a session that this shard hosts.
     Subscribe(Subscribe),
@@ -64,51 +63,54 @@ pub enum Command {
     Publish(Publish),
     /// A QoS 1 or 2 message for one member, in this shard, of a shared subscription.
     PublishShared(PublishShared),
-    /// A QoS 2 message from a session that this shard hosts: records the packet id, and puts the
-    /// message into the outbox for its targets, in one step (exactly once, DESIGN section 6).
+    /// A QoS 2 message from a session that this shard hosts. Atomically records the packet id and
+    /// puts the message into the outbox for its targets (exactly once, DESIGN section 6).
     ReceiveExactlyOnce(ReceiveExactlyOnce),
     /// Stores, replaces or (empty payload) clears the retained message of a topic of this shard.
     SetRetained(SetRetained),
     /// Retained messages that were read for a new subscription of a session that this shard hosts.
     DeliverRetained(DeliverRetained),
-    /// Changes nothing: once a node's own replica has answered it, that replica has everything
-    /// that was acknowledged before. The answer tells the newest version of a retained message.
+    /// A read barrier that changes no state. Once the node's local replica has applied it, that
+    /// replica contains everything acknowledged earlier. The response carries the newest retained
+    /// message version.
     Barrier,
-    /// Changes nothing: each replica notes what its tables are at this entry, to be compared.
+    /// Makes each replica record its state at this entry for comparison. Changes no state.
     Compare,
-    /// Another log of a node takes part in place of the one before it.
+    /// Replaces a node's replica with a new one.
     Admit {
-        /// The log that the node had.
+        /// The replica that is replaced.
         instead_of: ReplicaId,
-        /// The log that it has now.
+        /// The node's new replica.
         replica: ReplicaId,
-        /// When, in seconds since 1970.
+        /// Unix time of the change, in seconds.
         unix_s: u64,
     },
-    /// Replaces the table of members, unless somebody else has changed it meanwhile.
+    /// Replaces the member table, unless it was changed concurrently.
     SetMembers(SetMembers),
-    /// Sets and removes settings: all of these, or none if somebody else has changed one meanwhile.
+    /// Sets and removes settings atomically. Refused if any of them was changed concurrently.
     SetSettings(Vec<SettingChange>),
-    /// Creates an offline session. Refused with `NotOwner` if its client has a session or a connection.
+    /// Creates an offline session. Refused with `NotOwner` if the client already has a session or a
+    /// connection.
     ImportSession(Box<ImportSession>),
-    /// The cluster goes on from the data of one node; only `holdfast recover` writes it.
+    /// Recovers the cluster from the data of one node. Only `holdfast recover` writes it.
     Recover(Recover),
-    /// Every member of the cluster reads batches of this format: from here on the commands of this
-    /// shard do what came with it, and no older binary reads its log. Never goes back.
+    /// Raises the cluster version to a batch format that every member can read. From this entry on,
+    /// the shard's commands have the behavior of that version, and older binaries cannot read its
+    /// log. The version never decreases.
     RaiseVersion {
         /// The cluster version, a batch format.
         version: u32,
     },
-    /// A will is due: consumes it and hands its message on, in one step.
+    /// Atomically consumes a due will and forwards its message.
     PublishWill(PublishWill),
-    /// Gives an item that has no place a new one.
+    /// Assigns a new target to an unplaced outbox item.
     Place {
-        /// Its number among the unplaced.
+        /// Number of the item in the unplaced queue.
         number: u64,
-        /// The place; `None`: no member is left anywhere, the item is dropped.
+        /// The new target; `None` drops the item because no member is left anywhere.
         to: Option<OutboxTarget>,
     },
-    /// A node takes one shared item of its lane, before it hands it to a member.
+    /// Claims a shared item in a node's outbox queue, before the node delivers it to a member.
     Claim {
         /// Node and incarnation that take the item.
         target: OutboxTarget,
@@ -124,28 +126,28 @@ pub enum Command {
         /// Packet id of the PUBREL.
         packet_id: PacketId,
     },
-    /// What a client acknowledged, in the order received.
+    /// Acknowledgments from a client, in the order received.
     Acknowledge {
-        /// Client that sent the acknowledgements.
+        /// Client that sent the acknowledgments.
         client_id: ClientId,
-        /// Epoch of the connection that sent the acknowledgements.
+        /// Epoch of the connection that sent the acknowledgments.
         epoch: Epoch,
         /// In the order received.
         acknowledgements: Vec<Acknowledgement>,
     },
-    /// Refuse commands of older connections of this client from now on (its session lives
-    /// elsewhere).
+    /// Refuses further commands from older connections of a client whose session is hosted
+    /// elsewhere.
     Fence {
         /// Client whose older connections are refused.
         client_id: ClientId,
-        /// The connection that fences.
+        /// Epoch of the connection that sets the fence.
         epoch: Epoch,
     },
-    /// The older connections have nothing left: the fence of this epoch is lifted.
+    /// Lifts the fence of this epoch, once the older connections have nothing in flight.
     FenceEnd {
         /// Client whose fence is lifted.
         client_id: ClientId,
-        /// The connection that fenced.
+        /// Epoch of the connection that set the fence.
         epoch: Epoch,
     },
     /// Items from another shard's outbox, numbered without gaps from `first`.
@@ -154,13 +156,14 @@ pub enum Command {
     Taken {
         /// Shard or node that took the items.
         target: OutboxTarget,
-        /// Cumulative. A node's shared items stay until they are claimed or refused.
+        /// Number of the last item taken (cumulative). A node's shared items remain until they are
+        /// claimed or refused.
         upto: u64,
-        /// Shared items that it did not take, for lack of a member: they need another place. Of a
-        /// shard only those up to `upto` count.
+        /// Shared items that the target refused because it has no member. They need a new target.
+        /// For a shard, only those up to `upto` count.
         refused: Vec<u64>,
     },
-    /// Timer: the session of this epoch may have passed its deadline.
+    /// Timer: expires the session of this epoch if its deadline has passed.
     ExpireSession {
         /// Client whose session may have expired.
         client_id: ClientId,
@@ -169,16 +172,16 @@ pub enum Command {
     },
 }
 
-/// Bounds of the retained messages of one shard.
+/// Limits on the retained messages of one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetainedLimits {
-    /// Topics with a retained message.
+    /// Maximum number of topics with a retained message.
     pub messages_max: u64,
-    /// Bytes (`Message::size`) of them all.
+    /// Maximum total size in bytes (`Message::size`).
     pub bytes_max: u64,
 }
 
-/// One acknowledgement from a receiver of messages.
+/// One acknowledgment from a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledgement {
     /// PUBACK: the client has a QoS 1 message.
@@ -189,32 +192,32 @@ pub enum Acknowledgement {
     Pubcomp(PacketId),
 }
 
-/// One message of an outbox, as it travels to its target.
+/// An outbox message in transit to its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutboxItem {
     /// The publisher, for No Local.
     pub publisher: ClientId,
-    /// The message. Its `expires_at` means nothing on the way: shards have different times.
+    /// The message. Ignore its `expires_at` in transit, because each shard has its own clock.
     pub body: Arc<StoredMessage>,
-    /// What is left of its lifetime.
+    /// Remaining lifetime in milliseconds.
     pub expires_in_ms: Option<u64>,
-    /// The shared subscription of which one member must get it; `None`: everyone who matches.
+    /// The shared subscription to deliver to one member of; `None` for all matching subscribers.
     pub share: Option<TopicFilter>,
 }
 
-/// One message that waits in an outbox.
+/// A message waiting in an outbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingItem {
     /// The publisher, for No Local.
     pub publisher: ClientId,
-    /// The message, or its name in this shard.
+    /// The message, or a reference to it in this shard.
     pub body: Body,
-    /// The shared subscription of which one member must get it; `None`: everyone who matches.
+    /// The shared subscription to deliver to one member of; `None` for all matching subscribers.
     pub share: Option<TopicFilter>,
 }
 
 impl WaitingItem {
-    /// The item as it leaves the shard at `now`; `content`: the message that its body names.
+    /// Converts the item for sending at `now`. `content` is the message that its body refers to.
     #[must_use]
     pub fn into_item(self, content: Arc<StoredMessage>, now: Timestamp) -> OutboxItem {
         let left = |expires_at: Timestamp| expires_at.as_millis().saturating_sub(now.as_millis());
@@ -227,158 +230,159 @@ impl WaitingItem {
     }
 }
 
-/// Where outbox items go.
+/// The destination of outbox items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OutboxTarget {
     /// The sessions of another shard.
     Shard(ShardId),
     /// The transient sessions of one incarnation of a node.
     Node(NodeId, Incarnation),
-    /// Nowhere yet: shared items whose place had no member any more.
+    /// No destination yet: shared items whose target no longer had a member.
     Unplaced,
 }
 
-/// The answer to one command, the same on every replica, remembered per proposer.
+/// The result of one command. Identical on every replica, and cached per proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// Done, nothing to tell.
+    /// Success, with no further result.
     Done,
     /// The command changed nothing, for the reason given.
     Refused(Refusal),
-    /// To `NodeUp`: the new incarnation has begun.
+    /// Response to `NodeUp`: the new incarnation has started.
     NodeUp {
         /// The new incarnation's number.
         incarnation: Incarnation,
     },
-    /// To `Connect`. `Effect::Resumed` follows.
+    /// Response to `Connect`. `Effect::Resumed` follows.
     Connected {
         /// The new connection's epoch.
         epoch: Epoch,
         /// The Session Present flag of CONNACK.
         session_present: bool,
-        /// The session lives in this shard; otherwise on the accepting node.
+        /// Whether the session is hosted in this shard rather than on the accepting node.
         hosted: bool,
-        /// Former connections that are not yet recorded closed.
+        /// Whether any former connection is not yet recorded as closed.
         formers: bool,
     },
-    /// To `Subscribe`: per filter, whether it replaced an existing subscription.
+    /// Response to `Subscribe`: whether each filter replaced an existing subscription.
     Subscribed {
         /// One value for each filter, in command order.
         existed: Vec<bool>,
     },
-    /// To `Unsubscribe`: per filter, whether there was one.
+    /// Response to `Unsubscribe`: whether each filter had a subscription.
     Unsubscribed {
         /// One value for each filter, in command order.
         existed: Vec<bool>,
     },
-    /// To `Publish` and `PublishShared`; for the latter `matched` 0 means that no such member is
-    /// here.
+    /// Response to `Publish` and `PublishShared`. For the latter, a `matched` of 0 means that the
+    /// group has no member in this shard.
     Published {
         /// Number of sessions that matched.
         matched: u32,
-        /// A queue was full and the policy is to refuse (v5 0x97).
+        /// A queue was full and its policy is to reject (v5 0x97).
         rejected: bool,
     },
-    /// To `ReceiveExactlyOnce`: the packet id is on record.
+    /// Response to `ReceiveExactlyOnce`: the packet id is recorded.
     Received {
         /// False if the client has sent this PUBLISH before.
         first: bool,
     },
-    /// To `ReceiveExactlyOnce`: the client broke our Receive Maximum (0x93).
+    /// Response to `ReceiveExactlyOnce`: the client exceeded the broker's Receive Maximum (0x93).
     ReceiveMaximumExceeded,
-    /// To `Release`: what the PUBCOMP must say.
+    /// Response to `Release`: the reason code for the PUBCOMP.
     Released {
         /// 0x00, or 0x92 for an unknown id.
         reason_code: ReasonCode,
     },
-    /// To `SetRetained`: done. To `Barrier`.
+    /// Response to a successful `SetRetained`, and to `Barrier`.
     RetainedSet {
-        /// What live copies of the message must carry; to `Barrier`, the newest one so far, 0
-        /// before the first. Grows within a shard.
+        /// The version that live copies of the message must carry. For `Barrier`, the newest
+        /// version so far, or 0 if there is none. Increases within a shard.
         version: u64,
     },
-    /// To `SetRetained`: a bound of the retained messages is reached, nothing was changed.
+    /// Response to `SetRetained`: a retained message limit is reached, and nothing was changed.
     RetainedFull,
-    /// To `DeliverRetained`: the copies were queued as far as there was room.
+    /// Response to `DeliverRetained`: the copies were queued up to the queue's capacity.
     RetainedDelivered {
-        /// Copies for which the queue had no room.
+        /// Number of copies dropped because the queue was full.
         dropped: u32,
     },
-    /// To `Claim`, `Place` and `PublishWill`.
+    /// Response to `Claim`, `Place` and `PublishWill`.
     Claimed {
-        /// What the command names was there, and this command took it.
+        /// Whether the item or will existed and this command took it.
         claimed: bool,
     },
-    /// To `TakeOutbox`: every item was taken but these.
+    /// Response to `TakeOutbox`: every item was taken except those in `refused`.
     TookOutbox {
-        /// Shared items, of this batch and of earlier ones that are not settled, for which there
-        /// was no member here. `Taken` must name them all.
+        /// Shared items that had no member in this shard, from this batch and from earlier
+        /// unsettled ones. `Taken` must list them all.
         refused: Vec<u64>,
     },
 }
 
-/// How a shard goes on from the data of one node.
+/// Parameters for recovering a shard from the data of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recover {
-    /// The outboxes between this shard and each other one, by the same node's data.
+    /// Outbox progress between this shard and each other shard, according to that node's data.
     pub lanes: BTreeMap<ShardId, Lane>,
-    /// In shard 0 the members from now on; empty in the others.
+    /// The new members in shard 0; empty in other shards.
     pub members: BTreeMap<NodeId, Member>,
-    /// When, in seconds since 1970.
+    /// Unix time of the recovery, in seconds.
     pub unix_s: u64,
 }
 
-/// The outboxes between a shard and another one, as that one has them.
+/// Outbox progress between this shard and another, as recorded by the other shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lane {
-    /// Up to which item it has taken this shard's outbox.
+    /// The last item that the other shard has taken from this shard's outbox.
     pub taken: u64,
-    /// Items up to there that it refused, and that may still wait here.
+    /// Items up to `taken` that it refused, which may still be waiting here.
     pub refused: Vec<u64>,
-    /// Up to which item nothing is left in its own outbox for this shard.
+    /// Its own outbox for this shard has no items left up to this number.
     pub settled: u64,
 }
 
-/// New members of the cluster. One change adds or takes one counted node at most, so that majorities
-/// before and after it have a node in common.
+/// A new member table. One change adds or removes at most one counted node, so that the old and new
+/// majorities overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetMembers {
-    /// The change that this one comes after, [`MemberTable::change`](crate::MemberTable::change).
+    /// The expected current change number, [`MemberTable::change`](crate::MemberTable::change).
     pub after: u64,
-    /// Every member from now on.
+    /// The complete new set of members.
     pub members: BTreeMap<NodeId, Member>,
-    /// When, in seconds since 1970.
+    /// Unix time of the change, in seconds.
     pub unix_s: u64,
 }
 
 /// A new value for a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingChange {
-    /// What the setting is called.
+    /// Name of the setting.
     pub name: Utf8,
-    /// The version of the value that it replaces, [`Setting::version`](crate::Setting::version);
-    /// 0: there is none.
+    /// The expected current version, [`Setting::version`](crate::Setting::version); 0 if the
+    /// setting does not exist.
     pub replaces: u64,
-    /// `None`: the setting is removed.
+    /// The new value; `None` removes the setting.
     pub value: Option<Bytes>,
 }
 
-/// Why a command changed nothing.
+/// The reason why a command was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It came from an older connection of the client, or the session is gone.
+    /// The command came from an older connection of the client, or the session no longer exists.
     StaleEpoch,
-    /// It came from an incarnation of a node that is over: the node begins a new one.
+    /// The command came from a node incarnation that has ended. The node must start a new one.
     StaleIncarnation,
-    /// Its bytes or its place in the stream make no sense; a bug or a corrupt peer.
+    /// The encoding or sequence number is invalid, which indicates a bug or a corrupt peer.
     Malformed,
-    /// To `Connect`: the session belongs to another user. To `ImportSession`: there is one already.
+    /// For `Connect`, the session belongs to another user. For `ImportSession`, it already exists.
     NotOwner,
-    /// The members are others than the command says, or it makes no sense for them.
+    /// The current members differ from those that the command expects, or the change is invalid for
+    /// them.
     OtherMembers,
-    /// A setting is another one than the command says.
+    /// A setting's version differs from the one that the command expects.
     OtherSettings,
 }
 
-/// The answers to a batch, in command order.
+/// The responses to a batch, in command order.
 pub type Answers = Arc<[Response]>;

@@ -1,24 +1,25 @@
-//! Bytes of what a shard logs, answers and stores, and back: the only place that sees both the
-//! types of this crate and the messages of `proto/state.proto`.
+//! Encoding of a shard's log entries, responses and stored state. This is the only module that uses
+//! both this crate's types and the messages of `proto/state.proto`.
 //!
 //! Invariants:
-//! - Equal values give equal bytes, on every node: replicas compare their states byte by byte.
-//! - `decode(encode(x)) == x` for every value. For a [`StateKey`](crate::model::state::StateKey) also
-//!   the order is kept, see [`encode_key`].
-//! - Decoding takes any bytes: it never panics, and what it returns has been checked by the types
-//!   of `codec`. Its memory is bounded by the length of its input, times a small constant (the
-//!   size of the largest repeated struct): callers bound the input.
-//! - Decoding [`Bytes`] copies neither topics nor payloads: they are slices of the input and pin
-//!   it. Client ids and the filters of `Subscribe` and `Unsubscribe`, which are kept for long, are
+//! - Equal values encode to equal bytes on every node, because replicas compare their states byte
+//!   by byte.
+//! - `decode(encode(x)) == x` for every value. For a [`StateKey`](crate::model::state::StateKey),
+//!   order is also preserved; see [`encode_key`].
+//! - Decoding accepts arbitrary bytes without panicking, and the types of `codec` validate the
+//!   result. Memory use is bounded by the input length times a small constant (the size of the
+//!   largest repeated struct), so callers must bound the input.
+//! - Decoding [`Bytes`] copies neither topics nor payloads: they are slices that keep the input
+//!   alive. Client ids and the filters of `Subscribe` and `Unsubscribe` are long-lived, so they are
 //!   copied.
 //!
 //! | file | converts |
 //! |---|---|
-//! | `batch`, `command`, `answers` | what is in the Raft log, and what comes back to the proposer |
-//! | `outbox`, `retained` | parts of commands |
+//! | `batch`, `command`, `responses` | Raft log entries, and the responses to the proposer |
+//! | `import`, `members`, `outbox`, `retained`, `settings` | parts of commands and records |
 //! | `key`, `record` | the rows of the state tables |
-//! | `message`, `session_parts` | the vocabulary of `codec` and of `session` |
-//! | `field` | numbers and names, with their checks |
+//! | `message`, `session_parts` | the types of `codec` and `session` |
+//! | `field` | validated numbers and names |
 //! | `proto` | the generated messages |
 
 mod batch;
@@ -49,11 +50,11 @@ pub use message::{decode_message, encode_message, message_from_proto, message_to
 pub use record::{decode_body, decode_record, encode_record};
 pub use responses::{decode_answers, encode_answers};
 
-/// Why bytes are not what they should be. A peer of another version, a corrupt one, or a bug.
+/// A decoding failure, caused by a peer of another version, corruption or a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
-    /// The frame itself is broken.
-    #[error("not an encoded {message}: {source}")]
+    /// The bytes are not a valid protobuf message.
+    #[error("failed to decode {message}: {source}")]
     Frame {
         /// Name of the protobuf message in `state.proto`.
         message: &'static str,
@@ -62,7 +63,7 @@ pub enum EncodingError {
     },
     /// The entry was written by a newer version.
     #[error(
-        "batch format {format} is newer than {newest}, the newest this version reads: upgrade this node"
+        "batch format {format} is newer than {newest}, the newest that this release supports; upgrade this node"
     )]
     BatchFormatNewer {
         /// Batch format of the entry.
@@ -70,14 +71,14 @@ pub enum EncodingError {
         /// Newest batch format that this version reads.
         newest: u32,
     },
-    /// A field that is always written is absent, or is of a kind that only newer versions know.
-    #[error("{field} is missing, or of a kind that this version does not know")]
+    /// A required field is absent, or has a variant that only newer versions support.
+    #[error("{field} is missing or has a variant that this release does not support")]
     Missing {
         /// Name of the missing field, for example `Batch.proposer`.
         field: &'static str,
     },
-    /// A number has no meaning.
-    #[error("{field} is {value}, which has no meaning there")]
+    /// A numeric field has an invalid value.
+    #[error("invalid value {value} for {field}")]
     NumberInvalid {
         /// Name of the field that holds the number.
         field: &'static str,
@@ -85,7 +86,7 @@ pub enum EncodingError {
         value: u64,
     },
     /// Data is longer than MQTT can carry.
-    #[error("{field} has {bytes} bytes, at most {bytes_max} are legal")]
+    #[error("{field} has {bytes} bytes, but the maximum is {bytes_max}")]
     TooLong {
         /// Name of the field that is too long.
         field: &'static str,
@@ -94,46 +95,46 @@ pub enum EncodingError {
         /// Greatest length that MQTT allows, in bytes.
         bytes_max: usize,
     },
-    /// A text breaks a rule of MQTT.
-    #[error("{field}: {source}")]
+    /// A string violates an MQTT rule.
+    #[error("invalid {field}: {source}")]
     Text {
         /// Name of the field that holds the text.
         field: &'static str,
-        /// The rule of MQTT that the text breaks.
+        /// The violated MQTT rule.
         source: codec::DecodeError,
     },
-    /// Packet ids are stored in ascending order, each once.
+    /// A list that must be strictly ascending, such as packet ids, is not.
     #[error("{field} is not in ascending order")]
     NotAscending {
-        /// Name of the field that holds the packet ids.
+        /// Name of the field that holds the list.
         field: &'static str,
     },
-    /// No key begins like this, in this version.
-    #[error("key of unknown kind {kind:#04x}")]
+    /// The first byte of a key is not a kind that this version supports.
+    #[error("unknown key kind {kind:#04x}")]
     KeyKindUnknown {
-        /// First byte of the key, which tells its kind.
+        /// First byte of the key, which identifies its kind.
         kind: u8,
     },
-    /// The key is cut off.
-    #[error("key ends within its {field}")]
+    /// The key is truncated.
+    #[error("key is truncated in its {field}")]
     KeyTruncated {
         /// Name of the field within which the key ends.
         field: &'static str,
     },
-    /// The key goes on after its last field.
-    #[error("key has {bytes} bytes too many")]
+    /// The key has trailing bytes after its last field.
+    #[error("key has {bytes} trailing bytes")]
     KeyTrailing {
         /// Number of bytes after the last field.
         bytes: usize,
     },
 }
 
-/// `message` as bytes, in one allocation of the exact size.
+/// Encodes `message` in one allocation of the exact size.
 fn to_bytes(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// Reads the message called `name`; its `bytes` fields are slices of `bytes`.
+/// Decodes the protobuf message `name`. Its `bytes` fields are slices of `bytes`.
 fn from_bytes<M: Message + Default>(name: &'static str, bytes: Bytes) -> Result<M, EncodingError> {
     M::decode(bytes).map_err(|source| EncodingError::Frame {
         message: name,

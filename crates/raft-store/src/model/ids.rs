@@ -1,8 +1,8 @@
-//! The small integers that name things in the cluster (DESIGN section 1).
+//! The integer identifiers used in the cluster (DESIGN section 1).
 
 use std::fmt;
 
-/// Declares an ordered integer newtype with its legal meaning.
+/// Declares a documented, ordered integer newtype.
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
@@ -26,12 +26,12 @@ id! {
     ShardId(u16)
 }
 id! {
-    /// One incarnation of a node: the log index of its `NodeUp` in shard 0. 0 names none.
+    /// One incarnation of a node: the log index of its `NodeUp` in shard 0. 0 means none.
     Incarnation(u64)
 }
 id! {
-    /// One connection of one session, given by the session's shard at `Connect`; grows for ever
-    /// within a shard.
+    /// One connection of one session, assigned by the session's shard at `Connect`. Increases
+    /// monotonically within a shard.
     Epoch(u64)
 }
 id! {
@@ -40,56 +40,57 @@ id! {
 }
 
 id! {
-    /// One log of a node, as members of the Raft groups: a node whose disk was emptied begins
-    /// another one.
+    /// A node's identity as a member of the Raft groups, tied to one copy of its log. A node whose
+    /// disk was wiped gets a new replica id.
     ReplicaId(u64)
 }
 
-/// Marks the log of a removed node.
-const NOBODY: u64 = 1 << 63;
+/// Marks the replica id of a removed node.
+const TOMBSTONE: u64 = 1 << 63;
 
 impl ReplicaId {
-    /// The log that a node began when the cluster did, or was first added: the node's own id, as
-    /// releases wrote it that knew no others.
+    /// Returns the replica id that a node gets at bootstrap or when first added. It equals the node
+    /// id, as in releases without replica ids.
     #[must_use]
     pub const fn first(node: NodeId) -> Self {
         Self(node.0 as u64)
     }
 
-    /// A later log of a node, told from the others by a random number.
+    /// Returns a replacement replica id for a node, made unique by a random number.
     #[must_use]
     pub const fn later(node: NodeId, random: u64) -> Self {
-        let above = (random << 16) & !NOBODY;
+        let above = (random << 16) & !TOMBSTONE;
         Self(if above == 0 { 1 << 16 } else { above } | node.0 as u64)
     }
 
-    /// A log that no node ever has: that of a removed node. `unique` tells two removals apart.
+    /// Returns a tombstone id for a removed node, which no live node ever has. `unique`
+    /// distinguishes removals.
     #[must_use]
     pub const fn nobody(node: NodeId, unique: u64) -> Self {
-        Self((unique << 16) | NOBODY | node.0 as u64)
+        Self((unique << 16) | TOMBSTONE | node.0 as u64)
     }
 
-    /// Whether this is the log of a removed node, which no node has.
+    /// Returns whether this is the tombstone id of a removed node.
     #[must_use]
     pub const fn is_nobody(self) -> bool {
-        self.0 & NOBODY != 0
+        self.0 & TOMBSTONE != 0
     }
 
-    /// The node that it is a log of.
+    /// Returns the node that this replica belongs to.
     #[must_use]
     pub const fn node(self) -> NodeId {
         let [.., high, low] = self.0.to_be_bytes();
         NodeId(u16::from_be_bytes([high, low]))
     }
 
-    /// Whether it is the one that the node began with.
+    /// Returns whether this is the node's original replica.
     #[must_use]
     pub fn is_first(self) -> bool {
         self == Self::first(self.node())
     }
 }
 
-/// Where a connection lives: which one, on which incarnation of which node.
+/// The location of a connection: its node, that node's incarnation, and its id there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Holder {
     /// The node that accepted the connection.
@@ -104,13 +105,13 @@ impl ShardId {
     /// The shard that also holds members, incarnations and cluster settings.
     pub const ZERO: Self = Self(0);
 
-    /// The shard of a client id among `shards` shards (`hash(client_id) % shards`).
+    /// Returns the shard of a client id: `hash(client_id) % shards`.
     #[must_use]
     pub fn of_client(client_id: &str, shards: u16) -> Self {
         Self::of(client_id.as_bytes(), shards)
     }
 
-    /// The shard of the retained message of a topic among `shards` shards (`hash(topic) % shards`).
+    /// Returns the shard that stores a topic's retained message: `hash(topic) % shards`.
     #[must_use]
     pub fn of_topic(topic: &str, shards: u16) -> Self {
         Self::of(topic.as_bytes(), shards)

@@ -7,26 +7,26 @@ use crate::model::ids::NodeId;
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Where its cluster port is, as `host:port`.
+    /// Address of its cluster port, as `host:port`.
     pub address: String,
-    /// Majorities of nodes, for the right to serve and for what subscribers see, are counted with
-    /// it. A new node is counted once it has everything.
+    /// Whether the node counts toward the majorities for leases and subscription visibility. A new
+    /// node counts once it has caught up.
     pub counts: bool,
-    /// It was told to leave.
+    /// Whether the node is being removed.
     pub leaves: bool,
 }
 
 /// The nodes of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberTable {
-    /// Number of the last change; 0: nodes were neither added nor removed yet.
+    /// Number of the last change; 0 if no node has been added or removed yet.
     pub change: u64,
-    /// Each node with what is known of it.
+    /// The members, by node id.
     pub members: BTreeMap<NodeId, Member>,
 }
 
 impl MemberTable {
-    /// The nodes that majorities are counted with.
+    /// Returns the nodes that count toward majorities.
     pub fn counted(&self) -> impl Iterator<Item = NodeId> + '_ {
         let members = self.members.iter();
         members
@@ -34,14 +34,14 @@ impl MemberTable {
             .map(|(node, _)| *node)
     }
 
-    /// Whether a node may begin an incarnation.
+    /// Returns whether a node may start an incarnation.
     pub(crate) fn may_serve(&self, node: NodeId) -> bool {
         let member = self.members.get(&node);
         self.change == 0 || member.is_some_and(|member| !member.leaves)
     }
 
-    /// Whether these may be the members next: a majority of the nodes counted before and one of those
-    /// counted then must have a node in common, whichever they are.
+    /// Returns whether `next` is a safe successor: every majority of the currently counted nodes
+    /// must overlap every majority of those counted in `next`.
     pub(crate) fn may_become(&self, next: &BTreeMap<NodeId, Member>) -> bool {
         let counted = |members: &BTreeMap<NodeId, Member>| -> BTreeSet<NodeId> {
             let counted = members.iter().filter(|(_, member)| member.counts);

@@ -1,8 +1,8 @@
-//! PURE. The next step from the logs that are members of a shard to those that should be.
+//! PURE. Plans the next step from a shard's current Raft membership to the desired one.
 //!
-//! A node whose disk was emptied has a new log. The shard's leader fills it, and then gives it the
-//! vote of the lost one. Each step leaves the members in a state from which any later leader goes
-//! on, so it may die at every one of them.
+//! A node whose disk was wiped has a new replica. The shard's leader adds it as a learner, and
+//! promotes it in place of the lost replica once it has caught up. Any later leader can resume from
+//! the membership that a step leaves, so the leader may fail at any step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,56 +11,57 @@ use crate::model::ids::{NodeId, ReplicaId};
 /// The fewest voters that tolerate a failure.
 const FAULT_TOLERANT: usize = 3;
 
-/// The logs that are members of one shard's Raft group.
+/// The replicas that are members of one shard's Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Who votes; while that changes, a majority of both the old and the new set is needed.
+    /// The voter sets. During joint consensus, a majority of both the old and new set is needed.
     pub voters: Vec<BTreeSet<ReplicaId>>,
-    /// Logs that are sent everything and do not vote.
+    /// Replicas that receive the log but do not vote.
     pub learners: BTreeSet<ReplicaId>,
 }
 
-/// How the members do, as the leader knows.
+/// The leader's view of the members' progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Logs of nodes that answered the leader a moment ago.
+    /// Replicas that responded to the leader recently.
     pub answering: BTreeSet<ReplicaId>,
-    /// Logs that lack next to nothing of the leader's.
+    /// Replicas that have nearly all of the leader's log.
     pub caught_up: BTreeSet<ReplicaId>,
-    /// New logs that may be sent the state of this shard now.
+    /// New replicas that may be sent this shard's state now.
     pub may_be_filled: BTreeSet<ReplicaId>,
-    /// Nodes that were added and have not arrived with a log yet.
+    /// Number of added nodes that have not yet joined with a replica.
     pub awaited: usize,
 }
 
-/// What a leader does to its shard's members.
+/// One membership change that a shard's leader makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Let this voter lead: the leader's own log is not to stay.
+    /// Transfer leadership to this voter, because the leader's own replica is to be removed.
     HandOver(ReplicaId),
-    /// Send this log everything, without a vote.
+    /// Add this replica as a learner.
     Fill(ReplicaId),
-    /// Make these the voters, and no others.
+    /// Replace the voter set with this one.
     SetVoters(BTreeSet<ReplicaId>),
-    /// Send these logs nothing more.
+    /// Remove these learners from the group.
     Drop(BTreeSet<ReplicaId>),
 }
 
 impl Members {
-    /// Whether a log votes, and would still do so if a change under way were not to end.
+    /// Returns whether a replica is in every voter set, so that it votes whether or not a change in
+    /// progress completes.
     #[must_use]
     pub fn votes(&self, replica: ReplicaId) -> bool {
         !self.voters.is_empty() && self.voters.iter().all(|set| set.contains(&replica))
     }
 
-    /// Every member, voter or not.
+    /// Returns all voters and learners.
     pub fn all(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.voters.iter().flatten().chain(&self.learners).copied()
     }
 
-    /// The voters that there should be: of each node the wanted log, if that has a vote or has
-    /// caught up, else the one that votes for it so far. A lone voter never takes just one of
-    /// several added nodes: with one of two voters down, nothing would work any more.
+    /// Returns the desired voters: for each node, the wanted replica if it already votes or has
+    /// caught up, and otherwise the node's current voter. A sole voter never promotes only one of
+    /// several added nodes, because a group of two voters stops when either is down.
     fn wanted_voters(
         &self,
         wanted: &BTreeMap<NodeId, ReplicaId>,
@@ -88,8 +89,8 @@ impl Members {
     }
 }
 
-/// The step that the leader of a shard takes next. `wanted` has the log of each node; `None`:
-/// nothing is left to do, or it has to wait.
+/// Returns the next step for a shard's leader, or `None` if it has nothing to do or must wait.
+/// `wanted` is the desired replica of each node.
 #[must_use]
 pub fn next_step(
     leader: ReplicaId,
@@ -100,21 +101,22 @@ pub fn next_step(
     let voters = members.wanted_voters(wanted, progress);
     let (caught_up, answering) = (&progress.caught_up, &progress.answering);
     if !voters.contains(&leader) {
-        let mut heirs = voters.iter().filter(|heir| members.votes(**heir));
-        let heir = heirs.find(|heir| caught_up.contains(heir) && answering.contains(heir));
-        return heir.copied().map(Step::HandOver);
+        let mut successors = voters.iter().filter(|successor| members.votes(**successor));
+        let successor = successors
+            .find(|successor| caught_up.contains(successor) && answering.contains(successor));
+        return successor.copied().map(Step::HandOver);
     }
     let is_changing = members.voters.len() > 1;
     let is_member = |replica: &ReplicaId| members.all().any(|member| member == *replica);
     let mut missing = wanted.values().filter(|replica| !is_member(replica));
-    // A learner that is added while the voters change would end that change.
+    // Adding a learner during joint consensus would end that change.
     let to_fill = missing.find(|replica| progress.may_be_filled.contains(replica));
     if let Some(replica) = to_fill.filter(|_| !is_changing) {
         return Some(Step::Fill(*replica));
     }
     if is_changing || members.voters.last() != Some(&voters) {
-        let answer = voters.intersection(answering).count();
-        return (answer * 2 > voters.len()).then_some(Step::SetVoters(voters));
+        let responsive_voters = voters.intersection(answering).count();
+        return (responsive_voters * 2 > voters.len()).then_some(Step::SetVoters(voters));
     }
     let is_unwanted = |learner: &&ReplicaId| !wanted.values().any(|replica| replica == *learner);
     let unwanted: BTreeSet<_> = members

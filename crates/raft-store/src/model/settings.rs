@@ -8,9 +8,9 @@ use codec::Utf8;
 /// A value that an operator has set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// The entry that set it; grows from value to value.
+    /// Index of the entry that set the value; increases with each change.
     pub version: u64,
-    /// What it was set to.
+    /// The value of the setting.
     pub value: Bytes,
 }
 

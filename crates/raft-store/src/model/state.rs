@@ -1,8 +1,8 @@
-//! What a shard's state consists of, key by key, so that an apply writes only what it changed.
+//! The keys and records of a shard's state, so that an apply writes only what it changed.
 //!
-//! `encoding` turns both into bytes. Keys sort by kind, so that a load meets what is known of each
-//! body before the deliveries that refer to it, and each session before its parts. The contents of
-//! bodies come last: a load leaves them on disk.
+//! `encoding` converts both to bytes. Keys sort by kind, so that loading reads each body's index
+//! record before the deliveries that refer to it, and each session before its parts. Body contents
+//! sort last and are left on disk.
 
 use std::sync::Arc;
 
@@ -14,24 +14,24 @@ use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::member_table::MemberTable;
 use crate::model::settings::Setting;
 
-/// Names one stored part of a shard's state. The order of the variants is the order on disk.
+/// Identifies one stored part of a shard's state. The order of the variants is the order on disk.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StateKey {
     /// The counters of the shard.
     Counters,
     /// The cluster version, once it is above that of the first release.
     ClusterVersion,
-    /// The log that a node has, if it is not the one it began with.
+    /// A node's replica id, if it is not the original one.
     Replica(NodeId),
     /// The nodes of the cluster, once one was added or removed.
     Members,
     /// A value that operators have set, by name.
     Setting(Utf8),
-    /// What the shard knows of a node's newest incarnation and its stream of batches.
+    /// A node's newest incarnation and the state of its batch stream.
     Node(NodeId),
     /// How far this shard has taken another shard's outbox.
     Taken(ShardId),
-    /// What is kept in memory of a message body.
+    /// The in-memory metadata of a message body.
     BodyIndex(u64),
     /// A fence against older connections of a client.
     Fence(ClientId),
@@ -43,9 +43,9 @@ pub enum StateKey {
     Subscription(ClientId, TopicFilter),
     /// One queued or in-flight delivery, by position.
     Delivery(ClientId, u64),
-    /// What a session got live while retained messages are read for it.
+    /// The versions that a session received live during a read of retained messages.
     RetainedRead(ClientId),
-    /// What is left to read of the retained messages for a subscription.
+    /// The position of a subscription's unfinished read of retained messages.
     RetainedRest(ClientId, TopicFilter),
     /// The numbering of one outbox target.
     Outbox(OutboxTarget),
@@ -66,22 +66,22 @@ pub enum StateRecord {
     Counters {
         /// Shard time at the last apply.
         time: Timestamp,
-        /// The epoch that the next `Connect` gets.
+        /// The epoch for the next `Connect`.
         next_epoch: u64,
-        /// The id that the next body gets.
+        /// The id for the next body.
         next_body: u64,
-        /// The version that the next retained message gets.
+        /// The version for the next retained message.
         next_version: u64,
-        /// Whose turn it is in shared subscriptions.
+        /// The round-robin counter for shared subscriptions.
         next_turn: u64,
     },
     /// The newest batch format that every member reads.
     ClusterVersion(u32),
-    /// The log that a node has, if it is not the one it began with.
+    /// A node's replica id, if it is not the original one.
     Replica {
-        /// Id of the log that takes part now.
+        /// The node's current replica id.
         replica: ReplicaId,
-        /// Since when, in seconds since 1970.
+        /// Unix time at which it became current, in seconds.
         unix_s: u64,
     },
     /// The nodes of the cluster.
@@ -92,27 +92,27 @@ pub enum StateRecord {
     Node {
         /// Number of the node's newest incarnation.
         incarnation: Incarnation,
-        /// It was declared over.
+        /// Whether the incarnation was declared down.
         down: bool,
-        /// Last batch applied of its stream; 0: none.
+        /// Sequence number of the last applied batch; 0 if there is none.
         last_sequence: u64,
-        /// Answers to the last batch applied, in case its proposer sends it again.
+        /// Responses to the last applied batch, in case the proposer resends it.
         answers: Answers,
     },
-    /// How far an outbox is taken.
+    /// How far this shard has taken another shard's outbox.
     Taken {
         /// Number of the last item.
         upto: u64,
         /// Items refused that the source has not settled, ascending.
         refused: Vec<u64>,
     },
-    /// What is kept in memory of a message body.
+    /// The in-memory metadata of a message body.
     BodyIndex {
         /// Deliveries and outbox items that refer to it; at least 1.
         references: u64,
         /// Size of topic, payload and properties in bytes, as `Message::size` counts it.
         size_bytes: u32,
-        /// When a copy that was not sent is dropped.
+        /// The time after which unsent copies are dropped.
         expires_at: Option<Timestamp>,
         /// The QoS it was published with.
         qos: Qos,
@@ -130,13 +130,14 @@ pub enum StateRecord {
         epoch: Epoch,
         /// Its connection, while it has one.
         holder: Option<Holder>,
-        /// Older connections not yet recorded closed.
+        /// Older connections not yet recorded as closed.
         formers: Vec<(Epoch, Holder)>,
         /// The small fixed part of a hosted session; `None` for a transient one.
         hosted: Option<SessionMeta>,
-        /// The user name that created it; `None`: an anonymous client did.
+        /// The user that created the session; `None` for an anonymous client.
         owner: Option<Utf8>,
-        /// The client may know more than the session: its next CONNACK says that there is none.
+        /// The session was restored and may be behind its client, so the next CONNACK has Session
+        /// Present 0.
         restored: bool,
     },
     /// Unreleased QoS 2 packet ids, ascending.
@@ -147,10 +148,10 @@ pub enum StateRecord {
     Delivery(DeliveryRecord),
     /// The numbering of one outbox target.
     Outbox {
-        /// The number that the next item gets.
+        /// The number for the next item.
         next_number: u64,
     },
-    /// One message that waits in an outbox.
+    /// A message waiting in an outbox.
     OutboxItem {
         /// Client that published the message.
         publisher: ClientId,
@@ -159,38 +160,38 @@ pub enum StateRecord {
         /// The shared subscription that it is for.
         share: Option<TopicFilter>,
     },
-    /// Versions that a session got while retained messages are read for it.
+    /// The versions that a session received live during a read of retained messages.
     RetainedRead {
-        /// Reads under way; 0: what is left waits for the session's next connection.
+        /// Number of reads in progress; 0 if the remainder waits for the session's next connection.
         open: u32,
         /// Per topic, ascending: the lowest version that may still be delivered.
         wanted_from: Vec<(TopicName, u64)>,
     },
-    /// What is left to read for a subscription.
+    /// The position of a subscription's unfinished read of retained messages.
     RetainedRest(RetainedRest),
     /// The will that a connection set.
     Will {
         /// Client that set the will.
         client_id: ClientId,
-        /// What is published, and how long it waits.
+        /// The will message and its delay.
         will: Will,
-        /// When; `None`: its connection is open or not recorded closed.
+        /// When the will is due; `None` until its connection is recorded as closed.
         due: Option<Timestamp>,
     },
     /// The retained message of a topic.
     Retained {
         /// The message as it was published.
         message: Message,
-        /// Version of the retained message, which grows within a shard.
+        /// Version of the retained message; increases within a shard.
         version: u64,
-        /// When it is gone.
+        /// When the message expires.
         expires_at: Option<Timestamp>,
     },
     /// The content of a message body; never changes.
     Body {
         /// The message with its topic, payload and properties.
         message: Message,
-        /// When a copy that was not sent is dropped.
+        /// The time after which unsent copies are dropped.
         expires_at: Option<Timestamp>,
         /// Its version if it is a retained message.
         retained_version: Option<u64>,

@@ -1,4 +1,4 @@
-//! Contents come and go; nothing that is replicated notices.
+//! Evicting body contents does not affect replicated state.
 
 use super::*;
 use crate::machine::BodyLookup;
@@ -107,7 +107,7 @@ fn a_message_that_nobody_takes_gets_no_body() {
     assert_eq!(tested.machine.bodies.next, 1);
 }
 
-/// [MQTT-3.3.2-5] The countdown goes on in the target shard with what is left.
+/// [MQTT-3.3.2-5] The remaining lifetime carries over to the target shard.
 #[test]
 fn an_item_travels_with_what_is_left_of_its_lifetime() {
     let mut tested = Tested::new();

@@ -1,4 +1,4 @@
-//! After an installed snapshot the node stands where it would stand had it applied every entry.
+//! After an installed snapshot, a node has the same state as if it had applied every entry.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,7 @@ fn a_node_catches_up_with_everything_that_it_missed() {
     };
     assert!(effects.contains(&down));
 
-    // The routes were handed out: the next entry brings none.
+    // The routes were already emitted, so the next entry emits none.
     new.tested.machine = machine;
     let (_, effects) = new.tested.apply(&Command::Barrier);
     assert_eq!(effects, []);

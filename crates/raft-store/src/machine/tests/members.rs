@@ -1,4 +1,4 @@
-//! Which log of a node takes part.
+//! Changes to cluster members and their replicas.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn a_new_log_takes_the_place_of_the_one_before_it_and_of_no_other() {
     assert_eq!(shard.admit(one, one, 12), one);
     let later = shard.machine.later_replica(NODE).unwrap();
     assert_eq!((later.replica, later.unix_s), (one, 10));
-    // By a clock that was set back: the newest log still shows.
+    // The clock was set back, but the newest replica still gets the latest timestamp.
     assert_eq!(shard.admit(one, two, 3), two);
     assert_eq!(shard.machine.later_replica(NODE).unwrap().unix_s, 11);
     assert!(shard.machine.keys().contains(&StateKey::Replica(NODE)));

@@ -20,7 +20,7 @@ fn rows(shard: &Tested) -> Vec<(StateKey, Option<StateRecord>)> {
 }
 
 impl Tested {
-    /// CONNECT of a user, `""` for none, and its answer.
+    /// Connects as a user (`""` for anonymous) and returns the response.
     fn connect_as(&mut self, name: &str, clean_start: bool, interval_s: u32) -> Response {
         self.connections += 1;
         self.answer(&Command::Connect(Box::new(Connect {
@@ -49,7 +49,7 @@ impl Tested {
 
 #[test]
 fn nobody_else_takes_over_resumes_or_clears_a_session() {
-    // Persistent and transient; of somebody and of nobody.
+    // Persistent and transient; authenticated and anonymous.
     for interval_s in [3600, 0] {
         for (owner, others) in [("alice", ["bob", ""]), ("", ["bob", "alice"])] {
             let mut shard = Tested::new();
@@ -76,7 +76,7 @@ fn nobody_else_takes_over_resumes_or_clears_a_session() {
     }
 }
 
-/// As soon as every node of the cluster reads what that means.
+/// Applies once the cluster version supports it.
 #[test]
 fn the_session_of_an_anonymous_client_goes_to_the_first_user_and_never_back() {
     for clean_start in [false, true] {

@@ -1,4 +1,4 @@
-//! A shard that goes on from one node's data.
+//! Recovery of a shard from one node's data.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ impl Tested {
         self.machine = self.reload();
     }
 
-    /// What the CONNACK of a client says, and the packet ids of what it is sent.
+    /// Reconnects, and returns the epoch, Session Present and the packet ids that are sent.
     fn resume(&mut self) -> (Epoch, bool, Vec<u16>) {
         let (answer, effects) = self.connect_answered(|_| {});
         let Response::Connected {
@@ -91,7 +91,7 @@ fn two_shards_go_on_whichever_of_them_lacks_more() {
     });
     assert_eq!(numbers(&shard), [3]);
     assert_eq!(shard.machine.taken_from(OTHER), 5);
-    // It has taken more than this one remembers to have sent.
+    // The other shard has taken more items than this one has a record of sending.
     shard.recover(Lane {
         taken: 9,
         refused: vec![],

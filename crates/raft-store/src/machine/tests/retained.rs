@@ -1,4 +1,4 @@
-//! Versions of retained messages, their bounds, and the rule of the last value.
+//! Versions and limits of retained messages, and the guarantee that the last value is not stale.
 
 use super::*;
 use codec::RetainHandling;
@@ -182,7 +182,7 @@ fn a_new_subscriber_never_ends_on_a_stale_value() {
         deliver(&mut tested, epoch, vec![copy("b", "read 2", 2)], true),
         [""; 0]
     );
-    // The read is over, nothing is noted any more.
+    // The read is complete, so versions are no longer tracked.
     tested.publish(message("a", "live 9", Qos::AtLeastOnce), Some(9));
     assert_eq!(
         deliver(&mut tested, epoch, vec![copy("a", "read 8", 8)], true),
@@ -211,7 +211,7 @@ fn two_reads_at_once_do_not_go_back() {
     );
 }
 
-/// As older binaries have it, which may still be in the cluster.
+/// The behavior of older binaries, which may still be in the cluster.
 #[test]
 fn below_cluster_version_4_a_read_ends_with_its_connection() {
     let mut tested = Tested::new();
@@ -290,7 +290,7 @@ fn what_is_left_to_read_waits_for_the_next_connection() {
     ];
     let (epoch, unread_then) = unread(&mut tested, false);
     assert_eq!(unread_then, left);
-    // All that is left is one read now, and over with it.
+    // The remaining positions resume as one read, and end with it.
     tell(&mut tested, epoch, &[], true);
     assert!(tested.machine.reads.is_empty());
     assert_eq!(unread(&mut tested, false).1, []);
@@ -350,7 +350,7 @@ fn only_a_subscription_that_reads_anew_forgets_how_far_it_was() {
     assert_eq!(subscribe(&mut tested, RetainHandling::Send), anew);
 }
 
-/// Whoever subscribes and never comes back costs little, and no publisher is refused for it.
+/// A client that subscribes and never returns uses little memory, and blocks no publisher.
 #[test]
 fn a_session_that_waits_notes_only_what_may_come_twice_and_not_much_of_that() {
     let notes = |tested: &Tested| tested.machine.reads[&client("c")].wanted_from.len();
@@ -365,7 +365,7 @@ fn a_session_that_waits_notes_only_what_may_come_twice_and_not_much_of_that() {
     tested.subscribe_and_read("c", epoch, "a/#", Qos::AtLeastOnce, true);
     publish(&mut tested, 1..11);
     assert_eq!(notes(&tested), 10);
-    // The barrier was answered: what is newer comes live only.
+    // The barrier has returned, so newer versions are only delivered live.
     tell(&mut tested, epoch, &[("a/#", Some(rest(4, "a")))], false);
     tested.disconnect("c", epoch, Ending::Abnormal);
     assert_eq!(notes(&tested), 4);

@@ -1,4 +1,4 @@
-//! What operators set.
+//! Settings that operators change at run time.
 
 use std::sync::Arc;
 
@@ -8,14 +8,15 @@ use super::*;
 use crate::model::command::{Refusal, SettingChange};
 
 impl Tested {
-    /// Whether `name` is set now, after the version that it had. Settings are told to the node.
+    /// Sets `name` if its version is `replaces`, and returns whether that succeeded. The node must
+    /// be notified.
     fn set(&mut self, name: &str, replaces: u64, value: Option<&'static str>) -> bool {
         let change = |name: &str, replaces| SettingChange {
             name: Utf8::try_from(name).unwrap(),
             replaces,
             value: value.map(|value| Bytes::from_static(value.as_bytes())),
         };
-        // The one that fits is not set either if the other does not fit.
+        // If one change has a stale version, the other is not applied either.
         let other = self.version("other");
         let changes = vec![change("other", other), change(name, replaces)];
         let before = self.machine.settings().clone();
@@ -53,7 +54,7 @@ fn a_setting_is_replaced_by_who_knows_it_and_stays() {
     shard.machine = loaded;
     assert!(shard.set("a", shard.version("a"), None));
     assert_eq!(*shard.reload().settings(), Arc::default());
-    // A node that knew it hears that it is gone, also when it was away.
+    // A node that had the setting learns of its removal, even if it was offline.
     let mut empty = Machine::new(SHARD);
     assert!(shard.set("a", 0, Some("z")));
     let told = empty.catch_up(&shard.machine);

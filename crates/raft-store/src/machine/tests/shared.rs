@@ -1,4 +1,4 @@
-//! One member gets a shared message, wherever members and nodes go at that moment.
+//! Exactly one member gets a shared message, even while members and nodes change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn published(matched: u32, rejected: bool) -> Response {
     Response::Published { matched, rejected }
 }
 
-/// Who has how much in flight or queued.
+/// Returns each member's number of in-flight and queued messages.
 fn shares(machine: &Machine, members: &[&str]) -> Vec<usize> {
     let count = |member: &&str| {
         machine
@@ -39,7 +39,7 @@ fn shares(machine: &Machine, members: &[&str]) -> Vec<usize> {
     members.iter().map(count).collect()
 }
 
-/// A QoS 2 message for the group, with its place picked.
+/// Publishes a QoS 2 message for the group, with a chosen target.
 fn receive(tested: &mut Tested, epoch: Epoch, packet_id: u16, place: OutboxTarget) {
     let answer = tested.answer(&Command::ReceiveExactlyOnce(command::ReceiveExactlyOnce {
         client_id: client("p"),
@@ -169,7 +169,7 @@ fn an_item_without_a_member_waits_for_another_place() {
     assert_eq!(numbers(&tested, OutboxTarget::Unplaced), [1]);
     assert_eq!(numbers(&tested, OutboxTarget::Shard(OTHER)), [1]);
 
-    // Refused there, and said twice.
+    // The target refuses the item, and the refusal is reported twice.
     let taken = Command::Taken {
         target: OutboxTarget::Shard(OTHER),
         upto: 1,
@@ -181,7 +181,7 @@ fn an_item_without_a_member_waits_for_another_place() {
     assert_eq!(tested.machine.outbox_settled(OutboxTarget::Shard(OTHER)), 1);
 
     let place = |number, to| Command::Place { number, to };
-    // Nobody here, nowhere, and an incarnation that is over: it stays.
+    // No member in this shard, no target, or an ended incarnation: the item stays unplaced.
     let (node, incarnation) = (NodeId(3), Incarnation(9));
     tested.apply(&Command::NodeDown { node, incarnation });
     for to in [
@@ -304,7 +304,7 @@ fn a_refusal_is_remembered_until_it_is_settled() {
     assert!(matches!(gap, Response::Refused(_)));
 }
 
-/// [MQTT-4.8.2-4] [MQTT-4.8.2-5] QoS 2 that was sent goes to nobody else, QoS 1 does.
+/// [MQTT-4.8.2-4] [MQTT-4.8.2-5] A sent QoS 1 message is reassigned; a sent QoS 2 message is not.
 #[test]
 fn what_a_member_did_not_get_goes_to_another_when_its_session_ends() {
     for (qos, unplaced) in [(Qos::AtLeastOnce, 3), (Qos::ExactlyOnce, 2)] {
@@ -327,7 +327,7 @@ fn what_a_member_did_not_get_goes_to_another_when_its_session_ends() {
             epoch: member,
         });
         assert_eq!(numbers(&tested, OutboxTarget::Unplaced).len(), unplaced);
-        // Evicted meanwhile: the place in this shard needs only the name.
+        // Evicted in the meantime: delivery within this shard needs only the reference.
         tested.machine.take_changes();
         tested.machine.evict(0);
         let other = tested.connect("n");
@@ -343,7 +343,7 @@ fn what_a_member_did_not_get_goes_to_another_when_its_session_ends() {
     }
 }
 
-/// At QoS 0 nobody takes it on the durable plane: it would be placed for ever.
+/// The durable plane does not carry QoS 0, so the item would be reassigned indefinitely.
 #[test]
 fn a_qos_0_will_waits_for_no_place() {
     let mut tested = Tested::new();

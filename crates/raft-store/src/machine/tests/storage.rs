@@ -1,5 +1,5 @@
-//! The tables: what is written now and then adds up to the state, and what comes and goes in
-//! between never reaches them.
+//! Incremental saves add up to the full state, and data created and deleted between two saves is
+//! never written.
 
 use crate::model::command;
 use std::collections::BTreeMap;

@@ -55,7 +55,7 @@ fn a_message_that_expires_waits_until_it_is_gone() {
     assert!(waits(&tested));
     tested.puback("c", epoch, 1);
     assert!(!waits(&tested));
-    // Nobody takes it.
+    // No session subscribes to it.
     expires.topic = topic("nobody");
     tested.publish(expires, None);
     assert!(!waits(&tested));

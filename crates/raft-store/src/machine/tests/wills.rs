@@ -110,7 +110,7 @@ fn a_take_over_cancels_a_delayed_will_alone() {
     }
 }
 
-/// [MQTT-3.14.4-3] Its DISCONNECT was read before the take-over was known there.
+/// [MQTT-3.14.4-3] Its DISCONNECT was read before its node learned of the takeover.
 #[test]
 fn a_connection_that_ended_normally_before_it_learns_of_its_take_over_has_no_will() {
     let mut tested = Tested::new();
@@ -238,7 +238,7 @@ fn a_new_connection_finds_the_will_of_the_last_one_until_everybody_has_it() {
     }
 }
 
-/// It is in the outbox for another shard, and nobody knows any more how long it has been there.
+/// The will is in the outbox for another shard, and its age is unknown after a restart.
 #[test]
 fn a_published_will_is_remembered_over_a_restart_while_it_waits_in_the_outbox() {
     let mut tested = Tested::new();
@@ -259,7 +259,7 @@ fn a_published_will_is_remembered_over_a_restart_while_it_waits_in_the_outbox() 
     assert_eq!(former(&tested, epoch), Some(FormerWill::Published));
 }
 
-/// Nobody waits for what will not come.
+/// A connection does not wait for a will that will never be published.
 #[test]
 fn a_will_that_was_cancelled_or_never_set_holds_nobody_up() {
     // Delay, how the last connection ended, before or after the new one came.

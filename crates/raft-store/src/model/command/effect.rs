@@ -1,4 +1,4 @@
-//! What follows from applying commands, for those who carry it out.
+//! Effects: the actions that nodes execute as a result of applied commands.
 
 use std::sync::Arc;
 
@@ -10,32 +10,33 @@ use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
 use crate::model::member_table::MemberTable;
 use crate::model::settings::Settings;
 
-/// What follows from applying an entry. Every replica computes it; the node concerned carries it
-/// out.
+/// An action that results from applying an entry. Every replica computes it, and only the affected
+/// node executes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A connection was opened: what it must send first, and what it is subscribed to.
+    /// A connection was opened. Carries the packets to resend first and the subscriptions.
     Resumed {
         /// The connection that was opened.
         holder: Holder,
         /// In-flight messages in original order.
         resend: Vec<Resend>,
-        /// Everything that the session is subscribed to.
+        /// All subscriptions of the session.
         subscriptions: Vec<(TopicFilter, Subscription)>,
-        /// QoS 2 ids of the client that it has not released: what it sends under one is a repeat.
+        /// QoS 2 packet ids that the client has not released. A PUBLISH with one of them is a
+        /// duplicate.
         awaiting_pubrel: Vec<PacketId>,
-        /// Subscriptions whose retained messages earlier connections have not read to the end.
+        /// Subscriptions whose retained messages earlier connections did not finish reading.
         unread: Vec<(TopicFilter, RetainedRest)>,
     },
     /// Write a PUBLISH with DUP=0.
     Send {
         /// The connection that must send the PUBLISH.
         holder: Holder,
-        /// Position in the session's order; grows from copy to copy.
+        /// Position in the session's delivery order; increases with each delivery.
         position: u64,
         /// Packet id of the PUBLISH.
         packet_id: PacketId,
-        /// What; its body by name if this replica does not have it in memory.
+        /// The delivery. Its body is only a reference if this replica does not have it in memory.
         delivery: Delivery,
     },
     /// Write a PUBREL: the PUBREC is committed.
@@ -46,12 +47,12 @@ pub enum Effect {
         packet_id: PacketId,
         /// Reason code of the PUBREL: 0x00, or 0x92 for an unknown packet id.
         reason_code: ReasonCode,
-        /// Place in the order of PUBRECs; `None` for an id that is not in flight.
+        /// Position in PUBREC order; `None` for an id that is not in flight.
         pubrec_position: Option<u64>,
     },
-    /// A snapshot was installed: the connection sends what it has not sent yet, with DUP=0.
+    /// A snapshot was installed. The connection sends any packets it has not sent yet, with DUP=0.
     Resync {
-        /// The connection that must send what it has not sent yet.
+        /// The connection to resynchronize.
         holder: Holder,
         /// Everything in flight, in the order of `Resumed`.
         in_flight: Vec<Resend>,
@@ -63,13 +64,13 @@ pub enum Effect {
         /// Why the connection is closed.
         reason: CloseReason,
     },
-    /// Every former connection of a client is recorded closed: the fences against them may go, some
-    /// time later. They may be recorded closed because their node was declared down, which the
-    /// other shards learn a moment after this one; until then only the fences keep them out.
+    /// All former connections of a client are recorded as closed, so their fences may be lifted
+    /// after a delay. The delay is needed when they were closed because their node was declared
+    /// down: other shards learn that slightly later, and until then only the fences block them.
     FencesOver {
         /// Client whose fences may be lifted.
         client_id: ClientId,
-        /// Its newest connection: fences of this one and of older ones may go.
+        /// Epoch of the newest connection. Fences of this and older epochs may be lifted.
         epoch: Epoch,
     },
     /// A QoS 2 message for the transient sessions of one node.
@@ -80,28 +81,28 @@ pub enum Effect {
         incarnation: Incarnation,
         /// Number of the item for that target.
         number: u64,
-        /// The message. A shared one must be claimed before it is handed to a member.
+        /// The message. A shared one must be claimed before it is delivered to a member.
         item: WaitingItem,
     },
-    /// Route table: one more reason to ask `target` about `filter`.
+    /// Adds one reference to the route from `filter` to `target`.
     RouteAdded {
         /// Topic filter that gained a subscriber at `target`.
         filter: TopicFilter,
         /// Shard or node where the filter gained a subscriber.
         target: RouteTarget,
     },
-    /// Route table: one reason less.
+    /// Removes one reference from the route from `filter` to `target`.
     RouteRemoved {
         /// Topic filter that lost a subscriber at `target`.
         filter: TopicFilter,
         /// Shard or node where the filter lost a subscriber.
         target: RouteTarget,
     },
-    /// An incarnation of a node began (shard 0).
+    /// An incarnation of a node started (shard 0).
     NodeUp {
-        /// Node whose new incarnation began.
+        /// Node whose new incarnation started.
         node: NodeId,
-        /// Number of the incarnation that began.
+        /// Number of the incarnation that started.
         incarnation: Incarnation,
     },
     /// An incarnation of a node ended.
@@ -113,15 +114,15 @@ pub enum Effect {
     },
     /// Nodes were added or removed (shard 0).
     Members(Arc<MemberTable>),
-    /// Operators have set something (shard 0): all settings as they are now.
+    /// A setting changed (shard 0). Carries all current settings.
     Settings(Arc<Settings>),
-    /// A message was lost to a documented limit.
+    /// A message was dropped because of a documented limit.
     Dropped {
         /// Why the message was dropped.
         cause: DropCause,
     },
-    /// A session had no room for a message, whatever the policy makes of that: tells whose queue is
-    /// full. The loss itself is `Dropped`, or the publisher's to count.
+    /// Identifies a session whose queue was full, regardless of the overflow policy. The loss
+    /// itself is reported by `Dropped` or counted by the publisher.
     QueueFull {
         /// Client whose queue is full.
         client_id: ClientId,
@@ -132,28 +133,28 @@ pub enum Effect {
     },
 }
 
-/// Why a connection is closed from elsewhere.
+/// The reason why a connection is closed from outside its task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
     /// The client connected elsewhere (0x8E).
     TakenOver,
-    /// Its queue is full and the policy says so (0x97).
+    /// Its queue is full and the overflow policy is to disconnect (0x97).
     QueueFull,
-    /// Its node's incarnation was declared over.
+    /// Its node was declared down.
     NodeDown,
-    /// An administrator asked for it (0x98); no shard does.
+    /// An administrator disconnected it (0x98). Never produced by a shard.
     Kicked,
 }
 
-/// Who must be asked about a message.
+/// A shard or node that a message must be routed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RouteTarget {
     /// A shard with persistent sessions granted QoS 1 or 2.
     Shard(ShardId),
-    /// A node with connected sessions that take this message at any QoS on the live plane.
+    /// A node with connected sessions that receive the message on the live plane at any QoS.
     Node(NodeId),
-    /// A node with connected persistent sessions that take it on the live plane when it is
-    /// published at QoS 0.
+    /// A node with connected persistent sessions that receive the message on the live plane if it
+    /// is published at QoS 0.
     NodeAtMostOnce(NodeId),
     /// For shared subscriptions only: a shard with connected members granted QoS 1 or 2.
     ConnectedShard(ShardId),

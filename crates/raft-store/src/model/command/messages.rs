@@ -1,4 +1,4 @@
-//! What the commands carry that publish a message, or hand one on.
+//! Parameters of the commands that publish or forward a message.
 
 use codec::{ClientId, Message, PacketId, TopicFilter};
 
@@ -14,7 +14,7 @@ pub struct Publish {
     pub epoch: Epoch,
     /// The message as it was published.
     pub message: Message,
-    /// Under which version it was stored, if it is retained.
+    /// The retained version, if the message is retained.
     pub retained_version: Option<u64>,
 }
 
@@ -23,18 +23,19 @@ pub struct Publish {
 pub struct PublishShared {
     /// Client that published the message.
     pub client_id: ClientId,
-    /// Its connection; `None`: a node passes on what it was handed and could not deliver.
+    /// Epoch of the publisher's connection; `None` if a node forwards a message that it received
+    /// but could not deliver.
     pub epoch: Option<Epoch>,
     /// The shared subscription, with `$share/`.
     pub filter: TopicFilter,
     /// The message as it was published.
     pub message: Message,
-    /// What is left of its lifetime; `None`: as the message itself says.
+    /// Remaining lifetime in milliseconds; `None` uses the message's own expiry interval.
     pub expires_in_ms: Option<u64>,
 }
 
-/// A QoS 2 message from a session that this shard hosts: records the packet id, and puts the
-/// message into the outbox for its targets, in one step (exactly once, DESIGN section 6).
+/// A QoS 2 message from a session that this shard hosts. Atomically records the packet id and puts
+/// the message into the outbox for its targets (exactly once, DESIGN section 6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiveExactlyOnce {
     /// Client that published the message.
@@ -45,9 +46,9 @@ pub struct ReceiveExactlyOnce {
     pub packet_id: PacketId,
     /// The message as it was published.
     pub message: Message,
-    /// Under which version it was stored, if it is retained.
+    /// The retained version, if the message is retained.
     pub retained_version: Option<u64>,
-    /// Where the message goes.
+    /// The destinations of the message.
     pub targets: Targets,
 }
 
@@ -56,22 +57,22 @@ pub struct ReceiveExactlyOnce {
 pub struct SetRetained {
     /// Client that published the message.
     pub client_id: ClientId,
-    /// Its connection; `None`: a will.
+    /// Epoch of the publisher's connection; `None` for a will.
     pub epoch: Option<Epoch>,
     /// The message to retain; an empty payload clears the topic.
     pub message: Message,
-    /// Bounds of this shard's retained messages.
+    /// Limits on this shard's retained messages.
     pub limits: RetainedLimits,
 }
 
-/// A will is due: consumes it and hands its message on, in one step.
+/// Atomically consumes a due will and forwards its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishWill {
-    /// The connection that set it.
+    /// Epoch of the connection that set the will.
     pub epoch: Epoch,
-    /// Under which version it was stored, if it is retained.
+    /// The retained version, if the message is retained.
     pub retained_version: Option<u64>,
-    /// Where the message goes.
+    /// The destinations of the message.
     pub targets: Targets,
 }
 
@@ -80,7 +81,7 @@ pub struct PublishWill {
 pub struct TakeOutbox {
     /// Shard whose outbox the items come from.
     pub source: ShardId,
-    /// The source has recorded what became of every item up to this number.
+    /// The source has recorded the outcome of every item up to this number.
     pub settled: u64,
     /// Number of the first item.
     pub first: u64,
@@ -88,14 +89,14 @@ pub struct TakeOutbox {
     pub items: Vec<OutboxItem>,
 }
 
-/// Where a message goes, as the node that proposes its command found it in its route table.
+/// The destinations of a message, according to the proposing node's route table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
-    /// Shards with matching sessions; may name the shard that the command is for.
+    /// Shards with matching sessions. May include the shard that applies the command.
     pub shards: Vec<ShardId>,
     /// Nodes that deliver it to their connections.
     pub nodes: Vec<(NodeId, Incarnation)>,
-    /// Per matching shared subscription the place that was picked; may name the shard that the
-    /// command is for.
+    /// The target chosen for each matching shared subscription. May be the shard that applies the
+    /// command.
     pub shared: Vec<(TopicFilter, OutboxTarget)>,
 }

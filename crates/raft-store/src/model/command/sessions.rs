@@ -1,4 +1,4 @@
-//! What the commands carry that change a session.
+//! Parameters of the commands that change a session.
 
 use codec::{ClientId, Message, Qos, SubscriptionIdentifier, TopicFilter, TopicName, Utf8, Will};
 use session::{SessionLimits, Subscription};
@@ -10,7 +10,7 @@ use crate::model::ids::{Epoch, Holder, ShardId};
 pub struct Connect {
     /// Client identifier from the CONNECT packet.
     pub client_id: ClientId,
-    /// Where its new connection lives.
+    /// Location of the new connection.
     pub holder: Holder,
     /// Discard an existing session [MQTT-3.1.2-4].
     pub clean_start: bool,
@@ -18,16 +18,16 @@ pub struct Connect {
     pub session_expiry_interval_s: u32,
     /// The client's Receive Maximum.
     pub receive_maximum: u16,
-    /// Bounds that the accepting node gives the session.
+    /// Session limits set by the accepting node.
     pub limits: SessionLimits,
     /// To be published when the connection is lost.
     pub will: Option<Will>,
-    /// The user name that the client has shown to be; `None`: it is anonymous. A session that is
-    /// there must belong to the same, or the command is refused.
+    /// The authenticated user name; `None` for an anonymous client. The command is refused if an
+    /// existing session belongs to another user.
     pub owner: Option<Utf8>,
 }
 
-/// A connection is closed and all that it sent was answered.
+/// Records that a connection is closed and that all of its commands have completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disconnect {
     /// Client whose connection is closed.
@@ -36,7 +36,7 @@ pub struct Disconnect {
     pub epoch: Epoch,
     /// Overrides CONNECT's interval (v5 DISCONNECT).
     pub session_expiry_interval_s: Option<u32>,
-    /// What becomes of its will.
+    /// How the connection ended, which decides whether its will is published.
     pub ending: Ending,
 }
 
@@ -49,32 +49,32 @@ pub struct Subscribe {
     pub epoch: Epoch,
     /// Topic filters with their subscription options, in packet order.
     pub filters: Vec<(TopicFilter, Subscription)>,
-    /// Retained messages will be read for it: from now until its `DeliverRetained { last }` the
-    /// session notes which versions it got live.
+    /// Whether retained messages will be read. If so, the session records the versions that it
+    /// receives live until `DeliverRetained { last }`.
     pub reads_retained: bool,
 }
 
-/// A session that comes from another broker, whole.
+/// A complete session imported from another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportSession {
-    /// Client whose session it is.
+    /// Client that the session belongs to.
     pub client_id: ClientId,
-    /// The user that it belongs to; `None`: the first one that connects.
+    /// The owning user; `None` assigns the session to the first user that connects.
     pub owner: Option<Utf8>,
-    /// Seconds from now until the session ends, unless its client comes.
+    /// Seconds from now until the session expires, unless its client connects.
     pub session_expiry_interval_s: u32,
-    /// Bounds that the importing node gives the session.
+    /// Session limits set by the importing node.
     pub limits: SessionLimits,
     /// Topic filters with their subscription options.
     pub filters: Vec<(TopicFilter, Subscription)>,
-    /// What waits for the client, oldest first.
+    /// Queued messages, oldest first.
     pub queue: Vec<QueuedMessage>,
 }
 
 /// A message in the queue of an imported session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueuedMessage {
-    /// The message, with the QoS and RETAIN flag that the client is to get.
+    /// The message, with the QoS and RETAIN flag to deliver it with.
     pub message: Message,
     /// Identifiers of the subscriptions that it has matched.
     pub identifiers: Vec<SubscriptionIdentifier>,
@@ -89,23 +89,23 @@ pub struct DeliverRetained {
     pub epoch: Epoch,
     /// Retained messages in the order in which the client gets them.
     pub copies: Vec<RetainedCopy>,
-    /// The read that `Subscribe` announced is over.
+    /// Whether this completes the read that `Subscribe` started.
     pub last: bool,
-    /// Per filter what is left to read behind these copies, `None` for nothing: where the
-    /// session's next connection goes on. Says nothing below cluster version 4.
+    /// For each filter, the position after these copies at which the session's next connection
+    /// resumes; `None` if the read is complete. Has no effect below cluster version 4.
     pub rests: Vec<(TopicFilter, Option<RetainedRest>)>,
 }
 
-/// How a connection ended, for its will.
+/// How a connection ended, which decides whether its will is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// DISCONNECT with 0x00: the will goes unpublished [MQTT-3.14.4-3].
+    /// DISCONNECT with 0x00: the will is discarded [MQTT-3.14.4-3].
     Normal,
     /// Anything else: the will is published when it is due [MQTT-3.1.2-8].
     Abnormal,
 }
 
-/// A retained message on its way to a new subscription.
+/// A retained message to deliver to a new subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedCopy {
     /// The message as stored.
@@ -114,20 +114,20 @@ pub struct RetainedCopy {
     pub version: u64,
     /// The effective QoS, 1 or 2.
     pub qos: Qos,
-    /// Of the subscription that it is for.
+    /// Identifier of the matching subscription.
     pub identifier: Option<SubscriptionIdentifier>,
-    /// What is left of its lifetime.
+    /// Remaining lifetime in milliseconds.
     pub expires_in_ms: Option<u64>,
 }
 
-/// What is left to read of the retained messages for a subscription.
+/// The position of an unfinished read of retained messages for a subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetainedRest {
-    /// Per shard, from 0 on, the newest version that is read: what is newer comes live. Empty as
-    /// long as no barrier has told.
+    /// The newest version to read, indexed by shard. Newer versions are delivered live. Empty until
+    /// the barriers have returned.
     pub newest: Vec<u64>,
     /// The shard that is read next.
     pub shard: ShardId,
-    /// The topic there behind which the next page begins; `None`: at the first one.
+    /// The topic in that shard after which the next page starts; `None` starts at the first topic.
     pub after: Option<TopicName>,
 }

@@ -1,4 +1,4 @@
-//! The content of one Raft entry.
+//! Encoding of batches, the content of Raft entries.
 
 use bytes::Bytes;
 use codec::Timestamp;
@@ -11,14 +11,13 @@ use super::{EncodingError, decode_command, from_bytes, proto, to_bytes};
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::Command;
 
-/// The newest format of batches that this binary writes and reads. It grows when there are new
-/// commands or the meaning of one changes; such a one is written when every member is known to read
-/// it.
+/// The newest batch format that this binary reads and writes. It increases when a command is added
+/// or changes its meaning. Such a command is written only once every member is known to support it.
 pub const BATCH_FORMAT: u32 = 6;
-/// What is written where nothing needs a newer one, so that older nodes can follow: 3 from the
-/// first client on that has shown a user name, 4 for what begins a new cluster version and for a
-/// node's later logs, 5 for nodes that come and go and for settings. From 6 on, the entry that
-/// raises the cluster version has that version as its format.
+/// A batch uses the oldest format that can express it, so that older nodes can read it: 3 for a
+/// client with a user name, 4 for raising the cluster version and for replacement replicas, 5 for
+/// membership changes and settings. From 6 on, the entry that raises the cluster version uses that
+/// version as its format.
 const FORMAT_WITH_OWNERS: u32 = 3;
 const FORMAT_WITHOUT_OWNERS: u32 = 2;
 const FORMAT_WITH_LATER_LOGS: u32 = 4;
@@ -38,7 +37,7 @@ const TAGS_OF_5: [[u8; 2]; 5] = [
     [0xF2, 0x01],
 ];
 
-/// `batch` as the bytes of a Raft entry. Copies each command once.
+/// Encodes `batch` as a Raft entry. Copies each command once.
 #[must_use]
 pub fn encode_batch(batch: &Batch) -> Bytes {
     let proposer = match batch.proposer {
@@ -57,7 +56,7 @@ pub fn encode_batch(batch: &Batch) -> Bytes {
     })
 }
 
-/// The oldest format that says all that is in these commands.
+/// Returns the oldest format that can express these commands.
 fn format_of(commands: &[Bytes]) -> u32 {
     let has_owner = |command: &Bytes| {
         command.first() == Some(&CONNECT_TAG)
@@ -84,10 +83,11 @@ fn format_of(commands: &[Bytes]) -> u32 {
     }
 }
 
-/// Reads a Raft entry; its commands are slices of `bytes` and are not looked into.
+/// Decodes a Raft entry. Its commands are slices of `bytes` and are not decoded.
 ///
 /// # Errors
-/// [`EncodingError::BatchFormatNewer`] for the entry of a newer version, else what is broken.
+/// [`EncodingError::BatchFormatNewer`] if a newer version wrote the entry, or another variant if it
+/// is malformed.
 pub fn decode_batch(bytes: Bytes) -> Result<Batch, EncodingError> {
     let batch: proto::Batch = from_bytes("Batch", bytes)?;
     match batch.format {

@@ -1,4 +1,4 @@
-//! Commands: what is in a batch.
+//! Encoding of the commands in a batch.
 
 use bytes::Bytes;
 use codec::TopicFilter;
@@ -37,7 +37,7 @@ use super::{EncodingError, from_bytes, proto, to_bytes};
 use crate::model::command::{self, Acknowledgement, Command, Connect, Ending};
 use crate::model::ids::{Epoch, ReplicaId};
 
-/// `command` as bytes, in one allocation of the exact size. Copies the payload once.
+/// Encodes `command` in one allocation of the exact size. Copies the payload once.
 #[must_use]
 pub fn encode_command(command: &Command) -> Bytes {
     to_bytes(&proto::Command {
@@ -45,11 +45,11 @@ pub fn encode_command(command: &Command) -> Bytes {
     })
 }
 
-/// Reads a command. Topic and payload of a message are slices of `bytes`; what is kept for long is
-/// first detached.
+/// Decodes a command. The topic and payload of a message are slices of `bytes`; long-lived values
+/// are copied.
 ///
 /// # Errors
-/// What is broken, or a kind that only newer versions know.
+/// Fails if the command is malformed, or of a kind that only newer versions support.
 pub fn decode_command(bytes: Bytes) -> Result<Command, EncodingError> {
     let command: proto::Command = from_bytes("Command", bytes)?;
     command_from_proto(present("Command.kind", command.kind)?)

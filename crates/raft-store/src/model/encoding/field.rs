@@ -1,4 +1,4 @@
-//! Numbers and names that many messages have, with their checks.
+//! Conversion and validation of the numbers and names that many messages share.
 
 use bytes::Bytes;
 use codec::{ClientId, PacketId, ReasonCode, Utf8};
@@ -6,17 +6,17 @@ use codec::{ClientId, PacketId, ReasonCode, Utf8};
 use super::{EncodingError, proto};
 use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ShardId};
 
-/// A field that is always written.
+/// Unwraps a required field.
 pub(super) fn present<T>(field: &'static str, value: Option<T>) -> Result<T, EncodingError> {
     value.ok_or(EncodingError::Missing { field })
 }
 
-/// A number of a smaller type than protobuf has.
+/// Converts a protobuf integer to a narrower type.
 pub(super) fn narrow<T: TryFrom<u32>>(field: &'static str, value: u32) -> Result<T, EncodingError> {
     T::try_from(value).ok().ok_or_else(|| invalid(field, value))
 }
 
-/// The error of a number without a meaning.
+/// Returns the error for an invalid number.
 pub(super) fn invalid(field: &'static str, value: impl Into<u64>) -> EncodingError {
     EncodingError::NumberInvalid {
         field,
@@ -24,7 +24,7 @@ pub(super) fn invalid(field: &'static str, value: impl Into<u64>) -> EncodingErr
     }
 }
 
-/// Adds the field to the rule that a text breaks.
+/// Adds the field name to a string validation error.
 pub(super) fn text_error(field: &'static str) -> impl FnOnce(codec::DecodeError) -> EncodingError {
     move |source| EncodingError::Text { field, source }
 }
@@ -50,7 +50,7 @@ pub(super) fn utf8_from_proto(field: &'static str, bytes: Bytes) -> Result<Utf8,
     Utf8::try_from(bytes).map_err(text_error(field))
 }
 
-/// The owner of a session: kept as long as that, so it does not pin what it was read from.
+/// Decodes a session's owner. Copies it, so that the session does not keep the input alive.
 pub(super) fn owner_from_proto(
     field: &'static str,
     bytes: Option<Bytes>,

@@ -1,4 +1,4 @@
-//! A session that comes from another broker.
+//! Encoding of sessions imported from another broker.
 
 use super::command::{filter_subscription_from_proto, filter_subscription_to_proto};
 use super::field::{client_id_from_proto, client_id_to_proto, owner_from_proto, present};

@@ -1,7 +1,7 @@
-//! The keys of the state tables, byte by byte.
+//! The byte layout of the state table keys.
 //!
-//! The first byte is the kind. Kinds are ordered like the variants of [`StateKey`], with room for
-//! kinds to come:
+//! The first byte is the kind. Kinds are ordered like the variants of [`StateKey`], with gaps for
+//! future kinds:
 //!
 //! | byte | kind | then |
 //! |---|---|---|
@@ -26,13 +26,13 @@
 //! | `D0` | retained | topic name to the end |
 //! | `F0` | body | body id: 8 bytes |
 //!
-//! `40` was a body with its references. A target is `01` and a shard id of 2 bytes, or `02`, a node
-//! id of 2 bytes and an incarnation of 8 bytes, or `03`. Numbers are big endian. Client ids, topics
+//! `40` is retired (a body with its reference count). A target is `01` and a 2-byte shard id; `02`,
+//! a 2-byte node id and an 8-byte incarnation; or `03`. Numbers are big-endian. Client ids, topics
 //! and filters are UTF-8.
 //!
-//! Invariants: keys sort as [`StateKey`] does, and no client's keys of one kind lie between those
-//! of another client, although one client id may begin with another: the `00` after a client id
-//! is lower than every byte that can be in one [MQTT-1.5.4-2].
+//! Invariants: keys sort as [`StateKey`] does. A client's keys of one kind are contiguous even if
+//! its id is a prefix of another, because the `00` terminator is lower than every byte allowed in a
+//! client id [MQTT-1.5.4-2].
 
 use bytes::Bytes;
 use codec::{ClientId, TopicFilter, TopicName, Utf8};
@@ -68,20 +68,19 @@ const TARGET_SHARD: u8 = 0x01;
 const TARGET_NODE: u8 = 0x02;
 const TARGET_UNPLACED: u8 = 0x03;
 
-/// Ends a client id, which has no such byte.
+/// Terminates a client id, which cannot contain this byte.
 const END: u8 = 0x00;
 
-/// Where the contents of bodies begin: every key from here on is one, and none before it. A load
-/// passes them by.
+/// Lower bound of the body content keys, which sort after all other keys. Loading skips them.
 pub const BODIES_FROM: [u8; 1] = [BODY];
 
-/// The key of a body's content.
+/// Returns the key of a body's content.
 #[must_use]
 pub fn body_key(id: u64) -> Vec<u8> {
     join(BODY, &[&id.to_be_bytes()])
 }
 
-/// The bytes of `key`. They sort as the keys themselves do.
+/// Encodes `key`, preserving its sort order.
 #[must_use]
 pub fn encode_key(key: &StateKey) -> Vec<u8> {
     match key {
@@ -136,7 +135,7 @@ fn target_key(kind: u8, target: OutboxTarget, rest: &[u8]) -> Vec<u8> {
     }
 }
 
-/// `kind` and `parts` in one allocation of the exact size.
+/// Concatenates `kind` and `parts` in one allocation of the exact size.
 fn join(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length = 1 + parts.iter().map(|part| part.len()).sum::<usize>();
     let mut key = Vec::with_capacity(length);
@@ -147,10 +146,10 @@ fn join(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     key
 }
 
-/// Reads a key. Copies its texts.
+/// Decodes a key, copying its strings.
 ///
 /// # Errors
-/// What is broken, or a kind that only newer versions know.
+/// Fails if the key is malformed, or of a kind that only newer versions support.
 pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
     let mut rest = Rest(bytes);
     let key = match rest.u8("kind")? {
@@ -180,7 +179,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
     Ok(key)
 }
 
-/// What is left of a key, taken field by field.
+/// The unread part of a key, consumed field by field.
 struct Rest<'a>(&'a [u8]);
 
 impl Rest<'_> {

@@ -1,4 +1,4 @@
-//! Application Messages and subscriptions, in the words of `codec`.
+//! Encoding of Application Messages, wills and other `codec` types.
 
 use bytes::Bytes;
 use codec::{Message, MessageProperties, PayloadFormat, Qos, TopicFilter, TopicName, Utf8, Will};
@@ -6,26 +6,26 @@ use codec::{Message, MessageProperties, PayloadFormat, Qos, TopicFilter, TopicNa
 use super::field::{invalid, narrow, present, text_error, utf8_from_proto};
 use super::{EncodingError, from_bytes, proto, to_bytes};
 
-/// The longest payload that a packet could carry: a remaining length has 28 bits.
+/// The largest payload that a packet can carry: the Remaining Length has 28 bits.
 const PAYLOAD_BYTES_MAX: usize = 268_435_455;
-/// Binary data has a length of 16 bits.
+/// Binary Data has a 16-bit length prefix.
 const BINARY_BYTES_MAX: usize = 65_535;
 
-/// `message` as bytes. Copies the payload once.
+/// Encodes `message`, copying the payload once.
 #[must_use]
 pub fn encode_message(message: &Message) -> Bytes {
     to_bytes(&message_to_proto(message))
 }
 
-/// Reads a message; its texts and its payload are slices of `bytes`.
+/// Decodes a message. Its strings and payload are slices of `bytes`.
 ///
 /// # Errors
-/// What is broken.
+/// Fails if the message is malformed.
 pub fn decode_message(bytes: Bytes) -> Result<Message, EncodingError> {
     message_from_proto(from_bytes("Message", bytes)?)
 }
 
-/// `message` as it is embedded in other messages. Shares the payload.
+/// Converts `message` for embedding in another protobuf message. Shares the payload.
 #[must_use]
 pub fn message_to_proto(message: &Message) -> proto::Message {
     let properties = &message.properties;
@@ -38,10 +38,10 @@ pub fn message_to_proto(message: &Message) -> proto::Message {
     }
 }
 
-/// Reads an embedded message; its texts and its payload share the bytes of `message`.
+/// Converts an embedded message. Its strings and payload share the bytes of `message`.
 ///
 /// # Errors
-/// What is broken.
+/// Fails if a field is invalid.
 pub fn message_from_proto(message: proto::Message) -> Result<Message, EncodingError> {
     Ok(Message {
         topic: topic_from_proto("Message.topic", message.topic)?,
@@ -162,7 +162,8 @@ pub(super) fn qos_from_proto(field: &'static str, value: u32) -> Result<Qos, Enc
     Qos::try_from(code).map_err(text_error(field))
 }
 
-/// Copies: a filter is kept as long as its subscription, and must not pin a whole batch.
+/// Decodes and copies a filter. It lives as long as its subscription, and must not keep a whole
+/// batch alive.
 pub(super) fn filter_from_proto(
     field: &'static str,
     bytes: Bytes,

@@ -1,4 +1,4 @@
-//! What goes through outboxes: items, and where they go.
+//! Encoding of outbox items and their targets.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The values of the state tables. A value does not say what it is: its key does.
+//! Encoding of state table values. A value has no type tag: its key determines its type.
 
 use bytes::Bytes;
 use codec::{PacketId, Timestamp, TopicFilter, TopicName};
@@ -25,7 +25,7 @@ use super::{EncodingError, from_bytes, proto};
 use crate::model::ids::{Epoch, Holder, Incarnation};
 use crate::model::state::{StateKey, StateRecord};
 
-/// `record` as bytes, in one allocation of the exact size. A delivery names its body by its id.
+/// Encodes `record` in one allocation of the exact size. A delivery refers to its body by id.
 #[must_use]
 #[expect(
     clippy::too_many_lines,
@@ -166,10 +166,10 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
     }
 }
 
-/// Reads the content of the body called `id` as it is stored under [`super::body_key`].
+/// Decodes the content of body `id`, as stored under [`super::body_key`].
 ///
 /// # Errors
-/// What is broken.
+/// Fails if the record is malformed.
 pub fn decode_body(id: u64, bytes: Bytes) -> Result<StoredMessage, EncodingError> {
     let body: proto::BodyRecord = from_bytes("BodyRecord", bytes)?;
     Ok(StoredMessage {
@@ -180,12 +180,12 @@ pub fn decode_body(id: u64, bytes: Bytes) -> Result<StoredMessage, EncodingError
     })
 }
 
-/// Reads the value under `key`: the record of the same name.
+/// Decodes the value stored under `key` as the record variant of the same name.
 ///
-/// The message of a body is made of slices of `bytes`, which hold little else.
+/// A body's message consists of slices of `bytes`, which contain little else.
 ///
 /// # Errors
-/// What is broken.
+/// Fails if the record is malformed.
 pub fn decode_record(key: &StateKey, bytes: Bytes) -> Result<StateRecord, EncodingError> {
     match key {
         StateKey::Counters => from_bytes("CountersRecord", bytes).map(counters_from_proto),
@@ -352,7 +352,7 @@ fn former_from_proto(former: proto::Former) -> Result<(Epoch, Holder), EncodingE
 
 fn inbound_from_proto(inbound: &proto::InboundRecord) -> Result<StateRecord, EncodingError> {
     let field = "InboundRecord.packet_ids";
-    // This also bounds them: there are 65,535 at most.
+    // Strict ordering also limits the list to 65,535 ids.
     if !inbound.packet_ids.is_sorted_by(|a, b| a < b) {
         return Err(EncodingError::NotAscending { field });
     }

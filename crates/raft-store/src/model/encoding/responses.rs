@@ -1,26 +1,28 @@
-//! The answers to a batch.
+//! Encoding of the responses to a batch.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::field::{present, reason_code_from_proto};
 use super::proto::response::Kind;
 use super::{EncodingError, from_bytes, proto, to_bytes};
-use crate::model::command::{Answers, Refusal, Response};
+use crate::model::command::{Refusal, Response};
 use crate::model::ids::{Epoch, Incarnation};
 
-/// Encodes the answers to a batch as protobuf.
+/// Encodes the responses to a batch as protobuf.
 #[must_use]
-pub fn encode_answers(answers: &Answers) -> Bytes {
+pub fn encode_answers(answers: &Arc<[Response]>) -> Bytes {
     to_bytes(&proto::Answers {
         responses: responses_to_proto(answers),
     })
 }
 
-/// Decodes the answers to a batch from protobuf.
+/// Decodes the responses to a batch from protobuf.
 ///
 /// # Errors
-/// What is broken.
-pub fn decode_answers(bytes: Bytes) -> Result<Answers, EncodingError> {
+/// Fails if a response is malformed.
+pub fn decode_answers(bytes: Bytes) -> Result<Arc<[Response]>, EncodingError> {
     let answers: proto::Answers = from_bytes("Answers", bytes)?;
     responses_from_proto(answers.responses)
 }
@@ -31,7 +33,7 @@ pub(super) fn responses_to_proto(responses: &[Response]) -> Vec<proto::Response>
 
 pub(super) fn responses_from_proto(
     responses: Vec<proto::Response>,
-) -> Result<Answers, EncodingError> {
+) -> Result<Arc<[Response]>, EncodingError> {
     responses.into_iter().map(response_from_proto).collect()
 }
 

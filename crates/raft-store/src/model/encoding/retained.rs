@@ -1,4 +1,4 @@
-//! The commands of retained messages.
+//! Encoding of the commands for retained messages.
 
 use codec::{TopicFilter, TopicName};
 

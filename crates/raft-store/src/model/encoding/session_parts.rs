@@ -1,5 +1,5 @@
-//! What `session` hands out to be stored, and its bounds. The stored format is `proto/state.proto`;
-//! `key.rs` and `record.rs` make the rows.
+//! Encoding of a session's stored parts and limits. The format is defined in `proto/state.proto`;
+//! `key.rs` and `record.rs` build the rows.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What operators set while the cluster runs.
+//! Encoding of the settings that operators change at run time.
 
 use bytes::Bytes;
 use codec::Utf8;

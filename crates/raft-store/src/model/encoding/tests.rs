@@ -1,4 +1,4 @@
-//! Round trips, order of keys, bytes that are no encoding, and bytes that must stay as they are.
+//! Round trips, key order, invalid input, and stability of the stored format.
 
 mod strategies;
 

@@ -149,9 +149,9 @@ enum Event {
     Step { dies_half_way: bool },
     /// Another node leads from now on.
     Elect(u16),
-    /// A node's disk is emptied, and the cluster has noted its new log.
+    /// A node's disk is wiped, and the cluster has recorded its new replica.
     Empty(u16),
-    /// A log that is sent everything has it.
+    /// A replica that receives the log catches up.
     CatchUp(u16),
 }
 
@@ -218,7 +218,7 @@ impl World {
         };
         let mut left = self.full();
         left.remove(&lost);
-        // Two of three disks lost at once are a lost majority: nothing heals that.
+        // Losing two of three disks at the same time loses the majority, which is unrecoverable.
         if !self.has_majority(&left) {
             return;
         }

@@ -688,7 +688,7 @@ pub(super) fn key() -> BoxedStrategy<StateKey> {
     .boxed()
 }
 
-/// A record with the key that asks for it.
+/// A record with its matching key.
 #[expect(clippy::too_many_lines, reason = "one arm per kind of record")]
 pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
     let session = (
