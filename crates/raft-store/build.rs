@@ -1,23 +1,23 @@
-//! Compiles the stored formats and the gRPC contracts of this crate with protox, so that no protoc
-//! is needed; and RocksDB's checksums for the processor's CRC32 instruction.
+//! Compiles the storage formats and gRPC services of this crate with protox, so that protoc is not
+//! needed, and recompiles RocksDB's checksum code to use the CPU's CRC32 instruction.
 
 use std::error::Error;
 use std::path::Path;
 
-/// What nodes say to each other; `peers.proto` is compiled by `node`.
+/// The peer RPC services; `peers.proto` is compiled by `node`.
 #[cfg(feature = "raft")]
 const SERVICES: [&str; 3] = ["raft.proto", "propose.proto", "membership.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // Relative to this crate's folder, in which cargo runs this: a build folder outlives a
-    // checkout.
-    let folder = Path::new("../../proto");
+    // Relative to the crate directory, where cargo runs this script: a target directory can outlive
+    // a checkout.
+    let directory = Path::new("../../proto");
     let descriptors = |names: &[&str]| {
-        let files: Vec<_> = names.iter().map(|name| folder.join(name)).collect();
+        let files: Vec<_> = names.iter().map(|name| directory.join(name)).collect();
         for file in &files {
             println!("cargo:rerun-if-changed={}", file.display());
         }
-        protox::compile(&files, [folder])
+        protox::compile(&files, [directory])
     };
     // Payloads decode to slices of the receive buffer, without a copy.
     prost_build::Config::new()
@@ -33,9 +33,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// RocksDB checksums every byte of its write-ahead log, in software unless it is compiled for SSE 4.2.
-/// Flags in `.cargo/config.toml` would not reach `cargo install --git`. So its one file of checksums is
-/// compiled again here, and the linker takes that in place of the one in RocksDB's archive.
+/// Recompiles RocksDB's CRC32C source file with SSE 4.2; the linker prefers it to the object in
+/// RocksDB's archive.
+///
+/// RocksDB checksums every byte of its write-ahead log, in software unless it is compiled for SSE
+/// 4.2. Flags in `.cargo/config.toml` would not apply to `cargo install --git`.
 #[cfg(feature = "raft")]
 fn compile_checksums() -> Result<(), Box<dyn Error>> {
     use std::env::var;

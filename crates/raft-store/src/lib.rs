@@ -1,29 +1,51 @@
-//! Replicated shards: a pure machine per shard, and around it Raft on RocksDB.
+//! Replicated shards: a pure state machine per shard, replicated with Raft and stored in RocksDB.
 //!
-//! - **Shards.** All replicated state is cut into shards, one Raft group each. A session lives in
-//!   shard `hash(client_id) % shards`; shard 0 also holds the incarnations of nodes.
-//! - **What is durable when.** A command takes effect when its entry is committed, that is when a
-//!   quorum of replicas has fsynced it in their logs. All shards of a node share one log writer and
-//!   so one fsync. State tables are derived from the log, are written without waiting for the disk
-//!   together with the index they stand for, and are caught up from the log after a crash.
-//! - **Exactly once.** Commands come in numbered batches ([`Proposer`]); a repeated batch takes no
-//!   effect and gets the same answers.
-//! - **Effects.** Every replica computes them; the caller's `on_applied` carries out those that
+//! - **Shards.** All replicated state is partitioned into shards, each with its own Raft group. A
+//!   session lives in shard `hash(client_id) % shards`; shard 0 also holds the incarnations of
+//!   nodes.
+//! - **Durability.** A command takes effect when its entry is committed, that is, when a quorum of
+//!   replicas has fsynced it to their logs. All shards of a node share one log writer, and
+//!   therefore one fsync. The state tables are derived from the log. They are written without an
+//!   fsync, together with their applied index, and catch up from the log after a crash.
+//! - **Exactly once.** Commands arrive in numbered batches ([`Proposer`]). A repeated batch has no
+//!   effect and returns the same responses.
+//! - **Effects.** Every replica computes them; the caller's `on_applied` executes those that
 //!   concern its node.
 //!
-//! Disk layout: `data_dir/log` (Raft logs, votes; WAL, fsynced) and `data_dir/state` (state tables;
-//! no WAL); `db` describes the keys byte by byte. `data_dir/clocks`: shard time across a restart.
-//! `data_dir/peer-addresses.json`: where the peers were last reached.
+//! # Layers
 //!
-//! Invariants:
-//! - **The modules without the feature `raft` are pure**: no clock, no I/O, no hash iteration
-//!   (checked by `tests/tidy`). `cargo test -p raft-store --no-default-features` builds and tests
-//!   them alone, without RocksDB, openraft and tonic.
-//! - Openraft is instantiated here only, behind handles that are not generic.
+//! Each directory imports only from those listed before it.
+//!
+//! | Directory | Contents |
+//! |---|---|
+//! | `model` | Ids, commands, batches and state records, and their encoding |
+//! | `machine` | The deterministic state machine of a shard |
+//! | `storage` | RocksDB: the Raft log, the state tables and the cluster history |
+//! | `replica` | Applying entries, saving state, snapshots and shard time |
+//! | `transport` | Authenticated peer connections and peer identification |
+//! | `raft` | Raft groups: lifecycle, RPCs, group commit, leadership and membership |
+//! | `propose` | The path of a command to the shard leader, with exactly-once retries |
+//! | `maintenance` | Backup, restore, recovery and offline verification |
+//!
+//! # Data directory
+//!
+//! | Path | Contents |
+//! |---|---|
+//! | `log/` | Raft logs and votes; write-ahead log, fsynced. [`storage::db`] lists the keys |
+//! | `state/` | State tables; no write-ahead log |
+//! | `clocks` | Shard time, preserved across a restart |
+//! | `peer-addresses.json` | The addresses at which the peers were last reached |
+//!
+//! # Invariants
+//!
+//! - **The modules that do not need the `raft` feature are pure**: no clock, no I/O, no hash
+//!   iteration (checked by `tests/tidy`). `cargo test -p raft-store --no-default-features` builds
+//!   and tests them without RocksDB, openraft and tonic.
+//! - openraft is instantiated only in this crate, behind non-generic handles.
 
 #![cfg_attr(
     not(feature = "raft"),
-    allow(dead_code, reason = "the other half of the crate uses it")
+    allow(dead_code, reason = "used only with the `raft` feature")
 )]
 
 pub mod machine;
@@ -43,7 +65,7 @@ mod tests;
 #[cfg(feature = "raft")]
 pub mod transport;
 
-/// Generated from `proto/`: what nodes say to each other.
+/// Peer RPC messages and services, generated from `proto/`.
 #[cfg(feature = "raft")]
 pub mod proto {
     #![allow(
@@ -102,9 +124,11 @@ pub use raft::shard::Shard;
 #[cfg(feature = "raft")]
 pub use raft::shards::{Shards, StorageHealth, Store, StoreConfig};
 #[cfg(feature = "raft")]
-pub use raft::timeouts::{TimeoutError, Timeouts};
+pub use raft::timeouts::Timeouts;
 #[cfg(feature = "raft")]
 pub use replica::{OnApplied, TableHash};
+#[cfg(feature = "raft")]
+pub use storage::config_error::TimeoutError;
 #[cfg(feature = "raft")]
 pub use storage::error::{StoreError, WriteError};
 #[cfg(feature = "raft")]

@@ -1,15 +1,29 @@
-//! The replica of one shard: committed entries go through the machine, their effects to the node,
-//! and the changed state, lazily, to the state tables.
+//! The replica of one shard: applies committed entries to the state machine, passes their effects
+//! to the node, and lazily saves the changed state to the state tables.
 //!
-//! What is in the tables is derived: the log has it all. So nothing here waits for the disk. Rules:
-//! - effects and answers are handed out in log order, one entry at a time, also during a replay,
-//!   and those of an installed snapshot between those of the entries before and after it;
-//! - a save carries all keys changed since the last one, and how far they reach, in one write;
-//! - **a save reaches no further than this node's own durable log.** A follower may apply what a
-//!   quorum has while its own fsync is still under way; if tables got ahead of the log, a power
-//!   loss would leave a replica that knows entries which its log lacks;
-//! - the first failed save or install is the last: the changes it took are lost to the tables,
-//!   which stay at an older, consistent state.
+//! | File | Purpose |
+//! |---|---|
+//! | `clock.rs` | Shard time on this node |
+//! | `comparison.rs` | Hashes of the tables, for comparing replicas |
+//! | `consistent_view.rs` | A point-in-time view of all shards, for a backup |
+//! | `content.rs` | Reading message bodies that are only on disk |
+//! | `followed.rs` | Change notifications for other tasks |
+//! | `saving.rs` | Saving changes to the state tables |
+//! | `snapshot.rs` | Building, reading and receiving snapshots |
+//! | `start.rs` | Loading the state at startup, and checking it against the log |
+//! | `state_machine.rs` | The implementation of openraft's state machine interface |
+//!
+//! The tables are derived from the log, so applying an entry does not wait for the disk.
+//!
+//! Invariants:
+//! - Effects and responses are delivered in log order, one entry at a time, also during a replay.
+//!   Those of an installed snapshot come between those of the entries before and after it.
+//! - A save writes all keys changed since the last save, atomically with the applied index.
+//! - **A save never goes beyond this node's own durable log.** A follower may apply an entry that a
+//!   quorum has while its own fsync is still in progress. If the tables got ahead of the log, a
+//!   power failure would leave a replica whose state includes entries that its log lacks.
+//! - The first failed save or install is final: its changes never reach the tables, which remain at
+//!   an older, consistent state.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,14 +61,14 @@ pub(crate) mod state_machine;
 
 use comparison::Comparison;
 pub use comparison::TableHash;
-use followed::{Counters, Followed};
-use saving::{Taken, Unsaved};
-use start::{Loaded, Replay, log_load, note_replayed, replay_of};
+use followed::{Counters, Watches};
+use saving::{PendingChanges, Unsaved};
+use start::{Loaded, Replay, log_load, log_replay_end, replay_of};
 pub(crate) use start::{check_log, load_machine};
 
-/// Called for each applied entry, in log order, with the shard, the entry's index, and what its
-/// batches did; also for replayed entries, and for an installed snapshot. Runs on the apply path,
-/// so it must not block.
+/// Called for each applied entry, in log order, with the shard, the entry's index and the results
+/// of its batches. Also called for replayed entries and installed snapshots. Runs on the apply
+/// path, so it must not block.
 pub type OnApplied = Arc<dyn Fn(ShardId, u64, Vec<Applied>) + Send + Sync>;
 
 /// A shard's state on this node.
@@ -65,18 +79,18 @@ pub(crate) struct Replica {
     pub(crate) clock: ShardClock,
     on_applied: OnApplied,
     applied: AtomicU64,
-    followed: Followed,
+    watches: Watches,
     state: Mutex<State>,
     /// The leaders of the applied entries. Changed only under `state`; it has its own lock so that
     /// incoming appends do not wait for an entry that is being applied.
     lineage: Mutex<Lineage>,
-    /// One save or install at a time; taken before `state`. Holds changes that were taken from the
-    /// machine and wait for the log to be durable that far.
-    saving: Mutex<Option<Taken>>,
+    /// Serializes saves and installs; locked before `state`. Holds changes that were taken from the
+    /// state machine and are waiting for the log to become durable.
+    saving: Mutex<Option<PendingChanges>>,
     receiving: Arc<tokio::sync::Mutex<()>>,
     sending: Sending,
     comparison: Comparison,
-    /// A slot was emptied; its disk space is to be freed.
+    /// Set when a slot was cleared and its disk space has not been reclaimed yet.
     emptied: AtomicBool,
     failure: OnceLock<String>,
 }
@@ -107,7 +121,7 @@ impl Replica {
         check_log(&db, shard, saved.as_ref(), log.ends())?;
         let emptied = !db.is_clear(shard, slot.other())?;
         if emptied {
-            tracing::info!(shard = shard.0, "deleting what is left of a snapshot");
+            tracing::info!(shard = shard.0, "deleting leftover snapshot data");
             let cleared = db.clear(shard, slot.other());
             cleared.map_err(|error| write_error(&db, error))?;
         }
@@ -142,7 +156,7 @@ impl Replica {
             clock,
             on_applied,
             applied: applied_index,
-            followed: Followed::default(),
+            watches: Watches::default(),
             state: Mutex::new(state),
             lineage: Mutex::new(lineage.unwrap_or_default()),
             saving: Mutex::default(),
@@ -154,15 +168,15 @@ impl Replica {
         })
     }
 
-    /// Shard time goes on where an earlier process was. To be called before anything is applied.
+    /// Resumes shard time from the previous process. Call this before any entry is applied.
     pub(crate) fn resume_clock(&self, kept: KeptClock) {
         let applied = self.state().applied;
         self.clock
             .resume(kept, applied.map(|applied| applied.leader_id));
     }
 
-    /// After a crash just behind the installation of a snapshot, the log may end before it, or hold
-    /// entries that contradict it: brings it in line. To be called before Raft starts.
+    /// Aligns the log with an installed snapshot. After a crash right after the installation, the
+    /// log may end before the snapshot or conflict with it. Call this before Raft starts.
     pub(crate) async fn align_log(&self) -> io::Result<()> {
         let installed = {
             let state = self.state();
@@ -179,7 +193,7 @@ impl Replica {
         tracing::info!(
             shard = self.shard.0,
             index = installed.index,
-            "the log starts again after an installed snapshot"
+            "resetting the log to an installed snapshot"
         );
         self.log.restart_after(installed).await
     }
@@ -204,13 +218,13 @@ impl Replica {
         &self.log
     }
 
-    /// The snapshots of this replica that are being sent.
+    /// Returns the snapshots of this replica that are being sent.
     pub(crate) fn sending(&self) -> &Sending {
         &self.sending
     }
 
-    /// The right to receive a snapshot, unless one is being received.
-    pub(crate) fn only_reception(&self) -> Option<OwnedMutexGuard<()>> {
+    /// Acquires the exclusive right to receive a snapshot; `None` if one is being received.
+    pub(crate) fn try_lock_reception(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.receiving).try_lock_owned().ok()
     }
 
@@ -222,39 +236,39 @@ impl Replica {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// What wakes others up.
-    pub(crate) fn followed(&self) -> &Followed {
-        &self.followed
+    /// Returns the change notifications of this replica.
+    pub(crate) fn watches(&self) -> &Watches {
+        &self.watches
     }
 
-    /// Bytes of the entries applied in this incarnation.
+    /// Returns the bytes of the entries applied since startup.
     pub(crate) fn applied_bytes(&self) -> u64 {
         self.state().applied_bytes
     }
 
-    /// The last applied entry and the membership, for openraft.
+    /// Returns the last applied entry and the membership, for openraft.
     pub(crate) fn applied_state(&self) -> (Option<LogId>, StoredMembership) {
         let state = self.state();
         (state.applied, state.membership.clone())
     }
 
-    /// Why the tables are no longer written, if they are not.
+    /// Returns the failure that stopped writes to the tables, if any.
     pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
 
-    /// Makes a received snapshot the state. Blocks until it is durable.
+    /// Installs a received snapshot as the state. Blocks until it is durable.
     pub(crate) fn install(&self, received: ReceivedTables) -> Result<(), StoreError> {
         let mut saving = self.saving();
         let began = Instant::now();
         let rows = received.rows;
         if let Err(error) = self.db.switch(self.shard, &received.state) {
             self.fail(error.clone().into_string());
-            // What is not durable now may be later: nothing is deleted from either slot.
+            // The failed write may still become durable, so keep both slots.
             drop(received.keep());
             return Err(write_error(&self.db, error));
         }
-        // Changes of the old state.
+        // Discard the pending changes of the old state.
         *saving = None;
         let (installed, machine, other_slot) = received.keep();
         let index = installed.applied.index;
@@ -275,7 +289,7 @@ impl Replica {
         );
         (self.on_applied)(self.shard, index, vec![applied]);
         self.applied.store(index, Ordering::Release);
-        self.followed.installed();
+        self.watches.installed();
         Ok(())
     }
 
@@ -291,8 +305,9 @@ impl Replica {
         let leader = installed.applied.leader_id;
         self.clock.observe(state.machine.time(), Some(leader));
         let effects = state.machine.catch_up(&old);
-        note_replayed(self.shard, &mut state.replay, installed.applied.index);
-        // No proposer's batch: those that are in it are resent, and get their stored answers.
+        log_replay_end(self.shard, &mut state.replay, installed.applied.index);
+        // This is no proposer's batch. Batches covered by the snapshot are resent, and get their
+        // stored responses.
         Applied {
             answers: Answers::from([]),
             effects,
@@ -302,18 +317,18 @@ impl Replica {
         }
     }
 
-    /// Frees the disk space of a slot that was emptied. Blocks for as long as that takes.
+    /// Frees the disk space of a cleared slot. Blocks until the compaction finishes.
     pub(crate) fn reclaim(&self) {
         if self.emptied.swap(false, Ordering::Relaxed) {
             self.db.reclaim(self.shard, self.live_slot().other());
         }
     }
 
-    /// Applies one entry and hands its effects out; returns the answers to each of its batches.
+    /// Applies one entry and delivers its effects. Returns the responses to each of its batches.
     pub(crate) fn apply(&self, entry: Entry) -> Arc<[Answers]> {
         let index = entry.log_id.index;
         let (applied, counters) = self.apply_to_state(entry);
-        self.followed.applied(counters);
+        self.watches.applied(counters);
         let answers = applied
             .iter()
             .map(|applied| Arc::clone(&applied.answers))
@@ -321,12 +336,12 @@ impl Replica {
         if !applied.is_empty() {
             (self.on_applied)(self.shard, index, applied);
         }
-        // Whoever is answered must find the index at least there.
+        // A caller that receives a response must see at least this index.
         self.applied.store(index, Ordering::Release);
         answers
     }
 
-    /// What its batches did, and where the machine's counters are.
+    /// Applies an entry, and returns the results of its batches and the state machine's counters.
     fn apply_to_state(&self, entry: Entry) -> (Vec<Applied>, Counters) {
         let mut state = self.state();
         self.lineage().push(&entry);
@@ -346,11 +361,11 @@ impl Replica {
                 Vec::new()
             }
         };
-        // What was asked before a restart is answered by others.
+        // A comparison requested before a restart is left to the other replicas.
         if state.machine.take_comparison() && state.replay.is_none() {
-            self.comparison.ask(log_id.index);
+            self.comparison.request(log_id.index);
         }
-        note_replayed(self.shard, &mut state.replay, log_id.index);
+        log_replay_end(self.shard, &mut state.replay, log_id.index);
         (applied, Counters::of(&state.machine))
     }
 
@@ -363,17 +378,21 @@ impl Replica {
         applied
     }
 
-    /// The first failure of a write: final.
+    /// Records a storage failure. The first one is final.
     pub(crate) fn fail(&self, reason: String) {
         let (shard, path) = (self.shard.0, self.db.path().display());
-        tracing::error!(shard, %path, reason, "cannot write the state tables: they stay as they are");
+        tracing::error!(
+            shard,
+            %path,
+            reason,
+            "storage failure; the state tables are no longer updated"
+        );
         metrics::counter!("holdfast_storage_failures_total").increment(1);
         self.failure.get_or_init(|| reason);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // The machine does not panic; if it did, the replica would be as good as any after the next
-        // replay.
+        // The state machine does not panic; if it did, the next replay would repair the replica.
         self.state.lock()
     }
 }

@@ -1,5 +1,20 @@
 //! Persistent storage in RocksDB: the Raft log, the state tables, and the history they belong to.
+//!
+//! | File | Purpose |
+//! |---|---|
+//! | `config_error.rs` | Errors in the configuration of the store |
+//! | `db.rs` | The log and state databases: options, key layout, reads and writes |
+//! | `directory_sync.rs` | Durable creation and renaming of directory entries |
+//! | `entry.rs` | Encoding of log entries, votes and memberships |
+//! | `error.rs` | Storage and write errors |
+//! | `history.rs` | Cluster ids, and detection of diverged logs |
+//! | `log_store.rs` | The Raft log of one shard, as openraft's storage interface |
+//! | `log_writer.rs` | The thread that writes and fsyncs the logs of all shards |
+//! | `retention.rs` | When and how far a log is compacted |
+//! | `type_config.rs` | Type declarations for openraft |
+//! | `wal.rs` | Detection of write-ahead log corruption at startup |
 
+pub mod config_error;
 pub mod db;
 pub mod directory_sync;
 pub mod entry;

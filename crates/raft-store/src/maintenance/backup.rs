@@ -1,22 +1,29 @@
-//! A backup: the state of all shards as of one moment, in one file.
+//! Backups: the state of all shards at one point in time, in one file.
 //!
 //! ```text
 //! F.tar.zst
-//!   manifest.json        whose data it is, and when they were read
+//!   manifest.json        source cluster and creation time
 //!   shard-0/0000000000   parts of a snapshot (`proto/raft.proto`, SnapshotPart): head, chunks, end
 //!   shard-0/0000000001
 //!   …
 //! ```
-//! Shards and parts are in order, so a file is written and read from front to back, a part at a time.
-//! Each chunk, each shard and the whole file have a checksum. It has no configuration, but it
-//! has the password hashes of the cluster's users.
+//!
+//! Shards and parts are in order, so a backup is written and read sequentially, one part at a time.
+//! Each chunk, each shard and the whole file have a checksum.
+//!
+//! **A backup is sensitive.** It is not encrypted, and contains message payloads and the password
+//! hashes of cluster users. It does not contain the configuration file.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use crate::replica::snapshot::incoming::ReceptionError;
+use crate::model::encoding::EncodingError;
+use crate::model::ids::ShardId;
+use crate::replica::consistent_view::ViewError;
+use crate::replica::snapshot::incoming::{ReceptionError, SnapshotDamage};
+use crate::storage::entry::EntryError;
 use crate::storage::error::StoreError;
 
 mod read;
@@ -25,56 +32,125 @@ mod write;
 pub use read::{Contents, read_backup_manifest, verify_backup};
 pub(crate) use read::{read, read_head};
 
-/// Version of the file's layout. Raised when an older broker could not read it any more.
+/// Version of the file layout. Incremented when an older broker could no longer read it.
 const FORMAT: u32 = 1;
-/// The first file in it.
+/// The first file in the archive.
 const MANIFEST: &str = "manifest.json";
 
-/// Whose data a backup has.
+/// Describes the origin of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     format: u32,
-    /// `cluster.name` of the cluster that it was made of.
+    /// `cluster.name` of the source cluster.
     pub cluster: String,
-    /// `cluster.shards` of that cluster, and of every one that is made of the backup.
+    /// `cluster.shards` of the source cluster, and of every cluster restored from the backup.
     pub shards: u16,
     /// The node that wrote it.
     pub node: u16,
-    /// When, in seconds since 1970.
+    /// Creation time, in seconds since the Unix epoch.
     pub created_unix_s: u64,
-    /// The members then, each with the address of its cluster port.
+    /// The members at that time, each with the address of its cluster port.
     pub members: BTreeMap<u16, String>,
 }
 
-/// Why a backup was not made, or is none.
+/// The reason why a backup cannot be created, verified or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// There was no moment at which the node had all that the shards owe each other.
-    #[error("{0}: try again, or ask another node")]
-    Late(String),
+    /// The node could not take a consistent view of all shards.
+    #[error("{0}: try again, or take the backup from another node")]
+    Unavailable(#[from] ViewError),
+    /// A shard has not applied any entry on this node yet.
+    #[error(
+        "shard {0} has no data on this node yet: try again, or take the backup from another node"
+    )]
+    NoData(ShardId),
     /// The file cannot be written or read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It is not what was written.
-    #[error("the backup is damaged: {0}")]
-    Damaged(String),
-    /// A newer version has written it.
-    #[error("the backup has format {0}, this version reads up to {FORMAT}: use a newer holdfast")]
+    /// The backup failed verification.
+    #[error("the backup is damaged: {0}; use another copy, or take a new backup")]
+    Damaged(#[from] BackupDamage),
+    /// The backup was written by a newer version.
+    #[error(
+        "the backup has format {0}, but this version supports formats up to {FORMAT}: use a newer \
+         version of holdfast"
+    )]
     NewerFormat(u32),
     /// The databases cannot be read or written.
     #[error("{0}")]
     Store(#[from] StoreError),
 }
 
+/// How a backup failed verification.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupDamage {
+    /// The archive contains no files.
+    #[error("the archive is empty")]
+    Empty,
+    /// The archive does not start with the manifest.
+    #[error("the first file is {name}, expected {MANIFEST}")]
+    ManifestMissing {
+        /// The name of the first file.
+        name: String,
+    },
+    /// The manifest cannot be parsed.
+    #[error("invalid {MANIFEST}: {0}")]
+    Manifest(serde_json::Error),
+    /// A file in the archive is larger than any valid part.
+    #[error("a file in the archive is too large ({bytes} bytes)")]
+    PartTooLarge {
+        /// The size of the file.
+        bytes: u64,
+    },
+    /// A part cannot be decoded.
+    #[error("cannot decode {name}: {source}")]
+    PartInvalid {
+        /// The name of the file in the archive.
+        name: String,
+        /// Why it cannot be decoded.
+        source: prost::DecodeError,
+    },
+    /// A part has no content.
+    #[error("{name} is empty")]
+    PartEmpty {
+        /// The name of the file in the archive.
+        name: String,
+    },
+    /// A part is not the next one in the sequence.
+    #[error("{name} is out of order")]
+    PartOutOfOrder {
+        /// The name of the file in the archive.
+        name: String,
+    },
+    /// The archive ends before the last shard is complete.
+    #[error("the archive is truncated")]
+    Truncated,
+    /// The archive has a shard that the node being restored does not have.
+    #[error("unexpected shard {0}")]
+    UnexpectedShard(ShardId),
+    /// The header of a shard cannot be decoded.
+    #[error("invalid shard header: {0}")]
+    Head(EntryError),
+    /// A key or value cannot be decoded.
+    #[error("invalid row: {0}")]
+    Row(EncodingError),
+    /// The chunks of a shard failed verification.
+    #[error("{0}")]
+    Snapshot(SnapshotDamage),
+    /// A shard cannot be loaded from its parts.
+    #[error("{0}")]
+    Reception(ReceptionError),
+}
+
 impl From<ReceptionError> for BackupError {
     fn from(error: ReceptionError) -> Self {
         match error {
             ReceptionError::Store(error) => Self::Store(error),
-            ReceptionError::Damaged(reason) => Self::Damaged(reason),
+            ReceptionError::Damaged(damage) => BackupDamage::Snapshot(damage).into(),
             ReceptionError::Busy
             | ReceptionError::Stopped
             | ReceptionError::Malformed(_)
-            | ReceptionError::Ended(_) => Self::Damaged(error.to_string()),
+            | ReceptionError::Ended(_) => BackupDamage::Reception(error).into(),
         }
     }
 }

@@ -1,9 +1,10 @@
-//! What is done to the databases of a node that does not run: the way out of a lost majority, and from a
-//! backup to a cluster.
+//! Offline operations on a node's databases: recovery from a lost majority, and restore from a
+//! backup.
 //!
-//! One synced write gives the node a new cluster id, a new log id, a later term, and per shard two more entries: the node
-//! as the only voter, and [`Recover`]. A crash leaves the folder as it was, or as it is to be. Members
-//! that were given up know the node by its old id, and never reach the new log.
+//! A single synced write gives the node a new cluster id, a new replica id, a higher term, and two
+//! more entries per shard: a membership with this node as the only voter, and [`Recover`]. After a
+//! crash, that write is either complete or absent. Abandoned members know the node by its old id,
+//! and never reach the new log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -15,7 +16,7 @@ use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use crate::machine::Machine;
-use crate::maintenance::backup::{self, BackupError};
+use crate::maintenance::backup::{self, BackupDamage, BackupError};
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{Command, Lane, Recover};
 use crate::model::encoding::{BATCH_FORMAT, encode_command};
@@ -25,59 +26,59 @@ use crate::proto::holdfast::raft::v1::snapshot_part::Part;
 use crate::raft::shards::{self, Opened, Store, StoreConfig};
 use crate::replica::snapshot::incoming::Reception;
 use crate::replica::{OnApplied, Replica};
+use crate::storage::config_error::ConfigError;
 use crate::storage::db::{LogBatch, LogDb};
 use crate::storage::entry::{EncodedBatch, Proposal, entry_to_wire};
 use crate::storage::error::StoreError;
 use crate::storage::history::{History, Origin};
 use crate::storage::type_config::{Entry, LeaderId, LogId, Membership, PeerAddress, Vote};
 
-/// Entries read at once.
+/// Bytes of entries per read.
 const READ_BYTES: usize = 16 << 20;
 
-/// What a shard goes on from.
+/// The state from which a shard continues after a recovery or restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Recovered {
-    /// The shard that this is about.
+    /// The shard that was recovered.
     pub shard: ShardId,
     /// Index of the last entry that the node has.
     pub last_index: u64,
-    /// Sessions in it, connected or not.
+    /// Number of sessions in the shard, connected or not.
     pub sessions: usize,
 }
 
-/// Makes the node the only member of a new cluster, with all that it has. Entries that no majority may
-/// have confirmed are kept.
+/// Makes the node the only member of a new cluster with all of its data, including entries that may
+/// never have been committed.
 ///
 /// # Errors
-/// [`StoreError`]; the folder is as it was then.
+/// [`StoreError`]; the data directory is then unchanged.
 pub async fn recover(store: Store) -> Result<Vec<Recovered>, StoreError> {
-    go_on_from(store, (Origin::Recovery, &BTreeMap::new()), |_| Ok(())).await
+    start_new_history(store, Origin::Recovery, &BTreeMap::new(), |_| Ok(())).await
 }
 
-/// Makes an empty folder that of a cluster with a backup's data. This node serves at once; `others` join
-/// it when they are started.
+/// Restores a backup into an empty data directory as a new cluster. This node can serve
+/// immediately; `others` join it when they are started.
 ///
 /// # Errors
-/// [`BackupError`]; the folder is of no use then.
+/// [`BackupError`]; the data directory is then unusable.
 pub async fn restore(
     config: &StoreConfig,
     others: &BTreeMap<NodeId, String>,
     backup: impl Read,
 ) -> Result<Vec<Recovered>, BackupError> {
     let store = tokio::task::block_in_place(|| Store::open_databases(config.clone()))?;
-    go_on_from(store, (Origin::Restore, others), |opened| {
+    start_new_history(store, Origin::Restore, others, |opened| {
         fill(opened, backup)
     })
     .await
 }
 
-/// Makes the parts of a backup the state of the shards.
+/// Installs the contents of a backup as the state of the shards.
 fn fill(opened: &Opened, backup: impl Read) -> Result<(), BackupError> {
     let mut reception = None;
     backup::read(backup, |shard, part| {
         let replica = opened.replicas.get(usize::from(shard.0));
-        let (_, replica) =
-            replica.ok_or_else(|| BackupError::Damaged(format!("there is no shard {shard}")))?;
+        let (_, replica) = replica.ok_or(BackupDamage::UnexpectedShard(shard))?;
         match (part, &mut reception) {
             (Part::Head(head), reception) => {
                 *reception = Some(Reception::begin(replica, backup::read_head(head)?)?);
@@ -95,19 +96,20 @@ fn fill(opened: &Opened, backup: impl Read) -> Result<(), BackupError> {
     Ok(())
 }
 
-/// Goes on from what is in the databases after `fill`.
-async fn go_on_from<E: From<StoreError>>(
+/// Starts a new history from the contents of the databases after `fill` has run.
+async fn start_new_history<E: From<StoreError>>(
     store: Store,
-    (origin, others): (Origin, &BTreeMap<NodeId, String>),
+    origin: Origin,
+    others: &BTreeMap<NodeId, String>,
     fill: impl FnOnce(&Opened) -> Result<(), E>,
 ) -> Result<Vec<Recovered>, E> {
-    let (config, databases) = (&store.config, (store.log, store.state));
+    let (config, log, state) = (&store.config, store.log, store.state);
     let on_applied: OnApplied = Arc::new(|_, _, _| {});
     let opened = tokio::task::block_in_place(|| {
-        shards::load(&config.data_dir, config.shards, databases, &on_applied)
+        shards::load(&config.data_dir, config.shards, log, state, &on_applied)
     })?;
     let prepared = match tokio::task::block_in_place(|| fill(&opened)) {
-        Ok(()) => prepare(config, (origin, others), &opened)
+        Ok(()) => prepare(config, origin, others, &opened)
             .await
             .map_err(E::from),
         Err(error) => Err(error),
@@ -126,12 +128,16 @@ async fn go_on_from<E: From<StoreError>>(
 
 async fn prepare(
     config: &StoreConfig,
-    (origin, others): (Origin, &BTreeMap<NodeId, String>),
+    origin: Origin,
+    others: &BTreeMap<NodeId, String>,
     opened: &Opened,
 ) -> Result<(LogBatch, Vec<Recovered>), StoreError> {
     for (_, replica) in &opened.replicas {
         let aligned = replica.align_log().await;
-        aligned.map_err(|error| StoreError::Configuration(error.to_string()))?;
+        aligned.map_err(|error| StoreError::Write {
+            path: opened.log.path().to_owned(),
+            reason: error.to_string(),
+        })?;
     }
     tokio::task::block_in_place(|| {
         let mut ends = Vec::new();
@@ -173,7 +179,7 @@ async fn prepare(
                 unix_s: now(),
             };
             let payloads = [
-                EntryPayload::Membership(alone(config, new)?),
+                EntryPayload::Membership(sole_voter(config, new)?),
                 EntryPayload::Normal(
                     replica.with_machine(|machine| proposal(machine, &history, new, recover)),
                 ),
@@ -195,7 +201,7 @@ async fn prepare(
     })
 }
 
-/// A new history that names the one it continues.
+/// Creates a new history that records its parent.
 fn next_history(origin: Origin, opened: &Opened) -> Result<History, StoreError> {
     let stored = opened.log.provenance()?.history().cloned();
     let committed = || opened.replicas.first()?.1.with_machine(History::committed);
@@ -205,7 +211,7 @@ fn next_history(origin: Origin, opened: &Opened) -> Result<History, StoreError> 
     })
 }
 
-/// Applies what the log has beyond the state. Returns the last entry.
+/// Applies the log entries that follow the saved state. Returns the last entry.
 fn apply_rest(log: &LogDb, shard: ShardId, replica: &Replica) -> Result<Option<LogId>, StoreError> {
     let mut applied = replica.applied_state().0;
     loop {
@@ -221,7 +227,7 @@ fn apply_rest(log: &LogDb, shard: ShardId, replica: &Replica) -> Result<Option<L
     }
 }
 
-/// The outboxes between a shard and each other one.
+/// Returns the outbox lanes between a shard and each other shard.
 fn lanes(shard: ShardId, replicas: &[&Arc<Replica>]) -> BTreeMap<ShardId, Lane> {
     let others = (0..).map(ShardId).zip(replicas);
     let others = others.filter(|(other, _)| *other != shard);
@@ -230,10 +236,10 @@ fn lanes(shard: ShardId, replicas: &[&Arc<Replica>]) -> BTreeMap<ShardId, Lane> 
         .collect()
 }
 
-fn alone(config: &StoreConfig, replica: ReplicaId) -> Result<Membership, StoreError> {
+fn sole_voter(config: &StoreConfig, replica: ReplicaId) -> Result<Membership, StoreError> {
     let nodes = BTreeMap::from([(replica.0, PeerAddress(address(config)))]);
-    let alone = Membership::new(vec![BTreeSet::from([replica.0])], nodes);
-    alone.map_err(|error| StoreError::Configuration(error.to_string()))
+    let sole_voter = Membership::new(vec![BTreeSet::from([replica.0])], nodes);
+    sole_voter.map_err(|error| ConfigError::Membership(error).into())
 }
 
 fn address(config: &StoreConfig) -> String {
@@ -245,7 +251,7 @@ fn now() -> u64 {
     now.map_or(0, |now| now.as_secs())
 }
 
-/// This node, which has everything, and those that are to join it.
+/// Returns the member table: this node, which has all the data, and the nodes that will join it.
 fn members(config: &StoreConfig, others: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, Member> {
     let others = others
         .iter()

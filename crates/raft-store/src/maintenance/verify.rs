@@ -1,8 +1,8 @@
-//! Reads everything that a node has on disk, without running it: for `holdfast check`.
+//! Verifies everything that a stopped node has on disk, for `holdfast check`.
 //!
-//! The databases are opened as at a start, so a torn end of the log is cut off; nothing else is
-//! changed. Every entry, record and content is read and decoded, and RocksDB compares the checksum
-//! of every block on the way.
+//! The databases are opened as at startup, so a torn final write in the log is truncated; nothing
+//! else is changed. Every entry, record and message body is read and decoded, and RocksDB verifies
+//! the checksum of every block.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -14,19 +14,19 @@ use crate::storage::db::{self, Budget, Live, LogDb, Owner, StateDb};
 use crate::storage::error::StoreError;
 use crate::storage::log_store::Ends;
 
-/// Cache while it reads; each block is read once.
+/// Block cache size; each block is read only once.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
-/// Log entries in memory at once.
+/// Bytes of log entries per read.
 const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
-/// One shard that was read without finding anything wrong.
+/// A shard that was read without errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedShard {
     /// Number of the shard that was read.
     pub shard: ShardId,
-    /// The entry that its tables stand for; `None`: none yet.
+    /// Index of the last entry applied to the tables; `None` if there is none yet.
     pub applied_index: Option<u64>,
-    /// Of the state in the tables. The same on every replica that stands for the same entry.
+    /// Digest of the state in the tables; identical on all replicas with the same applied index.
     pub digest: u64,
     /// Number of sessions in the shard.
     pub sessions: usize,
@@ -34,14 +34,14 @@ pub struct VerifiedShard {
     pub rows: u64,
     /// Size of all rows of the tables, in bytes.
     pub row_bytes: u64,
-    /// First and last entry of the log; `None`: it is empty.
+    /// First and last index of the log; `None` if it is empty.
     pub log: Option<(u64, u64)>,
 }
 
-/// Reads the databases of a data folder that no process uses.
+/// Verifies the databases in a data directory that no process is using.
 ///
 /// # Errors
-/// See [`StoreError`]: the first thing that is wrong.
+/// The first [`StoreError`] found.
 pub fn verify(data_dir: &Path, owner: &Owner) -> Result<Vec<VerifiedShard>, StoreError> {
     let (log, state) = db::open(data_dir, Budget::new(CACHE_BYTES), owner)?;
     let shards = (0..owner.shards).map(ShardId);
@@ -72,11 +72,10 @@ fn verify_shard(log: &LogDb, state: &StateDb, shard: ShardId) -> Result<Verified
     })
 }
 
-/// Reads every row of the live tables, and decodes the contents of messages, which a load leaves
-/// out.
+/// Reads every row of the live tables, and decodes the message bodies, which loading skips.
 fn read_rows(state: &StateDb, shard: ShardId) -> Result<(u64, u64), StoreError> {
     let (mut rows, mut bytes) = (0_u64, 0_u64);
-    let mut wrong = None;
+    let mut invalid = None;
     state.visit_live(shard, |live| {
         if let Live::Row(key, value) = live {
             rows = rows.saturating_add(1);
@@ -85,14 +84,14 @@ fn read_rows(state: &StateDb, shard: ShardId) -> Result<(u64, u64), StoreError> 
             if key >= BODIES_FROM.as_slice() {
                 let content = bytes::Bytes::copy_from_slice(value);
                 if let Err(error) = decode_body(0, content) {
-                    wrong = Some(error.to_string());
+                    invalid = Some(error.to_string());
                     return ControlFlow::Break(());
                 }
             }
         }
         ControlFlow::Continue(())
     })?;
-    match wrong {
+    match invalid {
         None => Ok((rows, bytes)),
         Some(reason) => Err(StoreError::State {
             path: state.path().to_owned(),
@@ -102,7 +101,7 @@ fn read_rows(state: &StateDb, shard: ShardId) -> Result<(u64, u64), StoreError> 
     }
 }
 
-/// Reads every entry that the log must have. The last one is known, so a gap before it shows.
+/// Reads every entry that the log must contain. The last index is known, so any gap is detected.
 fn read_log(log: &LogDb, shard: ShardId, ends: Ends) -> Result<Option<(u64, u64)>, StoreError> {
     let first = ends.first();
     let Some(last) = ends

@@ -1,4 +1,4 @@
-//! Brings a batch to a shard's leader, here or on a peer, and answers peers that do the same.
+//! Forwards a batch to a shard's leader, local or remote, and serves batches that peers forward.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::raft::shard::Shard;
 use crate::raft::shards::Shards;
 use crate::storage::entry::EncodedBatch;
 use crate::storage::error::WriteError;
-use crate::transport::cancellation::until_given_up;
+use crate::transport::cancellation::cancel_on_drop;
 use crate::transport::dialer::{Dialer, PeerChannel};
 use crate::transport::identity::{CLUSTER_KEY, Mismatch, caller};
 use crate::transport::per_peer::PerPeer;
@@ -34,7 +34,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Larger than any batch: 1 MiB of commands plus one command of the largest packet size.
 const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Finds the leader and hands it a batch.
+/// Finds a shard's leader and sends it a batch.
 #[derive(Debug)]
 pub struct Forwarder {
     node: NodeId,
@@ -43,7 +43,7 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// A forwarder for the node that runs these shards.
+    /// Creates a forwarder for the node that runs these shards.
     #[must_use]
     pub fn new(shards: Arc<Shards>) -> Self {
         let link = |peer, channel| Arc::new(ProposalLink::new(peer, channel));
@@ -54,12 +54,12 @@ impl Forwarder {
         }
     }
 
-    /// Writes a batch on the shard's leader and returns its answers. For a batch of a numbered
-    /// stream that another node leads it may not return when the batch is written: the own replica
-    /// answers.
+    /// Writes a batch on the shard's leader and returns its responses. If the batch belongs to a
+    /// numbered stream and the leader is remote, this may not return on success: the local replica
+    /// provides the responses.
     ///
     /// # Errors
-    /// Every error but `Stopped` means: send the same batch again.
+    /// After any error except `Stopped`, send the same batch again.
     pub async fn send(&self, shard: ShardId, batch: &Batch) -> Result<Answers, WriteError> {
         let Some(local) = self.shards.shard(shard) else {
             return Err(WriteError::Stopped);
@@ -76,7 +76,7 @@ impl Forwarder {
                 .send(shard, encode_batch(batch))
                 .await
         };
-        // A stopped leader answers nothing; the next one is known long before the time is up.
+        // A stopped leader never responds; its successor is known long before the timeout.
         let mut watch = local.leader_watch();
         let moved = watch.wait_for(|known| known.is_some_and(|known| known != leader));
         tokio::select! {
@@ -87,26 +87,26 @@ impl Forwarder {
         }
     }
 
-    /// Opens connections to the peers.
+    /// Returns the dialer, which opens connections to the peers.
     #[must_use]
     pub fn dialer(&self) -> &Dialer {
         self.shards.dialer()
     }
 
-    /// Follows [`Shard::installs_watch`] of this node's replica.
+    /// Returns [`Shard::installs_watch`] of this node's replica.
     #[must_use]
     pub fn installs_watch(&self, shard: ShardId) -> Option<watch::Receiver<u64>> {
         Some(self.shards.shard(shard)?.installs_watch())
     }
 
-    /// Waits until the shard's leader as known here changes, at most `limit`.
+    /// Waits until the shard's known leader changes, for at most `limit`.
     pub async fn leader_changed(&self, shard: ShardId, limit: Duration) {
         let Some(local) = self.shards.shard(shard) else {
             return;
         };
         let mut leader = local.leader_watch();
         leader.mark_unchanged();
-        // Either outcome means: try again now.
+        // The caller retries in either case.
         drop(timeout(limit, leader.changed()).await);
     }
 }
@@ -119,10 +119,10 @@ struct ProposalLink {
     open: Mutex<Option<OpenStream>>,
 }
 
-/// Batches that wait for the connection.
-const REQUESTS_WAITING: usize = 16;
-/// Requests without a reply after which those are forgotten that nobody waits for.
-const UNANSWERED_BEFORE_LOOK: usize = 64;
+/// Batches that may be queued for the connection.
+const QUEUED_REQUESTS_MAX: usize = 16;
+/// Number of pending requests at which those without a waiting caller are discarded.
+const PRUNE_THRESHOLD: usize = 64;
 
 /// An open stream of batches to a peer, with the replies that are still due.
 #[derive(Clone, Debug)]
@@ -131,7 +131,7 @@ struct OpenStream {
     outcomes: Arc<Mutex<Outcomes>>,
 }
 
-/// Who waits for which reply.
+/// The callers waiting for a reply, by request number.
 #[derive(Debug, Default)]
 struct Outcomes {
     waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
@@ -141,12 +141,12 @@ struct Outcomes {
 }
 
 impl Outcomes {
-    /// A new request's number; `None`: there will be no reply.
+    /// Registers a new request and returns its number; `None` if the stream is closed.
     fn expect(&mut self) -> Option<(u64, oneshot::Receiver<Outcome>)> {
         if self.closed {
             return None;
         }
-        if self.waiting.len() >= UNANSWERED_BEFORE_LOOK {
+        if self.waiting.len() >= PRUNE_THRESHOLD {
             self.waiting.retain(|_, sender| !sender.is_closed());
         }
         let (sender, outcome) = oneshot::channel();
@@ -180,7 +180,7 @@ impl ProposalLink {
         };
         let sent = stream.requests.send(request).await;
         sent.map_err(|_closed| WriteError::Unknown)?;
-        // The stream broke, before or after it was taken.
+        // If the stream fails, the peer may or may not have received the request.
         drop(stream);
         match outcome.await {
             Err(_) | Ok(Outcome::Unknown(_)) => Err(WriteError::Unknown),
@@ -188,13 +188,17 @@ impl ProposalLink {
                 leader: u16::try_from(leader).ok().filter(|id| *id != 0).map(NodeId),
             }),
             Ok(Outcome::Answers(answers)) => decode_answers(answers).map_err(|error| {
-                tracing::error!(peer = %self.peer, %error, "peer sent answers that make no sense");
+                tracing::error!(
+                    peer = %self.peer,
+                    %error,
+                    "cannot decode proposal responses from peer"
+                );
                 WriteError::Unknown
             }),
         }
     }
 
-    /// The open stream, or a new one.
+    /// Returns the open stream, or opens a new one.
     fn stream(&self) -> OpenStream {
         let mut open = locked(&self.open);
         if let Some(stream) = open.as_ref()
@@ -202,22 +206,22 @@ impl ProposalLink {
         {
             return stream.clone();
         }
-        let (sender, waiting) = mpsc::channel(REQUESTS_WAITING);
+        let (sender, waiting) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let stream = OpenStream {
             requests: sender,
             outcomes: Arc::default(),
         };
         // Batches that are sent again must not go out on the old stream as well.
-        let (requests, given_up) = until_given_up(Box::pin(request_stream(waiting)));
+        let (requests, cancel_guard) = cancel_on_drop(Box::pin(request_stream(waiting)));
         let request = Request::new(requests);
         let (client, outcomes) = (self.client.clone(), Arc::clone(&stream.outcomes));
         let peer = self.peer;
         tokio::spawn(async move {
             if let Err(status) = take_replies(client, request, &outcomes).await {
-                tracing::debug!(%peer, %status, "a stream of proposals broke");
+                tracing::debug!(%peer, %status, "proposal stream failed");
             }
-            drop(given_up);
-            // Whoever waits sends again, on another stream.
+            drop(cancel_guard);
+            // Waiting callers resend on a new stream.
             let mut outcomes = locked(&outcomes);
             outcomes.closed = true;
             outcomes.waiting.clear();
@@ -239,7 +243,7 @@ fn request_stream(
     })
 }
 
-/// Hands replies to who waits for them, until the stream ends.
+/// Delivers replies to the waiting callers until the stream ends.
 async fn take_replies(
     mut client: ProposalsClient<PeerChannel>,
     request: Request<impl Stream<Item = ProposeRequest> + Send + 'static>,
@@ -249,24 +253,24 @@ async fn take_replies(
     while let Some(reply) = replies.message().await? {
         let waiting = locked(outcomes).waiting.remove(&reply.number);
         if let (Some(waiting), Some(outcome)) = (waiting, reply.outcome) {
-            // Whoever no longer waits has its answers, or sends again.
+            // A caller that stopped waiting already has its responses, or will resend.
             drop(waiting.send(outcome));
         }
     }
     Ok(())
 }
 
-/// Batches of one peer that are being written; each of its streams has one.
-const UNDER_WAY_MAX: usize = 4096;
+/// Maximum concurrent writes for one peer; each of its proposers has at most one.
+const IN_FLIGHT_MAX: usize = 4096;
 
-/// Answers peers that forward their batches to this node.
+/// Serves peers that forward their batches to this node.
 #[derive(Clone, Debug)]
 pub struct ProposalService {
     shards: Arc<Shards>,
 }
 
 impl ProposalService {
-    /// The tonic service to mount on the cluster port.
+    /// Returns the tonic service to mount on the cluster port.
     #[must_use]
     pub fn server(shards: Arc<Shards>) -> ProposalsServer<Self> {
         ProposalsServer::new(Self { shards })
@@ -274,18 +278,19 @@ impl ProposalService {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// `None`: it is written, and the sender's own replica answers.
+    /// Writes a forwarded batch. Returns `None` if it was written and the sender gets the responses
+    /// from its local replica.
     async fn write(&self, shard: u32, batch: Bytes) -> Result<Option<Outcome>, Status> {
         let shard = u16::try_from(shard)
             .ok()
             .and_then(|id| self.shards.shard(ShardId(id)));
         let Some(shard) = shard else {
-            return Err(Status::not_found("no such shard here"));
+            return Err(Status::not_found("shard not found"));
         };
         let batch = EncodedBatch::decode(batch)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let numbered = batch.is_numbered();
-        // The sender does not wait for longer; what waits here for its entry is then forgotten.
+        // The sender waits no longer than this; a batch still queued here is then discarded.
         let written = timeout(ATTEMPT_TIMEOUT, shard.write_encoded(batch)).await;
         Ok(match written.unwrap_or(Err(WriteError::Unknown)) {
             Ok(_) if numbered => None,
@@ -337,15 +342,15 @@ impl Proposals for ProposalService {
         let replies = request
             .into_inner()
             .map(move |request| this.clone().reply(request))
-            .buffer_unordered(UNDER_WAY_MAX)
+            .buffer_unordered(IN_FLIGHT_MAX)
             .filter_map(std::future::ready);
         Ok(GrpcResponse::new(replies.boxed()))
     }
 }
 
 impl Shard {
-    /// Shard time by this node's clock, on any replica: an estimate of what the leader would stamp
-    /// on an entry now.
+    /// Returns shard time by this node's clock, on any replica: an estimate of the time that the
+    /// leader would assign to an entry now.
     #[must_use]
     pub fn leader_time(&self) -> codec::Timestamp {
         self.replica().clock.time()

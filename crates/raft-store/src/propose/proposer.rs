@@ -1,9 +1,9 @@
-//! The numbered FIFO stream of command batches from one incarnation of a node to one shard; exactly
-//! once.
+//! The numbered, exactly-once FIFO stream of command batches from one incarnation of a node to one
+//! shard.
 //!
-//! [`ProposerCore`] cuts the batches. A lone command leaves at once; under load, [`Linger`] says
-//! how long a batch may wait to grow. A batch is sent again, unchanged, until this node's own
-//! replica has applied it: the shard remembers the last batch of each stream and its answers.
+//! [`ProposerCore`] forms the batches. A single command is sent immediately; under load, [`Linger`]
+//! decides how long a batch may wait to grow. A batch is resent, unchanged, until the local replica
+//! has applied it. The shard stores the last batch of each stream and its responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,35 +23,34 @@ use crate::propose::forward::Forwarder;
 use crate::propose::proposer_core::{BATCH_BYTES_MAX, ProposerCore};
 use crate::raft::linger::{Linger, Load};
 
-/// How long to wait for the own replica after the leader said that it applied the batch.
-const LOCAL_APPLY_WAIT: Duration = Duration::from_millis(1000);
-/// Pause before the same batch is sent again; a leader change ends it early.
-const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// How long to wait for the local replica after the leader reported that it applied the batch.
+const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_millis(1000);
+/// Delay before the same batch is resent; a leader change ends it early.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 
-/// Who waits for the response to one command.
+/// The receiver of the response to one command.
 pub trait Waiter: Send + 'static {
-    /// Called once, in stream order, on the thread that applies. Must not block. `index` is that of
-    /// the entry, or of a later one that repeated it.
+    /// Delivers the response. Called once, in stream order, on the apply thread; must not block.
+    /// `index` is that of the entry, or of a later entry that repeated it.
     fn answered(self, index: u64, response: Response);
 
-    /// When what the command brings reached this node, if somebody measures how long it takes from
-    /// there.
+    /// Returns when the command's data reached this node, if its latency is measured.
     fn since(&self) -> Option<Instant> {
         None
     }
 }
 
-/// One stream with its driver.
+/// One stream of batches and its driver.
 #[derive(Debug)]
 pub struct Proposer<W> {
     shard: ShardId,
     id: ProposerId,
     queue: Mutex<Queue<W>>,
-    /// When what waits counts so much, the driver is told.
+    /// The queued weight at which the driver is notified.
     enough: AtomicUsize,
-    /// Wakes the driver when a first command waits, or enough of them for a batch.
+    /// Wakes the driver when the first command is queued, or enough for a batch.
     submitted: Notify,
-    /// The batch in flight was answered.
+    /// Signals that the batch in flight has its responses.
     answered: Notify,
     /// The queue fell below its bound.
     drained: Notify,
@@ -60,15 +59,15 @@ pub struct Proposer<W> {
 #[derive(Debug)]
 struct Queue<W> {
     core: ProposerCore<W>,
-    /// When the first of those that wait is to leave at the latest.
+    /// The earliest send deadline among the queued commands.
     due: Option<Instant>,
 }
 
-/// Bytes that may wait in one stream before connections stop reading.
+/// Bytes that may be queued in one stream before connections stop reading.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl<W: Waiter> Proposer<W> {
-    /// A new stream; `run` drives it.
+    /// Creates a stream; [`Self::run`] drives it.
     #[must_use]
     pub fn new(shard: ShardId, id: ProposerId) -> Self {
         Self {
@@ -90,11 +89,11 @@ impl<W: Waiter> Proposer<W> {
         self.propose_within(Duration::ZERO, command, waiter);
     }
 
-    /// Like [`Self::propose`], for what nobody misses as long as `patience`: it leaves with the next
-    /// command that is in a hurry, or when that time is up.
-    pub fn propose_within(&self, patience: Duration, command: &Command, waiter: W) {
+    /// Like [`Self::propose`], for a command that may be delayed by up to `max_delay`. It is sent
+    /// with the next urgent command, or when the delay expires.
+    pub fn propose_within(&self, max_delay: Duration, command: &Command, waiter: W) {
         let bytes = encode_command(command);
-        let due = Instant::now() + patience;
+        let due = Instant::now() + max_delay;
         let (is_earlier, before, after) = {
             let mut queue = self.lock();
             let before = queue.core.waiting_weight();
@@ -105,15 +104,15 @@ impl<W: Waiter> Proposer<W> {
             }
             (is_earlier, before, queue.core.waiting_weight())
         };
-        // The driver is told when it is to act earlier than it knows, and of the command that
-        // reaches the batch target.
+        // Notify the driver if the deadline is now earlier, or this command reaches the batch
+        // target.
         let enough = self.enough.load(Ordering::Relaxed);
         if is_earlier || (before < enough && after >= enough) {
             self.submitted.notify_one();
         }
     }
 
-    /// Somebody misses what waits now.
+    /// Cancels the remaining delay of the queued commands.
     pub fn hurry(&self) {
         let now = Instant::now();
         let mut queue = self.lock();
@@ -123,12 +122,12 @@ impl<W: Waiter> Proposer<W> {
         }
     }
 
-    /// More than the bound waits in this stream.
+    /// Returns whether the queue of this stream has reached its limit.
     pub fn is_full(&self) -> bool {
         self.lock().core.waiting_bytes() >= WAITING_BYTES_MAX
     }
 
-    /// Waits while more than the bound waits in this stream (TCP back-pressure, G9).
+    /// Waits while the queue of this stream is full (TCP backpressure, G9).
     pub async fn ready(&self) {
         loop {
             let notified = self.drained.notified();
@@ -139,9 +138,9 @@ impl<W: Waiter> Proposer<W> {
         }
     }
 
-    /// To be called for every entry that this node's replica of the shard applied, in order.
-    /// Returns [`Waiter::since`] of each command of the batch if it was this stream's and is
-    /// answered now.
+    /// Call this, in order, for every entry that the local replica of the shard applies. If the
+    /// entry completes this stream's batch in flight, returns [`Waiter::since`] of each of its
+    /// commands.
     pub fn on_applied(&self, index: u64, applied: &Applied) -> Vec<Option<Instant>> {
         if applied.proposer != self.id {
             return Vec::new();
@@ -180,7 +179,7 @@ impl<W: Waiter> Proposer<W> {
                 weight: weight(batch.commands.len(), bytes),
                 sources: 1,
             };
-            linger.answered(load, began.elapsed());
+            linger.record(load, began.elapsed());
         }
     }
 
@@ -190,7 +189,7 @@ impl<W: Waiter> Proposer<W> {
             let wait = {
                 let mut queue = self.lock();
                 let wait = match queue.core.waiting_bytes() < BATCH_BYTES_MAX {
-                    true => linger.wait(queue.load()).max(queue.patience()),
+                    true => linger.wait(queue.load()).max(queue.delayed_until()),
                     false => None,
                 };
                 if wait.is_none()
@@ -208,11 +207,11 @@ impl<W: Waiter> Proposer<W> {
         }
     }
 
-    /// One attempt; returns when it is time for the next one.
+    /// Makes one attempt, and returns when it is time for the next one.
     async fn send_once(&self, forwarder: &Forwarder, batch: &Batch) {
         let mut installs = forwarder.installs_watch(self.shard);
-        // `run` leaves this wait when the own replica has applied the batch. One that came in a
-        // snapshot is not applied: the shard is asked again for its stored answers.
+        // `run` cancels this wait when the local replica applies the batch. A batch covered by a
+        // snapshot is never applied locally, so it is resent to get its stored responses.
         let installed = async {
             match &mut installs {
                 Some(installs) => drop(installs.changed().await),
@@ -225,10 +224,10 @@ impl<W: Waiter> Proposer<W> {
             () = &mut installed => return,
         };
         match sent {
-            Ok(_) => drop(timeout(LOCAL_APPLY_WAIT, installed).await),
+            Ok(_) => drop(timeout(LOCAL_APPLY_TIMEOUT, installed).await),
             Err(error) => {
-                tracing::debug!(shard = %self.shard, %error, "proposal not written, sending again");
-                forwarder.leader_changed(self.shard, RETRY_PAUSE).await;
+                tracing::debug!(shard = %self.shard, %error, "proposal failed; retrying");
+                forwarder.leader_changed(self.shard, RETRY_DELAY).await;
             }
         }
     }
@@ -246,8 +245,8 @@ impl<W: Waiter> Proposer<W> {
 }
 
 impl<W> Queue<W> {
-    /// Until when nobody misses what waits; `None`: somebody does.
-    fn patience(&self) -> Option<Instant> {
+    /// Returns until when the queued commands may be delayed; `None` if they are due.
+    fn delayed_until(&self) -> Option<Instant> {
         self.due.filter(|due| Instant::now() < *due)
     }
 
@@ -260,7 +259,7 @@ impl<W> Queue<W> {
 
     fn next_batch(&mut self) -> Option<Batch> {
         let batch = self.core.next_batch()?;
-        // What did not fit leaves next.
+        // The remainder is sent in the next batch, without delay.
         self.due = (self.core.waiting_weight() > 0).then(Instant::now);
         Some(batch)
     }
@@ -272,13 +271,13 @@ mod tests {
     use crate::model::batch::Batch;
     use crate::model::ids::{Incarnation, NodeId};
 
-    struct Nobody;
+    struct NoopWaiter;
 
-    impl Waiter for Nobody {
+    impl Waiter for NoopWaiter {
         fn answered(self, _: u64, _: Response) {}
     }
 
-    fn proposer() -> Proposer<Nobody> {
+    fn proposer() -> Proposer<NoopWaiter> {
         let id = ProposerId::Node {
             node: NodeId(1),
             incarnation: Incarnation(1),
@@ -294,28 +293,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_misses_waits_for_the_next_command() {
+    async fn a_delayed_command_is_sent_with_the_next_urgent_one() {
         let proposer = proposer();
         let linger = Linger::default();
         let mut next = Box::pin(proposer.next_batch(&linger));
-        proposer.propose_within(LONG, &Command::Hello, Nobody);
+        proposer.propose_within(LONG, &Command::Hello, NoopWaiter);
         assert!(futures::poll!(next.as_mut()).is_pending());
-        proposer.propose(&Command::Hello, Nobody);
+        proposer.propose(&Command::Hello, NoopWaiter);
         assert_eq!(commands(next).await, 2);
     }
 
     #[tokio::test]
-    async fn it_leaves_alone_when_somebody_misses_it_or_its_time_is_up() {
+    async fn a_delayed_command_is_sent_alone_when_hurried_or_due() {
         let linger = Linger::default();
         let hurried = proposer();
         let mut next = Box::pin(hurried.next_batch(&linger));
-        hurried.propose_within(LONG, &Command::Hello, Nobody);
+        hurried.propose_within(LONG, &Command::Hello, NoopWaiter);
         assert!(futures::poll!(next.as_mut()).is_pending());
         hurried.hurry();
         assert_eq!(commands(next).await, 1);
 
-        let patient = proposer();
-        patient.propose_within(Duration::from_millis(5), &Command::Hello, Nobody);
-        assert_eq!(commands(patient.next_batch(&linger)).await, 1);
+        let delayed = proposer();
+        delayed.propose_within(Duration::from_millis(5), &Command::Hello, NoopWaiter);
+        assert_eq!(commands(delayed.next_batch(&linger)).await, 1);
     }
 }

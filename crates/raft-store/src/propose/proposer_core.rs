@@ -1,7 +1,7 @@
-//! The bookkeeping of one stream of batches: numbers them, keeps the one in flight, and hands its
-//! answers to those who wait.
+//! The bookkeeping of one stream of batches: numbers them, keeps the one in flight, and matches its
+//! responses to their waiters.
 //!
-//! One batch is in flight, so neither gaps nor reordering can arise.
+//! Only one batch is in flight, so there can be no gaps or reordering.
 
 use std::collections::VecDeque;
 
@@ -11,14 +11,14 @@ use codec::Timestamp;
 use crate::model::batch::{Batch, ProposerId, weight};
 use crate::model::command::{Answers, Response};
 
-/// Commands in one batch at most.
+/// Maximum number of commands in one batch.
 pub const BATCH_COMMANDS_MAX: usize = 1024;
-/// Bytes in one batch, at most this plus one command.
+/// Maximum bytes in one batch, exceeded by at most one command.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// The commands of one stream that wait for their batch, and the batch in flight.
+/// The queued commands of one stream, and the batch in flight.
 ///
-/// `W` is whoever waits for a command's response.
+/// `W` is the receiver of a command's response.
 #[derive(Debug)]
 pub struct ProposerCore<W> {
     proposer: ProposerId,
@@ -35,7 +35,7 @@ struct InFlight<W> {
 }
 
 impl<W> ProposerCore<W> {
-    /// A stream that has proposed nothing.
+    /// Creates a stream that has proposed nothing yet.
     #[must_use]
     pub fn new(proposer: ProposerId) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl<W> ProposerCore<W> {
         self.waiting.push_back((command, waiter));
     }
 
-    /// Takes what waits as the next batch, unless one is in flight.
+    /// Forms the next batch from the queued commands, unless a batch is in flight.
     pub fn next_batch(&mut self) -> Option<Batch> {
         if self.in_flight.is_some() || self.waiting.is_empty() {
             return None;
@@ -84,13 +84,14 @@ impl<W> ProposerCore<W> {
         Some(batch)
     }
 
-    /// The batch to send (again) until it is answered.
+    /// Returns the batch to send, or resend, until its responses arrive.
     #[must_use]
     pub fn in_flight(&self) -> Option<&Batch> {
         self.in_flight.as_ref().map(|in_flight| &in_flight.batch)
     }
 
-    /// Takes the answers to the batch in flight; answers to any other batch are repeats.
+    /// Completes the batch in flight with its responses. Responses to any other batch are
+    /// duplicates, and are ignored.
     pub fn on_answers(&mut self, sequence: u64, answers: &Answers) -> Vec<(W, Response)> {
         let current = self.in_flight.as_ref().is_some_and(|in_flight| {
             in_flight.batch.sequence == sequence && in_flight.waiters.len() == answers.len()
@@ -108,12 +109,12 @@ impl<W> ProposerCore<W> {
             .collect()
     }
 
-    /// How much the waiting commands count towards a full batch ([`weight`]).
+    /// Returns the [`weight`] of the queued commands.
     pub(crate) fn waiting_weight(&self) -> usize {
         weight(self.waiting.len(), self.waiting_bytes)
     }
 
-    /// Bytes of the commands that wait for their batch.
+    /// Returns the size of the queued commands in bytes.
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
         self.waiting_bytes

@@ -1,5 +1,5 @@
-//! Appends of one stream that are not answered yet, and what they hold up to then. Answers that
-//! nobody waits for share a message with the next one.
+//! Tracks the pending appends of one stream and the memory that they hold. Responses that are not
+//! urgent share a network message with the next response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,68 +12,69 @@ use tonic::Status;
 
 use crate::proto::holdfast::raft::v1 as wire;
 
-/// What a follower answers.
-pub(crate) type Answer = Result<wire::AppendResponse, Status>;
+/// A follower's response to an append.
+pub(crate) type AppendReply = Result<wire::AppendResponse, Status>;
 
-/// How long the answer to an append without entries may wait for the next one.
-const HELD_BACK_MAX: Duration = Duration::from_millis(50);
-/// How many of them may wait: well below what the sender has under way.
-const HELD_BACK_ANSWERS_MAX: usize = 8;
+/// How long the response to an empty append may wait for the next response.
+const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(50);
+/// Maximum number of delayed responses; well below the sender's in-flight limit.
+const DELAYED_RESPONSES_MAX: usize = 8;
 
-/// The appends of one stream that are not answered, in order: the room that their entries take, if
-/// they have any.
+/// The pending appends of one stream, in order, each with the memory permit for its entries, if it
+/// has any.
 #[derive(Default)]
-pub(crate) struct Unanswered(Mutex<VecDeque<Option<OwnedSemaphorePermit>>>);
+pub(crate) struct PendingAppends(Mutex<VecDeque<Option<OwnedSemaphorePermit>>>);
 
-impl Unanswered {
+impl PendingAppends {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Option<OwnedSemaphorePermit>>> {
         self.0.lock()
     }
 
-    /// One more was received. `room`: of its entries, given back when it is answered.
-    pub(crate) fn add(&self, room: Option<OwnedSemaphorePermit>) {
-        self.lock().push_back(room);
+    /// Records a received append. `permit` covers its entries, and is released with the response.
+    pub(crate) fn add(&self, permit: Option<OwnedSemaphorePermit>) {
+        self.lock().push_back(permit);
     }
 
-    /// The next one is answered. True: it had entries.
-    pub(crate) fn answered(&self) -> bool {
-        let answered = self.lock().pop_front();
-        answered.is_none_or(|room| room.is_some())
+    /// Completes the oldest pending append. Returns whether it had entries.
+    pub(crate) fn complete_next(&self) -> bool {
+        let completed = self.lock().pop_front();
+        completed.is_none_or(|permit| permit.is_some())
     }
 }
 
-/// Each entry is followed by an append without entries that says it is committed. Nobody waits for
-/// the answer to that: it goes out together with the next one, as one message on the wire.
+/// Delays the responses to empty appends. Each entry is followed by an empty append that announces
+/// its commit. Nothing waits for that response, so it is sent together with the next one, as one
+/// network message.
 pub(crate) fn hold_back(
-    answers: impl Stream<Item = Answer> + Send + Unpin + 'static,
-    unanswered: Arc<Unanswered>,
-) -> impl Stream<Item = Answer> + Send + 'static {
-    // Asked once more after its end, for what was held back.
-    let answers = answers.fuse();
+    responses: impl Stream<Item = AppendReply> + Send + Unpin + 'static,
+    pending: Arc<PendingAppends>,
+) -> impl Stream<Item = AppendReply> + Send + 'static {
+    // The stream is polled again after its end, while delayed responses are drained.
+    let responses = responses.fuse();
     let (held, ready) = (VecDeque::new(), VecDeque::new());
     stream::unfold(
-        (answers, unanswered, held, ready),
-        |(mut answers, unanswered, mut held, mut ready)| async move {
+        (responses, pending, held, ready),
+        |(mut responses, pending, mut held, mut ready)| async move {
             loop {
-                if let Some(answer) = ready.pop_front() {
-                    return Some((answer, (answers, unanswered, held, ready)));
+                if let Some(response) = ready.pop_front() {
+                    return Some((response, (responses, pending, held, ready)));
                 }
                 let next = match held.is_empty() {
-                    true => Ok(answers.next().await),
-                    false => tokio::time::timeout(HELD_BACK_MAX, answers.next()).await,
+                    true => Ok(responses.next().await),
+                    false => tokio::time::timeout(RESPONSE_DELAY_MAX, responses.next()).await,
                 };
                 let Ok(next) = next else {
                     ready.append(&mut held);
                     continue;
                 };
-                let Some(answer) = next else {
+                let Some(response) = next else {
                     let last = held.pop_front()?;
                     ready.append(&mut held);
-                    return Some((last, (answers, unanswered, held, ready)));
+                    return Some((last, (responses, pending, held, ready)));
                 };
-                let can_wait = !unanswered.answered() && is_matching(&answer);
-                held.push_back(answer);
-                if !can_wait || held.len() > HELD_BACK_ANSWERS_MAX {
+                let can_wait = !pending.complete_next() && is_matching(&response);
+                held.push_back(response);
+                if !can_wait || held.len() > DELAYED_RESPONSES_MAX {
                     ready.append(&mut held);
                 }
             }
@@ -81,12 +82,12 @@ pub(crate) fn hold_back(
     )
 }
 
-fn is_matching(answer: &Answer) -> bool {
-    let answer = answer
+fn is_matching(response: &AppendReply) -> bool {
+    let response = response
         .as_ref()
         .ok()
-        .and_then(|answer| answer.result.as_ref());
-    matches!(answer, Some(wire::append_response::Result::Matching(_)))
+        .and_then(|response| response.result.as_ref());
+    matches!(response, Some(wire::append_response::Result::Matching(_)))
 }
 
 #[cfg(test)]
@@ -95,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    fn matching(index: u64) -> Answer {
+    fn matching(index: u64) -> AppendReply {
         let log_id = Some(wire::LogId {
             term: 1,
             leader: 1,
@@ -109,58 +110,58 @@ mod tests {
         })
     }
 
-    fn index(answer: Option<Answer>) -> u64 {
-        let result = answer.unwrap().unwrap().result;
+    fn index(response: Option<AppendReply>) -> u64 {
+        let result = response.unwrap().unwrap().result;
         let Some(wire::append_response::Result::Matching(matching)) = result else {
             panic!("{result:?}");
         };
         matching.log_id.unwrap().index
     }
 
-    /// An append with entries, or one without.
+    /// Returns the permit of an append with or without entries.
     async fn append(has_entries: bool) -> Option<OwnedSemaphorePermit> {
-        let room = Arc::new(Semaphore::new(1));
+        let permit = Arc::new(Semaphore::new(1));
         match has_entries {
-            true => room.acquire_owned().await.ok(),
+            true => permit.acquire_owned().await.ok(),
             false => None,
         }
     }
 
     #[tokio::test]
-    async fn answers_keep_their_order_and_only_those_without_entries_wait() {
-        let unanswered = Arc::new(Unanswered::default());
+    async fn responses_keep_their_order_and_only_those_to_empty_appends_wait() {
+        let pending = Arc::new(PendingAppends::default());
         let (sender, receiver) = mpsc::channel(16);
-        let answers = stream::unfold(receiver, |mut receiver| async move {
+        let responses = stream::unfold(receiver, |mut receiver| async move {
             Some((receiver.recv().await?, receiver))
         });
-        let mut held = Box::pin(hold_back(Box::pin(answers), Arc::clone(&unanswered)));
+        let mut held = Box::pin(hold_back(Box::pin(responses), Arc::clone(&pending)));
 
-        unanswered.add(append(true).await);
+        pending.add(append(true).await);
         sender.send(matching(1)).await.unwrap();
         assert_eq!(index(held.next().await), 1);
 
-        unanswered.add(append(false).await);
+        pending.add(append(false).await);
         sender.send(matching(2)).await.unwrap();
         let early = futures::poll!(held.next());
         assert!(early.is_pending());
-        unanswered.add(append(true).await);
+        pending.add(append(true).await);
         sender.send(matching(3)).await.unwrap();
         assert_eq!(index(held.next().await), 2);
         assert_eq!(index(held.next().await), 3);
 
-        // Nothing follows: it waits no longer than it may.
-        unanswered.add(append(false).await);
+        // No response follows, so this one is sent after the maximum delay.
+        pending.add(append(false).await);
         sender.send(matching(4)).await.unwrap();
         assert_eq!(index(held.next().await), 4);
 
-        unanswered.add(append(false).await);
+        pending.add(append(false).await);
         sender
             .send(Err(Status::unavailable("stopped")))
             .await
             .unwrap();
         assert!(held.next().await.unwrap().is_err());
 
-        unanswered.add(append(false).await);
+        pending.add(append(false).await);
         sender.send(matching(5)).await.unwrap();
         drop(sender);
         assert_eq!(index(held.next().await), 5);

@@ -1,12 +1,13 @@
-//! What waits at the leader of a shard while the entry before is on its way; together it becomes
+//! Group commit: batches that reach a shard's leader while an entry is in flight are combined into
 //! the next entry.
 //!
-//! An entry costs a hundred times what a command in it costs: replication to each follower, a share
-//! of an fsync on each node, and the wake-ups of everybody involved. So one entry of a shard is on
-//! its way at a time, and batches of all proposers share the next one; a lone batch leaves at once,
-//! and after a large one the next entry waits until it has grown ([`Linger`]).
+//! An entry costs about a hundred times as much as a command in it: replication to each follower, a
+//! share of an fsync on each node, and task wake-ups. So each shard has one entry in flight at a
+//! time, and the batches of all proposers share the next one. A single batch is sent immediately;
+//! after a large entry, the next one waits until it has grown ([`Linger`]).
 //!
-//! Bounded: each proposer has one batch under way, and one whose sender no longer waits is dropped.
+//! The queue is bounded: each proposer has one batch in flight, and a batch whose sender has
+//! stopped waiting is dropped.
 
 use std::sync::Arc;
 
@@ -19,10 +20,11 @@ use crate::raft::linger::{Linger, Load};
 use crate::storage::entry::EncodedBatch;
 use crate::storage::error::WriteError;
 
-/// Bytes of one entry, at most this plus one batch: a follower is to confirm it within a heartbeat.
+/// Maximum bytes of one entry, exceeded by at most one batch. A follower should be able to
+/// acknowledge it within a heartbeat.
 const ENTRY_BYTES_MAX: usize = 2 << 20;
 
-/// Batches that wait for their entry.
+/// The batches queued for the next entry.
 #[derive(Default)]
 pub(crate) struct GroupCommit {
     queue: Mutex<Queue>,
@@ -32,7 +34,7 @@ pub(crate) struct GroupCommit {
 #[derive(Default)]
 struct Queue {
     waiting: Vec<Waiting>,
-    /// Nothing is committed any more.
+    /// Set once no more batches are committed.
     closed: bool,
 }
 
@@ -44,11 +46,11 @@ struct Waiting {
 /// The batches of one entry.
 pub(crate) struct Group(Vec<Waiting>);
 
-/// Who waits for the answers to the batches of one entry, in their order.
+/// The callers waiting for the batches of one entry, in batch order.
 pub(crate) struct Waiters(Vec<oneshot::Sender<Result<Answers, WriteError>>>);
 
 impl GroupCommit {
-    /// Waits for the batch's turn and for its answers.
+    /// Queues a batch and waits for its responses.
     pub(crate) async fn write(&self, batch: EncodedBatch) -> Result<Answers, WriteError> {
         let (sender, answers) = oneshot::channel();
         {
@@ -56,7 +58,7 @@ impl GroupCommit {
             if queue.closed {
                 return Err(WriteError::Stopped);
             }
-            // The next group may be far off, and proposers send again what takes too long.
+            // The next group may be delayed for long, and proposers resend batches that time out.
             queue.waiting.retain(|waiting| !waiting.sender.is_closed());
             queue.waiting.push(Waiting { batch, sender });
         }
@@ -64,7 +66,8 @@ impl GroupCommit {
         answers.await.unwrap_or(Err(WriteError::Stopped))
     }
 
-    /// Waits for batches and takes what one entry may hold. `None`: closed. Cancel-safe.
+    /// Waits for batches, and takes as many as one entry may hold. Returns `None` once closed.
+    /// Cancel-safe.
     pub(crate) async fn next(&self, linger: &Linger) -> Option<Group> {
         loop {
             let wait = {
@@ -89,7 +92,7 @@ impl GroupCommit {
         }
     }
 
-    /// Answers everybody that nothing is committed any more.
+    /// Closes the queue; all queued and later writes fail with [`WriteError::Stopped`].
     pub(crate) fn close(&self) {
         let mut queue = self.lock();
         queue.closed = true;
@@ -122,7 +125,7 @@ fn take_group(waiting: &mut Vec<Waiting>) -> Vec<Waiting> {
 }
 
 impl Group {
-    /// What its batches count together.
+    /// Returns the combined load of the batches.
     pub(crate) fn load(&self) -> Load {
         load(&self.0)
     }
@@ -138,15 +141,15 @@ impl Group {
 }
 
 impl Waiters {
-    /// Hands each the answers to its batch.
-    pub(crate) fn answer(self, answers: Result<Arc<[Answers]>, WriteError>) {
-        for (place, sender) in self.0.into_iter().enumerate() {
-            let answer = match &answers {
-                Ok(answers) => answers.get(place).cloned().ok_or(WriteError::Unknown),
+    /// Sends each caller the responses to its batch.
+    pub(crate) fn respond(self, answers: Result<Arc<[Answers]>, WriteError>) {
+        for (position, sender) in self.0.into_iter().enumerate() {
+            let response = match &answers {
+                Ok(answers) => answers.get(position).cloned().ok_or(WriteError::Unknown),
                 Err(error) => Err(*error),
             };
-            // Whoever no longer waits sends the batch again or needs no answer.
-            drop(sender.send(answer));
+            // A caller that stopped waiting resends the batch, or needs no response.
+            drop(sender.send(response));
         }
     }
 }
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_together_is_one_group_and_each_gets_its_answer() {
+    async fn queued_batches_form_one_group_and_each_gets_its_responses() {
         let group_commit = GroupCommit::default();
         let write =
             async { tokio::join!(group_commit.write(batch(1)), group_commit.write(batch(2))) };
@@ -185,7 +188,7 @@ mod tests {
                 .await
                 .unwrap()
                 .into_parts();
-            waiters.answer(Ok(answers(batches.len())));
+            waiters.respond(Ok(answers(batches.len())));
             batches.len()
         };
         let ((first, second), count) = tokio::join!(write, commit);
@@ -207,7 +210,7 @@ mod tests {
                 .unwrap()
                 .into_parts();
             assert_eq!(batches.len(), 1);
-            waiters.answer(Ok(answers(1)));
+            waiters.respond(Ok(answers(1)));
         }
     }
 
@@ -238,14 +241,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_more_that_does_not_come_leaves_when_the_time_is_up() {
+    async fn a_small_group_is_sent_when_the_linger_expires() {
         let group_commit = GroupCommit::default();
         let mut linger = Linger::default();
         let large = Load {
             weight: 100,
             sources: 1,
         };
-        linger.answered(large, Duration::from_millis(5));
+        linger.record(large, Duration::from_millis(5));
         let (_, group) = tokio::join!(
             tokio::time::timeout(Duration::from_secs(60), group_commit.write(batch_of(10))),
             async {
@@ -283,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn after_the_end_nothing_waits() {
+    async fn writes_fail_after_close() {
         let group_commit = GroupCommit::default();
         let close = async { group_commit.close() };
         let (waiting, ()) = tokio::join!(group_commit.write(batch(1)), close);

@@ -1,10 +1,10 @@
-//! Spreads leadership over the nodes: each shard has a preferred leader, and another leader hands
-//! over.
+//! Balances leadership across the nodes: each shard has a preferred leader, to which any other
+//! leader transfers leadership.
 //!
-//! The preferred leader of shard `s` is the `s mod n`-th of its `n` voters. A hand-over costs a few
-//! milliseconds without a leader, so it waits until the other node has answered heartbeats, held
-//! the whole log and applied nearly all of it for some seconds: a node that has just restarted
-//! replays first.
+//! The preferred leader of shard `s` is voter number `s mod n` of its `n` voters. A transfer leaves
+//! the shard without a leader for a few milliseconds, so it waits until the target has been
+//! responding to heartbeats, and has stored and applied nearly the whole log, for a few seconds. A
+//! node that has just restarted replays its log first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -20,89 +20,95 @@ use crate::replica::TableHash;
 use crate::storage::type_config::TypeConfig;
 use crate::transport::connections::Connections;
 
-/// How long the preferred leader must have been fit.
-const STABLE_FOR: Duration = Duration::from_secs(3);
-/// After a hand-over, before the next one of the same shard.
-const PAUSE: Duration = Duration::from_secs(10);
-/// How recently it must have answered a heartbeat, at least; five heartbeats where those are rare.
-pub(crate) const HEARD_WITHIN: Duration = Duration::from_millis(500);
-/// How many entries it may lack, or have yet to apply.
+/// How long the preferred leader must have been eligible.
+const STABLE_PERIOD: Duration = Duration::from_secs(3);
+/// Minimum time between two transfers of the same shard.
+const TRANSFER_COOLDOWN: Duration = Duration::from_secs(10);
+/// Maximum age of a peer's last heartbeat response; five heartbeat intervals if that is longer.
+pub(crate) const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(500);
+/// Maximum number of entries that a peer may be missing, or have yet to apply.
 pub(crate) const LAG_MAX: u64 = 256;
 
-/// The leader that a shard should have among its voters.
+/// Returns the voter that should lead a shard.
 #[must_use]
 pub fn preferred_leader(shard: ShardId, voters: &BTreeSet<u64>) -> Option<u64> {
-    // By node: a log that took the place of another one leads the same shards.
+    // Order by node, so that a replacement log leads the same shards.
     let by_node: BTreeMap<NodeId, u64> = voters
         .iter()
         .map(|id| (ReplicaId(*id).node(), *id))
         .collect();
-    let place = usize::from(shard.0).checked_rem(by_node.len())?;
-    by_node.into_values().nth(place)
+    let position = usize::from(shard.0).checked_rem(by_node.len())?;
+    by_node.into_values().nth(position)
 }
 
-/// Watches the shards that this node leads and hands over those that it should not.
-pub(crate) struct Balance {
-    heard_within: Duration,
+/// Transfers the shards that this node leads to their preferred leaders.
+pub(crate) struct LeaderBalancer {
+    heartbeat_age_max: Duration,
     candidates: BTreeMap<ShardId, Candidate>,
 }
 
 struct Candidate {
     node: u64,
-    fit_since: Instant,
+    eligible_since: Instant,
     not_before: Instant,
 }
 
-impl Balance {
-    /// `heartbeat`: how often leaders send one.
+impl LeaderBalancer {
+    /// Creates a balancer; `heartbeat` is the leaders' heartbeat interval.
     pub(crate) fn new(heartbeat: Duration) -> Self {
         Self {
-            heard_within: HEARD_WITHIN.max(heartbeat.saturating_mul(5)),
+            heartbeat_age_max: HEARTBEAT_AGE_MAX.max(heartbeat.saturating_mul(5)),
             candidates: BTreeMap::new(),
         }
     }
 
-    /// Looks at one shard; called about once a second.
+    /// Checks one shard; called about once a second.
     pub(crate) async fn check(&mut self, shard: &Shard, shards: &Shards) {
         let metrics = shard.metrics();
-        let preferred =
-            fit_preferred_leader(shard.id(), &metrics, &shards.connections, self.heard_within);
+        let preferred = eligible_preferred_leader(
+            shard.id(),
+            &metrics,
+            &shards.connections,
+            self.heartbeat_age_max,
+        );
         let Some(node) = preferred.filter(|node| shards.may_lead(*node)) else {
             if let Some(candidate) = self.candidates.get_mut(&shard.id()) {
-                candidate.fit_since = Instant::now();
+                candidate.eligible_since = Instant::now();
             }
             return;
         };
         let now = Instant::now();
         let candidate = self.candidates.entry(shard.id()).or_insert(Candidate {
             node,
-            fit_since: now,
+            eligible_since: now,
             not_before: now,
         });
         if candidate.node != node {
-            (candidate.node, candidate.fit_since) = (node, now);
+            (candidate.node, candidate.eligible_since) = (node, now);
         }
-        if now.duration_since(candidate.fit_since) < STABLE_FOR || now < candidate.not_before {
+        if now.duration_since(candidate.eligible_since) < STABLE_PERIOD
+            || now < candidate.not_before
+        {
             return;
         }
-        candidate.not_before = now + PAUSE;
+        candidate.not_before = now + TRANSFER_COOLDOWN;
         tracing::info!(
             shard = shard.id().0,
             to = %ReplicaId(node).node(),
-            "handing the leadership to the preferred node"
+            "transferring leadership to the preferred node"
         );
         if let Err(error) = shard.raft().trigger().transfer_leader(node).await {
-            tracing::debug!(shard = shard.id().0, %error, "no hand-over");
+            tracing::debug!(shard = shard.id().0, %error, "failed to start leadership transfer");
         }
     }
 }
 
-/// The preferred leader, if this node leads instead of it and it could take over now.
-fn fit_preferred_leader(
+/// Returns the preferred leader, if this node leads in its place and it could take over now.
+fn eligible_preferred_leader(
     shard: ShardId,
     metrics: &RaftMetrics<TypeConfig>,
     connections: &Connections,
-    heard_within: Duration,
+    heartbeat_age_max: Duration,
 ) -> Option<u64> {
     if metrics.state != ServerState::Leader {
         return None;
@@ -120,15 +126,15 @@ fn fit_preferred_leader(
     let committed = metrics.local_committed.as_ref()?.index;
     let applied_here = metrics.last_applied.as_ref()?.index;
     let applied_there = connections.applied(preferred, shard)?;
-    let fit = heard.elapsed() <= heard_within
+    let is_eligible = heard.elapsed() <= heartbeat_age_max
         && metrics.last_log_index?.saturating_sub(matching) <= LAG_MAX
         && committed.saturating_sub(applied_here) <= LAG_MAX
         && committed.saturating_sub(applied_there) <= LAG_MAX;
-    fit.then_some(preferred)
+    is_eligible.then_some(preferred)
 }
 
-/// How long a follower may take to take over at a planned stop.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a follower may take to assume leadership in a transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One shard as a node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,7 +145,7 @@ pub struct ShardStatus {
     pub term: u64,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// The leader that it should have.
+    /// The node that should lead the shard.
     pub preferred_leader: Option<NodeId>,
     /// The nodes whose votes count.
     pub voters: Vec<NodeId>,
@@ -147,25 +153,27 @@ pub struct ShardStatus {
     pub applied_index: u64,
     /// Index of the last entry known here to be committed.
     pub commit_index: u64,
-    /// Index of the first entry that the log still has.
+    /// Index of the first entry that is still in the log.
     pub first_log_index: u64,
-    /// On the leader: how many entries each follower lacks.
+    /// On the leader, the number of entries by which each follower lags.
     pub lag_entries: BTreeMap<NodeId, u64>,
-    /// What this node's tables were when the replicas were last compared.
+    /// The hash of this node's tables when the replicas were last compared.
     pub compared: Option<TableHash>,
 }
 
-/// Why a leadership was not handed over.
+/// The reason why a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Only the leader can hand over its leadership, and this node does not lead.
-    #[error("this node does not lead the shard")]
+    /// This node is not the leader, so it cannot transfer leadership.
+    #[error("this node is not the leader of the shard")]
     NotLeader,
     /// Only a voter can lead.
-    #[error("node {0} has no vote in the shard")]
+    #[error("node {0} is not a voter in the shard")]
     NotVoter(NodeId),
-    /// The other node did not take over in time; it may be down or lag behind.
-    #[error("node {0} did not take the leadership over in time")]
+    /// The target did not take over in time; it may be down or lagging.
+    #[error(
+        "node {0} did not take over leadership in time: check that it is running and caught up"
+    )]
     NotTaken(NodeId),
     /// The Raft group has stopped.
     #[error("the shard has stopped on this node")]
@@ -173,7 +181,7 @@ pub enum TransferError {
 }
 
 impl Shard {
-    /// What an operator wants to know of the shard.
+    /// Returns the status of the shard, for operators.
     #[must_use]
     pub fn status(&self) -> ShardStatus {
         let metrics = self.metrics();
@@ -207,10 +215,10 @@ impl Shard {
         }
     }
 
-    /// As the leader: hands the leadership to a voter, and waits until it has taken over.
+    /// Transfers leadership from this node to a voter, and waits until it has taken over.
     ///
     /// # Errors
-    /// See [`TransferError`]; the shard may be without a leader for a moment.
+    /// See [`TransferError`]; the shard may briefly be without a leader.
     pub async fn transfer_to(&self, to: NodeId) -> Result<(), TransferError> {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
@@ -226,11 +234,16 @@ impl Shard {
         }
         let mut leader = self.leader_watch();
         if let Err(error) = self.raft().trigger().transfer_leader(id).await {
-            tracing::debug!(shard = self.id().0, %to, %error, "no hand-over");
+            tracing::debug!(
+                shard = self.id().0,
+                %to,
+                %error,
+                "failed to start leadership transfer"
+            );
             return Err(TransferError::Stopped);
         }
         let taken = leader.wait_for(|leader| *leader == Some(to));
-        match tokio::time::timeout(HAND_OVER_TIMEOUT, taken).await {
+        match tokio::time::timeout(TRANSFER_TIMEOUT, taken).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(TransferError::Stopped),
             Err(_) => Err(TransferError::NotTaken(to)),
@@ -239,16 +252,16 @@ impl Shard {
 }
 
 impl Shards {
-    /// Hands every shard that this node leads to its most caught-up voter, before a planned stop
-    /// (DESIGN section 8), and lets nobody hand one to this node any more. A shard that nobody can
-    /// take keeps its leader.
+    /// Transfers every shard that this node leads to its most caught-up voter, before a planned
+    /// stop (DESIGN section 8), and declines further transfers to this node. A shard without an
+    /// available successor keeps its leader.
     pub async fn hand_over(&self) {
         self.declines_leadership.store(true, Ordering::Relaxed);
         let all = self.iter().map(|shard| hand_over(shard, self));
         futures::future::join_all(all).await;
     }
 
-    /// After [`hand_over`](Self::hand_over): this node may lead again.
+    /// Allows this node to lead again after [`hand_over`](Self::hand_over).
     pub fn accept_leadership(&self) {
         self.declines_leadership.store(false, Ordering::Relaxed);
     }
@@ -257,8 +270,8 @@ impl Shards {
         self.declines_leadership.load(Ordering::Relaxed) || !self.may_lead(self.own().0)
     }
 
-    /// No leadership is handed to these nodes from now on: a majority that serves without them
-    /// cannot reach them, or they cannot reach it.
+    /// Excludes these nodes from leadership transfers, because they are partitioned, in either
+    /// direction, from a majority that serves without them.
     pub fn set_unfit_to_lead(&self, nodes: BTreeSet<NodeId>) {
         *self.unfit_to_lead.lock() = nodes;
     }
@@ -268,31 +281,40 @@ impl Shards {
         !unfit.contains(&ReplicaId(replica).node())
     }
 
-    /// Starts to hand every shard that this node leads to a fit voter that it reaches, without
-    /// waiting for the outcome: this node may be unable to learn it. Once asked, openraft stops its
-    /// heartbeats, so the others elect a leader even if the request is lost.
+    /// Starts transferring every shard that this node leads to an eligible, reachable voter. Does
+    /// not wait for the outcome, which this node may be unable to learn. openraft stops its
+    /// heartbeats once a transfer is requested, so the others elect a leader even if the request is
+    /// lost.
     pub async fn step_down(&self) {
-        let heard_within = HEARD_WITHIN.max(self.heartbeat().saturating_mul(5));
+        let heartbeat_age_max = HEARTBEAT_AGE_MAX.max(self.heartbeat().saturating_mul(5));
         for shard in self.iter().filter(|shard| shard.is_leader()) {
             let metrics = shard.metrics();
-            let is_fit = |node| {
+            let is_eligible = |node| {
                 let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&node)?);
-                self.may_lead(node) && heard.is_some_and(|at| at.elapsed() <= heard_within)
+                self.may_lead(node) && heard.is_some_and(|at| at.elapsed() <= heartbeat_age_max)
             };
-            let Some(node) = successor(&metrics, is_fit).filter(|node| is_fit(*node)) else {
+            let Some(node) = successor(&metrics, is_eligible).filter(|node| is_eligible(*node))
+            else {
                 continue;
             };
-            tracing::warn!(shard = shard.id().0, to = %ReplicaId(node).node(), "transferring the leadership to the majority");
+            tracing::warn!(
+                shard = shard.id().0,
+                to = %ReplicaId(node).node(),
+                "transferring leadership to the majority partition"
+            );
             if let Err(error) = shard.raft().trigger().transfer_leader(node).await {
-                tracing::debug!(shard = shard.id().0, %error, "no leadership transfer");
+                tracing::debug!(
+                    shard = shard.id().0,
+                    %error,
+                    "failed to start leadership transfer"
+                );
             }
         }
     }
 }
 
-/// The voter that is to lead instead of this node: one that accepts it, if there is one, and among
-/// those the one with the longest log. openraft would let a learner lead, too, whose log may end
-/// anywhere.
+/// Returns the voter with the longest log, preferring voters that accept leadership. openraft would
+/// also transfer to a learner, whose log may be arbitrarily far behind.
 fn successor(metrics: &RaftMetrics<TypeConfig>, accepts: impl Fn(u64) -> bool) -> Option<u64> {
     let membership = metrics.membership_config.membership();
     let voters = membership.voter_ids().filter(|node| *node != metrics.id);
@@ -315,19 +337,21 @@ async fn hand_over(shard: &Shard, shards: &Shards) {
     };
     let mut leader = shard.leader_watch();
     if let Err(error) = shard.raft().trigger().transfer_leader(node).await {
-        tracing::warn!(shard = shard.id().0, to = %ReplicaId(node).node(), %error, "the leadership was not handed over");
+        tracing::warn!(
+            shard = shard.id().0,
+            to = %ReplicaId(node).node(),
+            %error,
+            "failed to transfer leadership"
+        );
         return;
     }
     let own = shard.own().node();
     let other = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
-    if tokio::time::timeout(HAND_OVER_TIMEOUT, other)
-        .await
-        .is_err()
-    {
+    if tokio::time::timeout(TRANSFER_TIMEOUT, other).await.is_err() {
         tracing::warn!(
             shard = shard.id().0,
             to = %ReplicaId(node).node(),
-            "nobody took the leadership over in time"
+            "leadership transfer timed out"
         );
     }
 }
@@ -342,7 +366,7 @@ mod tests {
     use crate::storage::type_config::{LeaderId, LogId, Membership, PeerAddress, StoredMembership};
 
     #[test]
-    fn shards_are_dealt_out_in_turn() {
+    fn preferred_leaders_are_assigned_round_robin() {
         let voters = BTreeSet::from([7, 2, 5]);
         let leaders: Vec<_> = (0..6)
             .filter_map(|shard| preferred_leader(ShardId(shard), &voters))
@@ -378,7 +402,7 @@ mod tests {
     #[test]
     fn only_a_voter_is_handed_the_leadership() {
         assert_eq!(successor(&metrics(), |_| true), Some(3));
-        // One that is about to stop itself is the last choice.
+        // A voter that is about to stop is the last choice.
         assert_eq!(successor(&metrics(), |node| node != 3), Some(2));
         assert_eq!(successor(&metrics(), |_| false), Some(3));
         let mut alone = metrics();

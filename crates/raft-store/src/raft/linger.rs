@@ -1,50 +1,56 @@
-//! Adaptive batching: under load a batch lingers until it is about as large as the last ones.
+//! Adaptive batching: under load, a batch waits until it is about as large as the previous ones.
 //!
-//! Whoever is answered by an entry soon has something to say again: a publisher its next message, a
-//! subscriber its acknowledgement. A batch that leaves with the first of them leaves the others to
-//! the next one, and an entry costs a hundred times what a command in it costs. So the next one
-//! waits for as many nodes as had something for the last one, until [`GAP`] after that left; and
-//! after a large batch until it reaches its target, three quarters of the larger one of the two
-//! before, but not longer than the last one took, and never longer than [`LINGER_MAX`]. A lone command
-//! leaves at once.
+//! Clients that get a response from an entry soon send again: a publisher its next message, a
+//! subscriber its acknowledgment. A batch that is sent with the first of these leaves the rest to
+//! the next batch, and an entry costs about a hundred times as much as a command in it. So the next
+//! batch waits in two cases:
+//!
+//! - It waits for as many nodes as contributed to the last batch, until [`GAP`] after that batch
+//!   was sent.
+//! - After a large batch, it waits until it reaches its target: three quarters of the larger of the
+//!   last two batches. This wait is limited to the duration of the last batch and to
+//!   [`LINGER_MAX`].
+//!
+//! A single command is sent immediately.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After a smaller batch there is no target: the wait would cost more time than the entry costs work.
+/// Minimum weight of a large batch. After a smaller one there is no target, because the added
+/// latency would outweigh the work saved.
 const LARGE: usize = 64;
-/// The longest wait for a target: less than what an fsync takes on a busy disk.
+/// The longest wait for a target; less than an fsync takes on a busy disk.
 const LINGER_MAX: Duration = Duration::from_millis(8);
-/// From one entry to the next while several nodes have something for each: two or three commits.
+/// Interval between entries while several nodes contribute to each: two or three commits.
 const GAP: Duration = Duration::from_millis(3);
 
-/// What an entry is made of, or could be.
+/// The size of an actual or prospective entry.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
-    /// What its commands count together.
+    /// The total weight of its commands.
     pub(crate) weight: usize,
     /// How many nodes they come from.
     pub(crate) sources: usize,
 }
 
-/// The linger of one sequence of batches, of which one is under way at a time.
+/// The batching state of one sequence of batches, of which one is in flight at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Linger {
-    /// Of the larger one of the last two.
+    /// The larger weight of the last two batches.
     recent_weight: usize,
     last: Load,
-    /// Until when it is worth to wait for as many nodes, and for as much.
+    /// The deadlines for waiting for more sources, and for more weight.
     until: Option<(Instant, Instant)>,
 }
 
 impl Linger {
-    /// A batch was answered, so long after it left.
-    pub(crate) fn answered(&mut self, load: Load, took: Duration) {
-        self.answered_at(load, took, Instant::now());
+    /// Records a completed batch; `took` is the time from sending it to its response.
+    pub(crate) fn record(&mut self, load: Load, took: Duration) {
+        self.record_at(load, took, Instant::now());
     }
 
-    fn answered_at(&mut self, load: Load, took: Duration, now: Instant) {
+    fn record_at(&mut self, load: Load, took: Duration, now: Instant) {
         // The steps of QoS 2 alternate between heavy and light ones.
         self.recent_weight = self.last.weight.max(load.weight);
         self.last = load;
@@ -52,7 +58,7 @@ impl Linger {
         self.until = Some((sources_until, now + took.min(LINGER_MAX)));
     }
 
-    /// Whether a batch of what waits should leave now: `None`; otherwise until when more may come.
+    /// Returns until when to wait for more commands, or `None` if the batch should be sent now.
     pub(crate) fn wait(&self, waiting: Load) -> Option<Instant> {
         self.wait_at(waiting, Instant::now())
     }
@@ -66,13 +72,13 @@ impl Linger {
         sources.max(weight)
     }
 
-    /// What weight ends a wait.
+    /// Returns the weight that ends a wait.
     pub(crate) fn enough(&self) -> usize {
         self.target().unwrap_or(1)
     }
 
-    /// Not all of it: at a steady rate one batch is a little larger than the other, and each would
-    /// wait longer than the one before.
+    /// Returns the target weight. It is less than the recent weight because, at a steady rate,
+    /// batches vary slightly in size, and each would otherwise wait longer than the one before.
     fn target(&self) -> Option<usize> {
         (self.recent_weight >= LARGE).then_some(self.recent_weight / 4 * 3)
     }
@@ -80,7 +86,7 @@ impl Linger {
 
 #[cfg(test)]
 impl Linger {
-    /// Waits for so much, for very long.
+    /// Returns a linger that waits almost indefinitely for this weight.
     pub(crate) fn waiting_for(weight: usize) -> Self {
         let until = Instant::now() + Duration::from_secs(600);
         Self {
@@ -106,22 +112,22 @@ mod tests {
         let now = Instant::now();
         let mut linger = Linger::default();
         assert_eq!(linger.wait_at(load(1, 1), now), None);
-        linger.answered_at(load(LARGE - 1, 1), TOOK, now);
+        linger.record_at(load(LARGE - 1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
 
-        linger.answered_at(load(LARGE, 1), TOOK, now);
+        linger.record_at(load(LARGE, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), Some(now + TOOK));
         assert_eq!(linger.wait_at(load(LARGE, 1), now), None);
         assert_eq!(linger.wait_at(load(1, 1), now + TOOK), None);
 
         assert_eq!(linger.wait_at(load(LARGE / 4 * 3, 1), now), None);
         // A light one after a heavy one: the next may be heavy again.
-        linger.answered_at(load(1, 1), TOOK, now);
+        linger.record_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(LARGE / 2, 1), now), Some(now + TOOK));
-        linger.answered_at(load(1, 1), TOOK, now);
+        linger.record_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
 
-        linger.answered_at(load(LARGE, 1), LINGER_MAX * 2, now);
+        linger.record_at(load(LARGE, 1), LINGER_MAX * 2, now);
         assert_eq!(linger.wait_at(load(1, 1), now), Some(now + LINGER_MAX));
     }
 
@@ -129,13 +135,13 @@ mod tests {
     fn an_entry_waits_for_the_nodes_that_had_something_for_the_last_one() {
         let now = Instant::now();
         let mut linger = Linger::default();
-        linger.answered_at(load(2, 2), TOOK, now);
+        linger.record_at(load(2, 2), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), Some(now + GAP - TOOK));
         assert_eq!(linger.wait_at(load(2, 2), now), None);
         assert_eq!(linger.wait_at(load(LARGE, 1), now), None);
         assert_eq!(linger.wait_at(load(1, 1), now + GAP - TOOK), None);
-        // After an entry of one node alone, nobody else is waited for.
-        linger.answered_at(load(1, 1), TOOK, now);
+        // After an entry from a single node, there is no wait for other nodes.
+        linger.record_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
     }
 }

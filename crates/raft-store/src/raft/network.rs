@@ -1,10 +1,10 @@
-//! Raft messages to the peers, over gRPC.
+//! Sends Raft messages to the peers over gRPC.
 //!
-//! Entries of one shard travel on one stream per peer with many requests in flight; answers come
-//! back in request order, so they need no numbers.
+//! The entries of a shard use one stream per peer, with many requests in flight. Responses arrive
+//! in request order, so they need no ids.
 //!
-//! Every wait for a peer ends: requests have deadlines, a stream on which an answer is overdue is
-//! broken off, and connections whose peer answers no ping are closed.
+//! Every wait for a peer is bounded: requests have deadlines, a stream with an overdue response is
+//! aborted, and connections whose peer does not respond to pings are closed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -37,22 +37,22 @@ use crate::storage::entry::{
 };
 use crate::storage::history::Lineage;
 use crate::storage::type_config::{PeerAddress, TypeConfig, Vote};
-use crate::transport::cancellation::{GivenUp, until_given_up};
+use crate::transport::cancellation::{CancelGuard, cancel_on_drop};
 use crate::transport::connections::{Connections, Lane, Peer, RpcError};
 use crate::transport::local_history::LocalHistory;
 
-/// Appends on one stream that wait for their answer. As many as the receiving openraft takes in.
+/// Maximum appends in flight on one stream; matches what openraft accepts on the receiver.
 const IN_FLIGHT_MAX: usize = 64;
-/// An append unanswered for this long breaks its stream. Above the longest stall of a disk that is
-/// still worth waiting for; a dead peer is noticed by the ping long before.
-const ANSWER_OVERDUE: Duration = Duration::from_secs(5);
-/// Between two tries to reach a peer: a restarted one is found within a tenth of a second.
-const RECONNECT_AFTER: Duration = Duration::from_millis(50);
+/// A stream is aborted if an append has no response for this long. Longer than any disk stall worth
+/// waiting for; pings detect a dead peer much earlier.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between attempts to reach a peer, so that a restarted one is found within 100 ms.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 type Append = AppendEntriesRequest<TypeConfig>;
 type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
-/// Makes openraft's network clients for one shard.
+/// Creates openraft's network clients for one shard.
 pub(crate) struct NetworkFactory {
     pub(crate) shard: ShardId,
     pub(crate) connections: Arc<Connections>,
@@ -130,33 +130,34 @@ impl Network {
         }
     }
 
-    /// Waits for an answer, but not longer than openraft does.
-    async fn answer<T>(
+    /// Waits for a response, no longer than openraft does.
+    async fn await_response<T>(
         &self,
         option: &RPCOption,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
-        // Not the shorter time that openraft proposes: a voter with a slow disk needs all of it.
+        // Use the hard limit, not openraft's shorter soft limit: a voter with a slow disk needs the
+        // time.
         let limit = option.hard_ttl();
-        let Ok(answer) = tokio::time::timeout(limit, call).await else {
+        let Ok(response) = tokio::time::timeout(limit, call).await else {
             return Err(self
                 .peer
-                .unreachable(format_args!("no answer within {limit:?}")));
+                .unreachable(format_args!("no response within {limit:?}")));
         };
-        let answer = answer.map_err(|status| self.peer.failed(&status))?;
-        self.peer.answered();
-        Ok(answer.into_inner())
+        let response = response.map_err(|status| self.peer.failed(&status))?;
+        self.peer.record_response();
+        Ok(response.into_inner())
     }
 
-    fn vote_answer(
+    fn vote_response(
         &self,
-        answer: wire::VoteResponse,
+        response: wire::VoteResponse,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let vote = vote_from_wire(answer.vote).map_err(|error| self.peer.malformed(&error))?;
+        let vote = vote_from_wire(response.vote).map_err(|error| self.peer.malformed(&error))?;
         Ok(VoteResponse {
             vote,
-            vote_granted: answer.granted,
-            last_log_id: answer.last_log_id.map(log_id_from_wire),
+            vote_granted: response.granted,
+            last_log_id: response.last_log_id.map(log_id_from_wire),
         })
     }
 
@@ -167,66 +168,66 @@ impl Network {
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
-        self.peer.takes_part()?;
+        self.peer.check_participating()?;
         let mut client = self.peer.clients.bulk.clone();
         let lane = self.peer.lane(self.shard);
-        let place = tokio::select! {
-            place = Arc::clone(&lane.free).acquire_owned() => place.ok(),
+        let permit = tokio::select! {
+            permit = Arc::clone(&lane.free).acquire_owned() => permit.ok(),
             () = lane.interrupt.notified() => None,
-            () = tokio::time::sleep(ANSWER_OVERDUE) => None,
+            () = tokio::time::sleep(RESPONSE_TIMEOUT) => None,
         };
-        let Some(place) = place else {
+        let Some(permit) = permit else {
             return Err(self
                 .peer
-                .unreachable("it has yet to take what it was sent before"));
+                .unreachable("the previous append stream is still blocked"));
         };
         let flow = Arc::new(Flow {
-            // None before the peer has taken the stream: one that takes no part would be sent the
-            // same entries with each try.
-            room: Semaphore::new(0),
-            unanswered: AtomicUsize::new(0),
+            // No permits until the peer has accepted the stream. Otherwise a peer that is not
+            // participating would be sent the same entries on each attempt.
+            window: Semaphore::new(0),
+            in_flight: AtomicUsize::new(0),
         });
-        // openraft reads its log for it. Once it has given a stream up it sends the same entries on
-        // the next one, or cuts them off.
+        // openraft reads its log to feed this stream. After abandoning a stream, it sends the same
+        // entries on the next one, or removes them from the log.
         let requests = Box::pin(outgoing(self.shard, input, Arc::clone(&flow)));
-        let (requests, given_up) = until_given_up(requests);
+        let (requests, cancel_guard) = cancel_on_drop(requests);
         let replica = self.replica.upgrade();
         let mut marks = replica.map_or_else(Vec::new, |own| own.lineage().marks().to_wire());
         let requests = requests.map(move |mut append| {
             // The next stream waits until the transport is done with this one.
-            let _place = &place;
+            let _permit = &permit;
             append.marks = std::mem::take(&mut marks);
             append
         });
         let call = client.append_stream(self.peer.request(requests));
-        let Ok(answers) = tokio::time::timeout(ANSWER_OVERDUE, call).await else {
-            return Err(self.peer.unreachable("it opens no append stream"));
+        let Ok(responses) = tokio::time::timeout(RESPONSE_TIMEOUT, call).await else {
+            return Err(self.peer.unreachable("timed out opening an append stream"));
         };
-        let answers = answers
+        let responses = responses
             .map_err(|status| self.peer.failed(&status))?
             .into_inner();
-        self.peer.answered();
-        flow.room.add_permits(IN_FLIGHT_MAX);
+        self.peer.record_response();
+        flow.window.add_permits(IN_FLIGHT_MAX);
         Ok(Box::pin(incoming(AppendStream {
             peer: Arc::clone(&self.peer),
-            answers,
+            responses,
             flow,
             lane,
-            _given_up: given_up,
+            _cancel_guard: cancel_guard,
         })))
     }
 }
 
-/// Bounds what is under way on one append stream.
+/// Limits the appends in flight on one stream.
 struct Flow {
-    room: Semaphore,
-    unanswered: AtomicUsize,
+    window: Semaphore,
+    in_flight: AtomicUsize,
 }
 
 impl Flow {
-    fn answered(&self) {
-        self.unanswered.fetch_sub(1, Ordering::Relaxed);
-        self.room.add_permits(1);
+    fn complete(&self) {
+        self.in_flight.fetch_sub(1, Ordering::Relaxed);
+        self.window.add_permits(1);
     }
 }
 
@@ -239,20 +240,20 @@ where
     S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
 {
     stream::unfold((input, flow), move |(mut input, flow)| async move {
-        flow.room.acquire().await.ok()?.forget();
+        flow.window.acquire().await.ok()?.forget();
         let append = input.next().await?;
-        flow.unanswered.fetch_add(1, Ordering::Relaxed);
+        flow.in_flight.fetch_add(1, Ordering::Relaxed);
         Some((Network::append_to_wire(shard, &append), (input, flow)))
     })
 }
 
-/// The answers of one stream, and what ends with them.
+/// The responses of one stream, and the resources that are released with it.
 struct AppendStream<S> {
     peer: Arc<Peer>,
-    answers: Streaming<wire::AppendResponse>,
+    responses: Streaming<wire::AppendResponse>,
     flow: Arc<Flow>,
     lane: Arc<Lane>,
-    _given_up: GivenUp<S>,
+    _cancel_guard: CancelGuard<S>,
 }
 
 fn incoming<S: Send + 'static>(
@@ -261,23 +262,26 @@ fn incoming<S: Send + 'static>(
     stream::unfold(Some(stream), |stream| async move {
         let mut stream = stream?;
         let next = tokio::select! {
-            next = next_answer(&mut stream.answers, &stream.flow) => next,
+            next = next_response(&mut stream.responses, &stream.flow) => next,
             () = stream.lane.interrupt.notified() => Next::Interrupted,
         };
         let peer = Arc::clone(&stream.peer);
         let failed = match next {
-            Next::Answer(answer) => {
-                stream.flow.answered();
-                let answer = append_result(answer).map_err(|error| peer.malformed(&error));
-                // After a refusal or a failure there is nothing left to be answered on this stream.
-                let stream = matches!(answer, Ok(Ok(_))).then_some(stream);
-                return Some((answer, stream));
+            Next::Response(response) => {
+                stream.flow.complete();
+                let response = append_result(response).map_err(|error| peer.malformed(&error));
+                // No further responses follow a rejection or a failure.
+                let stream = matches!(response, Ok(Ok(_))).then_some(stream);
+                return Some((response, stream));
             }
             Next::End => return None,
             Next::Interrupted => {
-                return Some((Err(peer.unreachable("it lags behind the log")), None));
+                return Some((
+                    Err(peer.unreachable("too far behind to catch up from the log")),
+                    None,
+                ));
             }
-            Next::Overdue => Err(peer.unreachable("an append is overdue")),
+            Next::Overdue => Err(peer.unreachable("timed out waiting for an append response")),
             Next::Failed(status) => Err(peer.failed(&status)),
         };
         drop(stream);
@@ -285,47 +289,47 @@ fn incoming<S: Send + 'static>(
     })
 }
 
-/// Openraft opens the next stream at once after a failure: its back-off applies to requests that
-/// are taken from the input, and a stream that cannot be opened takes none.
+/// Delays a failed result. openraft opens the next stream immediately after a failure: its backoff
+/// applies to requests taken from the input, and a stream that fails to open takes none.
 async fn pause_after_failure<T>(result: Result<T, RpcError>) -> Result<T, RpcError> {
     if result.is_err() {
-        tokio::time::sleep(RECONNECT_AFTER).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
     result
 }
 
 enum Next {
-    Answer(wire::AppendResponse),
+    Response(wire::AppendResponse),
     End,
     Overdue,
-    /// It lags so far that the log must not wait for it.
+    /// The peer lags so far that the log can no longer be retained for it.
     Interrupted,
     Failed(Status),
 }
 
-async fn next_answer(answers: &mut Streaming<wire::AppendResponse>, flow: &Flow) -> Next {
+async fn next_response(responses: &mut Streaming<wire::AppendResponse>, flow: &Flow) -> Next {
     let mut waiting = false;
     loop {
-        // Cancel-safe: a half-read message stays in `answers`.
-        match tokio::time::timeout(ANSWER_OVERDUE, answers.message()).await {
-            Ok(Ok(Some(answer))) => return Next::Answer(answer),
+        // Cancel-safe: a partially read message remains in `responses`.
+        match tokio::time::timeout(RESPONSE_TIMEOUT, responses.message()).await {
+            Ok(Ok(Some(response))) => return Next::Response(response),
             Ok(Ok(None)) => return Next::End,
             Ok(Err(status)) => return Next::Failed(status),
-            // Only an answer that was awaited for the whole time is overdue.
+            // A response is overdue only if it was pending for the whole interval.
             Err(_) if waiting => return Next::Overdue,
-            Err(_) => waiting = flow.unanswered.load(Ordering::Relaxed) > 0,
+            Err(_) => waiting = flow.in_flight.load(Ordering::Relaxed) > 0,
         }
     }
 }
 
-/// What a follower answers, in openraft's words.
+/// Converts a follower's response to openraft's type.
 ///
 /// # Errors
-/// What is missing.
+/// A required field is missing.
 pub fn append_result(
-    answer: wire::AppendResponse,
+    response: wire::AppendResponse,
 ) -> Result<StreamAppendResult<TypeConfig>, EntryError> {
-    match answer.result.ok_or(EntryError::Missing("result"))? {
+    match response.result.ok_or(EntryError::Missing("result"))? {
         wire::append_response::Result::Matching(matching) => {
             Ok(Ok(matching.log_id.map(log_id_from_wire)))
         }
@@ -338,15 +342,15 @@ pub fn append_result(
     }
 }
 
-/// What the next leader answers, in openraft's words.
+/// Converts the response to a leadership transfer to openraft's type.
 ///
 /// # Errors
-/// What is missing.
+/// A required field is missing.
 pub fn transfer_answer(
-    answer: wire::TransferLeaderResponse,
+    response: wire::TransferLeaderResponse,
 ) -> Result<TransferLeaderResponse<TypeConfig>, EntryError> {
     use wire::transfer_leader_response::Refused;
-    Ok(match answer.refused {
+    Ok(match response.refused {
         None => Ok(()),
         Some(Refused::VoteChanged(wire::VoteChanged { expected, actual })) => {
             Err(TransferLeaderError::VoteChanged {
@@ -373,10 +377,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(Self::append_to_wire(self.shard, &append));
-        let answer = self.answer(&option, client.heartbeat(request)).await?;
-        let applied = (!answer.declines_leadership).then_some(answer.applied);
-        self.peer.note_applied(self.shard, applied);
-        let result = append_result(answer).map_err(|error| self.peer.malformed(&error))?;
+        let response = self
+            .await_response(&option, client.heartbeat(request))
+            .await?;
+        let applied = (!response.declines_leadership).then_some(response.applied);
+        self.peer.record_applied(self.shard, applied);
+        let result = append_result(response).map_err(|error| self.peer.malformed(&error))?;
         Ok(match result {
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
             Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
@@ -394,12 +400,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
     {
         match self.appends {
             Appends::Heartbeats => stream_append_sequential(self, input, option),
-            // `option` holds a heartbeat's limit, which means nothing to a stream that stays open.
+            // `option` holds the timeout of a heartbeat, which does not apply to a long-lived
+            // stream.
             Appends::Streamed => {
                 let network: &'s Self = self;
                 let opened = network.open_append_stream(input).then(pause_after_failure);
                 opened
-                    .map(|opened| opened.map(|answers| answers as BoxStream<'s, _>))
+                    .map(|opened| opened.map(|responses| responses as BoxStream<'s, _>))
                     .boxed()
             }
         }
@@ -412,8 +419,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(self.vote_to_wire(&vote));
-        let answer = self.answer(&option, client.vote(request)).await?;
-        self.vote_answer(answer)
+        let response = self.await_response(&option, client.vote(request)).await?;
+        self.vote_response(response)
     }
 
     async fn pre_vote(
@@ -423,13 +430,16 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(self.vote_to_wire(&vote));
-        let answer = self.answer(&option, client.pre_vote(request)).await?;
-        self.vote_answer(answer)
+        let response = self
+            .await_response(&option, client.pre_vote(request))
+            .await?;
+        self.vote_response(response)
     }
 
-    /// Sends the live tables as they are now: they may be newer than `snapshot` says.
+    /// Sends the current live tables, which may be newer than the metadata of `snapshot`.
     ///
-    /// `option` holds the limit of a single message; here progress is what counts.
+    /// `option` holds the timeout of a single message; it is ignored as long as the transfer makes
+    /// progress.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -437,14 +447,16 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let noted = snapshot.meta.last_log_id;
+        let snapshot_end = snapshot.meta.last_log_id;
         let SnapshotData::Live(replica) = snapshot.snapshot else {
-            return Err(ReplicationClosed::new("only live tables are sent").into());
+            return Err(
+                ReplicationClosed::new("only live tables can be sent as a snapshot").into(),
+            );
         };
-        self.peer.takes_part()?;
+        self.peer.check_participating()?;
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = send_snapshot(&self.peer, replica, vote, noted) => sent,
+            sent = send_snapshot(&self.peer, replica, vote, snapshot_end) => sent,
         }
     }
 
@@ -461,14 +473,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
             to: *transfer.to_node_id(),
             last_log_id: transfer.last_log_id().map(log_id_to_wire),
         });
-        let answer = self
-            .answer(&option, client.transfer_leader(request))
+        let response = self
+            .await_response(&option, client.transfer_leader(request))
             .await?;
-        transfer_answer(answer).map_err(|error| self.peer.malformed(&error))
+        transfer_answer(response).map_err(|error| self.peer.malformed(&error))
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(RECONNECT_AFTER)))
+        Some(Backoff::new(std::iter::repeat(RECONNECT_DELAY)))
     }
 }
 
@@ -490,11 +502,11 @@ mod tests {
     use crate::transport::identity::Identity;
     use crate::transport::security::{PeerSecurity, incoming as accepted};
 
-    /// A peer that takes appends and never answers one.
-    struct Silent(mpsc::Sender<u32>);
+    /// A peer that accepts appends and never responds.
+    struct UnresponsivePeer(mpsc::Sender<u32>);
 
     #[tonic::async_trait]
-    impl Raft for Silent {
+    impl Raft for UnresponsivePeer {
         type AppendStreamStream = stream::BoxStream<'static, Result<wire::AppendResponse, Status>>;
 
         async fn append_stream(
@@ -549,8 +561,8 @@ mod tests {
     async fn network(taken: mpsc::Sender<u32>) -> Network {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = PeerAddress(socket.local_addr().unwrap().to_string());
-        let server =
-            tonic::transport::Server::builder().add_service(RaftServer::new(Silent(taken)));
+        let server = tonic::transport::Server::builder()
+            .add_service(RaftServer::new(UnresponsivePeer(taken)));
         tokio::spawn(server.serve_with_incoming(accepted(Arc::new(socket), PeerSecurity::Open)));
         let config = StoreConfig {
             node: NodeId(1),
@@ -600,15 +612,15 @@ mod tests {
         let (taken, mut seen) = mpsc::channel(8);
         let network = network(taken).await;
         let (log, source) = mpsc::channel(8);
-        let answers = network.open_append_stream(appends(source)).await;
-        let answers = answers.ok().unwrap();
+        let responses = network.open_append_stream(appends(source)).await;
+        let responses = responses.ok().unwrap();
         log.send(append()).await.unwrap();
         assert_eq!(seen.recv().await, Some(3));
 
-        drop(answers);
-        // Nobody reads the log for it any more.
+        drop(responses);
+        // The log is no longer read for this stream.
         assert!(log.is_closed());
-        // And the next stream has the peer to itself.
+        // The next stream is not blocked by the previous one.
         let (log, source) = mpsc::channel(8);
         let _answers = network.open_append_stream(appends(source)).await;
         log.send(append()).await.unwrap();

@@ -18,63 +18,69 @@ use crate::replica::snapshot::outgoing::{Outgoing, read_live};
 use crate::storage::entry::vote_from_wire;
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{LogId, TypeConfig, Vote};
-use crate::transport::cancellation::until_given_up;
+use crate::transport::cancellation::cancel_on_drop;
 use crate::transport::connections::Peer;
 
-/// The peer takes nothing for this long, though it answers pings: given up, and begun again. Above
-/// the longest stall of a disk that is still worth waiting for.
-const STUCK_AFTER: Duration = Duration::from_secs(30);
-/// How long the peer may take from the last chunk to its answer: it loads the state and makes it
-/// durable, which takes seconds per million of messages.
-const INSTALL_LIMIT: Duration = Duration::from_secs(300);
+/// The transfer is aborted and restarted if the peer reads nothing for this long, even though it
+/// responds to pings. Longer than any disk stall worth waiting for.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the peer may take to respond after the last chunk. It loads the state and makes it
+/// durable, which takes seconds per million messages.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-type Answer = Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>>;
+type SendResult = Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>>;
 
 /// Sends a replica's live tables to a peer, as the leader of `vote`, and waits until they are
-/// installed there. The log after `noted` is kept until then: from there openraft goes on, also
-/// when the tables are newer.
+/// installed. The log after `snapshot_end` is retained until then, because openraft resumes from
+/// there even if the tables are newer.
 pub(crate) async fn send_snapshot(
     peer: &Peer,
     replica: Arc<Replica>,
     vote: Vote,
-    noted: Option<LogId>,
-) -> Answer {
+    snapshot_end: Option<LogId>,
+) -> SendResult {
     let shard = replica.shard();
     let mut client = peer.clients.snapshots.clone();
     let held = replica
         .sending()
-        .begin(noted.map_or(0, |noted| noted.index));
+        .begin(snapshot_end.map_or(0, |snapshot_end| snapshot_end.index));
     let Outgoing {
         parts,
         mut read,
-        handed_over,
+        parts_queued,
     } = read_live(replica, vote);
-    // Otherwise the reading thread, and the log that is kept for the peer, would wait with the
-    // transport.
-    let (parts, _given_up) = until_given_up(Box::pin(part_stream(parts)));
+    // Otherwise the reading thread and the retained log would be held for as long as the transport
+    // blocks.
+    let (parts, _cancel_guard) = cancel_on_drop(Box::pin(part_stream(parts)));
     let call = client.install_snapshot(peer.request(parts));
     tokio::pin!(call);
     let mut sent = None;
     let mut read_all = false;
-    let answer = loop {
-        let before = handed_over.load(Ordering::Relaxed);
-        let limit = if read_all { INSTALL_LIMIT } else { STUCK_AFTER };
+    let response = loop {
+        let before = parts_queued.load(Ordering::Relaxed);
+        let limit = if read_all {
+            INSTALL_TIMEOUT
+        } else {
+            STALL_TIMEOUT
+        };
         tokio::select! {
-            answer = &mut call => break answer,
+            response = &mut call => break response,
             result = &mut read, if !read_all => {
                 read_all = true;
                 sent = read_result(result)?;
             }
             () = tokio::time::sleep(limit) => {
-                if read_all || handed_over.load(Ordering::Relaxed) == before {
-                    return Err(peer.unreachable("it does not take the snapshot").into());
+                if read_all || parts_queued.load(Ordering::Relaxed) == before {
+                    return Err(peer.unreachable("the snapshot transfer timed out").into());
                 }
             }
         }
     };
-    let answer = answer.map_err(|status| peer.failed(&status))?.into_inner();
-    let vote = vote_from_wire(answer.vote).map_err(|error| peer.malformed(&error))?;
-    peer.answered();
+    let response = response
+        .map_err(|status| peer.failed(&status))?
+        .into_inner();
+    let vote = vote_from_wire(response.vote).map_err(|error| peer.malformed(&error))?;
+    peer.record_response();
     count_event("sent");
     drop(held);
     let applied = sent.map(|applied| applied.index);
@@ -82,7 +88,8 @@ pub(crate) async fn send_snapshot(
     Ok(SnapshotResponse::new(vote))
 }
 
-/// A read that failed means that the disk did: the shard stops on this node, as for its log.
+/// Converts the reader's result. A failed read means a failed disk, so the shard stops on this
+/// node, as it does for a log failure.
 fn read_result(
     result: Result<Result<Option<LogId>, StoreError>, tokio::task::JoinError>,
 ) -> Result<Option<LogId>, StreamingError<TypeConfig>> {
@@ -91,7 +98,7 @@ fn read_result(
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
-    tracing::error!(reason, "cannot read the state tables to send them");
+    tracing::error!(reason, "failed to read the state tables for a snapshot");
     let source = TypeConfig::err_from_string(reason);
     Err(StorageError::read_snapshot(None, source).into())
 }

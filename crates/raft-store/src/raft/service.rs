@@ -1,8 +1,8 @@
-//! Raft messages from the peers.
+//! Serves Raft messages from the peers.
 //!
-//! A call is refused unless it names this cluster and this node: a peer list that points at the
-//! wrong machine, or a node of another cluster on a reused address, must never be counted or
-//! listened to. A message is also refused if it contradicts what this node has committed.
+//! A call is refused unless it names this cluster and this node: a misconfigured peer, or a node of
+//! another cluster on a reused address, must never count toward a quorum or be followed. A message
+//! is also refused if it contradicts what this node has committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::model::ids::{ReplicaId, ShardId};
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::raft_server::{Raft, RaftServer};
-use crate::raft::append_responses::Answer;
+use crate::raft::append_responses::AppendReply;
 use crate::raft::shard::Shard;
 use crate::raft::shards::Shards;
 use crate::replica::snapshot::incoming::{ReceptionError, first_part, head_from_wire, receive};
@@ -40,32 +40,32 @@ use crate::transport::local_history::{Diverged, LocalHistory};
 
 mod appends;
 
-use appends::{Arriving, serve_appends};
+use appends::{ReceiveBudget, serve_appends};
 
 type Append = AppendEntriesRequest<TypeConfig>;
-type Answers = stream::BoxStream<'static, Answer>;
+type AppendReplies = stream::BoxStream<'static, AppendReply>;
 
 /// The Raft service of this node, to be mounted on its cluster port.
 pub struct RaftService {
     shards: Arc<Shards>,
-    arriving: Arriving,
+    budget: ReceiveBudget,
 }
 
-/// Streams per connection: one per shard, and the calls besides.
+/// Maximum streams per connection: one per shard, plus unary calls.
 const STREAMS_MAX: u32 = 8192;
-/// Calls that their senders have given up before this node looked at them. A node that stood still
-/// for a second finds one for each heartbeat; by default a connection breaks at twenty.
-const GIVEN_UP_MAX: usize = 8192;
-/// Connections of senders that are gone are closed after twice this time. Nothing waits for that.
-const SENDER_PING_EVERY: Duration = Duration::from_secs(10);
+/// Maximum calls that senders have reset before this node accepted them. A node that was paused for
+/// a second finds one for each heartbeat; by default, a connection is closed at 20.
+const PENDING_RESETS_MAX: usize = 8192;
+/// Connections of dead senders are closed after twice this interval. Nothing depends on that.
+const SENDER_PING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl RaftService {
-    /// The service for these shards, ready to be added to a tonic server, best to one from
+    /// Returns the service for these shards, to be added to a tonic server, preferably one from
     /// [`server_builder`].
     #[must_use]
     pub fn new(shards: Arc<Shards>) -> RaftServer<Self> {
-        let arriving = Arriving::new();
-        RaftServer::new(Self { shards, arriving })
+        let budget = ReceiveBudget::new();
+        RaftServer::new(Self { shards, budget })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -82,9 +82,9 @@ impl RaftService {
                 Err(Status::unavailable("this node is stopping"))
             }
             Some(to) if to == own => Ok(()),
-            // Until the cluster has replaced the log that is meant.
+            // Returned until the cluster has replaced the addressed log.
             Some(to) if to.node() == own.node() => Err(Status::unavailable(format!(
-                "log {to} of node {} is gone; its log is {own} now",
+                "log {to} of node {} no longer exists; its current log is {own}",
                 own.node()
             ))),
             Some(_) | None => Err(dialer.refuse(request, Mismatch::Node)),
@@ -96,8 +96,8 @@ impl RaftService {
         self.shards.dialer().admit_history(request)
     }
 
-    /// Reads a request for a vote. A candidate that lacks an entry which this node has committed,
-    /// or has committed a different one, never gets a vote, however long its log is.
+    /// Decodes and checks a vote request. A candidate that lacks an entry that this node has
+    /// committed, or has committed a different one, never gets a vote, however long its log is.
     fn candidacy(
         &self,
         request: Request<wire::VoteRequest>,
@@ -113,7 +113,7 @@ impl RaftService {
         let history = self.shards.history();
         let committed = committed.unwrap_or_default();
         if history.with_lineage(shard.id(), |own| own.diverges_from(&committed)) {
-            return Err(Status::aborted("the candidate has another history"));
+            return Err(Status::aborted("the candidate has a different history"));
         }
         if vote
             .last_log_id
@@ -127,23 +127,23 @@ impl RaftService {
     fn shard(&self, shard: u32) -> Result<&Shard, Status> {
         let id = u16::try_from(shard).ok().map(ShardId);
         id.and_then(|id| self.shards.shard(id))
-            .ok_or_else(|| Status::not_found(format!("no shard {shard} here")))
+            .ok_or_else(|| Status::not_found(format!("shard {shard} not found")))
     }
 }
 
-/// A server with the limits and windows that Raft traffic wants.
+/// Returns a server builder with the limits and window sizes that Raft traffic needs.
 #[must_use]
 pub fn server_builder() -> Server {
     Server::builder()
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        // One append stream per shard shares a connection; hyper's default of 200 would stop the
-        // rest.
+        // The append streams of all shards share a connection; hyper's default limit of 200 would
+        // block the rest.
         .max_concurrent_streams(STREAMS_MAX)
-        .http2_max_pending_accept_reset_streams(Some(GIVEN_UP_MAX))
-        .http2_keepalive_interval(Some(SENDER_PING_EVERY))
-        .http2_keepalive_timeout(Some(SENDER_PING_EVERY))
+        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
+        .http2_keepalive_interval(Some(SENDER_PING_INTERVAL))
+        .http2_keepalive_timeout(Some(SENDER_PING_INTERVAL))
 }
 
 fn malformed(error: EntryError) -> Status {
@@ -158,11 +158,11 @@ fn raft_stopped(error: &RaftError<TypeConfig>) -> Status {
     Status::unavailable(format!("the shard stopped: {error}"))
 }
 
-/// What a leader sends, in openraft's words: entries without a gap, from the one after `previous`
-/// on. openraft writes them as they come.
+/// Converts a leader's append to openraft's type. The entries must follow `previous` without a gap,
+/// because openraft writes them unchecked.
 ///
 /// # Errors
-/// What is broken, or a format that only newer versions know.
+/// The append is malformed, or has the format of a newer version.
 pub fn append_from_wire(append: wire::AppendRequest) -> Result<Append, EntryError> {
     check_format(append.format)?;
     let previous = append.previous.map(log_id_from_wire);
@@ -185,10 +185,10 @@ pub fn append_from_wire(append: wire::AppendRequest) -> Result<Append, EntryErro
     })
 }
 
-/// What a candidate sends, in openraft's words.
+/// Converts a candidate's vote request to openraft's type.
 ///
 /// # Errors
-/// As [`append_from_wire`].
+/// See [`append_from_wire`].
 pub fn vote_request_from_wire(
     vote: wire::VoteRequest,
 ) -> Result<VoteRequest<TypeConfig>, EntryError> {
@@ -200,15 +200,15 @@ pub fn vote_request_from_wire(
     })
 }
 
-fn vote_answer(answer: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
+fn vote_response(response: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
     wire::VoteResponse {
-        vote: Some(vote_to_wire(&answer.vote)),
-        granted: answer.vote_granted,
-        last_log_id: answer.last_log_id.as_ref().map(log_id_to_wire),
+        vote: Some(vote_to_wire(&response.vote)),
+        granted: response.vote_granted,
+        last_log_id: response.last_log_id.as_ref().map(log_id_to_wire),
     }
 }
 
-fn append_answer(result: &StreamAppendResult<TypeConfig>) -> wire::AppendResponse {
+fn append_response_to_wire(result: &StreamAppendResult<TypeConfig>) -> wire::AppendResponse {
     use wire::append_response::Result;
     let result = match result {
         Ok(matching) => Result::Matching(wire::Matching {
@@ -235,9 +235,11 @@ fn check_append(
         .leader_commit
         .map(|last| Lineage::new(Vec::new(), marks, last.into()));
     history.check_leader(
-        (shard, append.vote.leader_id),
+        shard,
+        append.vote.leader_id,
         &committed.unwrap_or_default(),
-        (append.prev_log_id.map(Into::into), &append.entries),
+        append.prev_log_id.map(Into::into),
+        &append.entries,
     )
 }
 
@@ -247,7 +249,7 @@ impl From<Diverged> for Status {
     }
 }
 
-/// The last entry that an append covers.
+/// Returns the last entry that an append covers.
 fn last_of(append: &Append) -> Option<LogId> {
     append
         .entries
@@ -258,15 +260,15 @@ fn last_of(append: &Append) -> Option<LogId> {
 
 #[tonic::async_trait]
 impl Raft for RaftService {
-    type AppendStreamStream = Answers;
+    type AppendStreamStream = AppendReplies;
 
     async fn append_stream(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    ) -> Result<Response<AppendReplies>, Status> {
         self.check_sender(&request)?;
-        let (shards, arriving) = (Arc::clone(&self.shards), self.arriving.clone());
-        let served = serve_appends(shards, request.into_inner(), arriving);
+        let (shards, budget) = (Arc::clone(&self.shards), self.budget.clone());
+        let served = serve_appends(shards, request.into_inner(), budget);
         Ok(Response::new(served.flatten_stream().boxed()))
     }
 
@@ -277,22 +279,22 @@ impl Raft for RaftService {
         self.check_receiver(&request)?;
         let shard = self.shard(request.get_ref().shard)?;
         let append = append_from_wire(request.get_ref().clone()).map_err(malformed)?;
-        // In this order, so that the history notices for how long a refused leader keeps calling.
+        // In this order, so that the history records how long a refused leader keeps calling.
         check_append(self.shards.history(), shard.id(), &append, Marks::default())?;
         self.shards.dialer().admit_history(&request)?;
         let (previous, last) = (append.prev_log_id, last_of(&append));
-        let answer = shard
+        let response = shard
             .raft()
             .append_entries(append)
             .await
             .map_err(|error| raft_stopped(&error))?;
-        let result = match answer {
+        let result = match response {
             AppendEntriesResponse::Success => Ok(last),
             AppendEntriesResponse::PartialSuccess(matching) => Ok(matching),
             AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
             AppendEntriesResponse::Conflict => {
                 let at = previous
-                    .ok_or_else(|| Status::internal("a conflict before the start of the log"))?;
+                    .ok_or_else(|| Status::internal("log conflict before the first entry"))?;
                 Err(StreamAppendError::Conflict(at))
             }
         };
@@ -303,7 +305,7 @@ impl Raft for RaftService {
         Ok(Response::new(wire::AppendResponse {
             applied,
             declines_leadership: self.shards.declines_leadership(),
-            ..append_answer(&result)
+            ..append_response_to_wire(&result)
         }))
     }
 
@@ -312,12 +314,12 @@ impl Raft for RaftService {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let (shard, vote) = self.candidacy(request)?;
-        let answer = shard
+        let response = shard
             .raft()
             .vote(vote)
             .await
             .map_err(|error| raft_stopped(&error))?;
-        Ok(Response::new(vote_answer(&answer)))
+        Ok(Response::new(vote_response(&response)))
     }
 
     async fn pre_vote(
@@ -325,12 +327,12 @@ impl Raft for RaftService {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let (shard, vote) = self.candidacy(request)?;
-        let answer = shard
+        let response = shard
             .raft()
             .pre_vote(vote)
             .await
             .map_err(|error| raft_stopped(&error))?;
-        Ok(Response::new(vote_answer(&answer)))
+        Ok(Response::new(vote_response(&response)))
     }
 
     async fn install_snapshot(
@@ -343,8 +345,8 @@ impl Raft for RaftService {
         let shard = self.shard(head.shard)?;
         let head = head_from_wire(head).map_err(malformed)?;
         let vote = head.vote;
-        let (history, leader) = (self.shards.history(), (shard.id(), vote.leader_id));
-        history.check_leader(leader, &head.lineage, (None, &[]))?;
+        let history = self.shards.history();
+        history.check_leader(shard.id(), vote.leader_id, &head.lineage, None, &[])?;
         let received = match receive(shard.replica(), head, parts).await {
             Ok(received) => received,
             Err(error) => return Err(not_received(shard, &error)),
@@ -353,10 +355,10 @@ impl Raft for RaftService {
             meta: meta(&received.state),
             snapshot: SnapshotData::Received(Box::new(received)),
         };
-        let answer = shard.raft().install_full_snapshot(vote, snapshot).await;
-        let answer = answer.map_err(|error| stopped(&error))?;
+        let response = shard.raft().install_full_snapshot(vote, snapshot).await;
+        let response = response.map_err(|error| stopped(&error))?;
         Ok(Response::new(wire::SnapshotInstalled {
-            vote: Some(vote_to_wire(&answer.vote)),
+            vote: Some(vote_to_wire(&response.vote)),
         }))
     }
 
@@ -371,12 +373,12 @@ impl Raft for RaftService {
         let from = vote_from_wire(request.from).map_err(malformed)?;
         let last_log_id = request.last_log_id.map(log_id_from_wire);
         let transfer = TransferLeaderRequest::new(from, request.to, last_log_id);
-        let answer = shard
+        let response = shard
             .raft()
             .handle_transfer_leader(transfer)
             .await
             .map_err(|error| stopped(&error))?;
-        Ok(Response::new(transfer_answer(answer)))
+        Ok(Response::new(transfer_response(response)))
     }
 }
 
@@ -390,7 +392,7 @@ fn not_received(shard: &Shard, error: &ReceptionError) -> Status {
             shard.replica().fail(error.to_string());
         }
         ReceptionError::Ended(_) => {
-            tracing::info!(shard = id, %error, "a snapshot was not received");
+            tracing::info!(shard = id, %error, "snapshot transfer interrupted");
         }
         ReceptionError::Damaged(_) | ReceptionError::Malformed(_) | ReceptionError::Store(_) => {
             tracing::error!(shard = id, %error, "refused a snapshot");
@@ -400,11 +402,11 @@ fn not_received(shard: &Shard, error: &ReceptionError) -> Status {
     Status::data_loss(error.to_string())
 }
 
-fn transfer_answer(
-    answer: Result<(), TransferLeaderError<TypeConfig>>,
+fn transfer_response(
+    response: Result<(), TransferLeaderError<TypeConfig>>,
 ) -> wire::TransferLeaderResponse {
     use wire::transfer_leader_response::Refused;
-    let refused = answer.err().map(|error| match error {
+    let refused = response.err().map(|error| match error {
         TransferLeaderError::VoteChanged { expected, actual } => {
             Refused::VoteChanged(wire::VoteChanged {
                 expected: Some(vote_to_wire(&expected)),
@@ -434,13 +436,13 @@ mod tests {
     use crate::storage::type_config::Vote;
     use crate::transport::identity::FROM_KEY;
 
-    async fn single_node(folder: &std::path::Path) -> Arc<Shards> {
+    async fn single_node(directory: &std::path::Path) -> Arc<Shards> {
         let config = StoreConfig {
             node: NodeId(1),
             cluster_name: "test".to_owned(),
             peers: BTreeMap::from([(NodeId(1), "127.0.0.1:7400".to_owned())]),
             shards: 1,
-            data_dir: folder.to_owned(),
+            data_dir: directory.to_owned(),
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(500), Duration::from_millis(1000)),
             block_cache_bytes: 1 << 20,
@@ -462,11 +464,11 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn messages_for_another_cluster_or_node_are_refused_and_bad_ones_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let shards = single_node(folder.path()).await;
+        let directory = tempfile::tempdir().unwrap();
+        let shards = single_node(directory.path()).await;
         let service = RaftService {
             shards: Arc::clone(&shards),
-            arriving: Arriving::new(),
+            budget: ReceiveBudget::new(),
         };
         for request in [
             vote("other", 1),
@@ -478,7 +480,7 @@ mod tests {
                 Code::PermissionDenied
             );
         }
-        // Ours, but of no known format.
+        // Correctly addressed, but with an unknown format.
         assert_eq!(
             service.vote(vote("test", 1)).await.unwrap_err().code(),
             Code::InvalidArgument
@@ -486,14 +488,14 @@ mod tests {
         shards.shutdown().await.unwrap();
     }
 
-    /// The last entry of the candidate alone does not show that: it could follow the voter's.
+    /// The candidate's last entry alone does not reveal this: it could follow the voter's.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_candidate_that_has_committed_other_entries_gets_no_vote() {
-        let folder = tempfile::tempdir().unwrap();
-        let shards = single_node(folder.path()).await;
+        let directory = tempfile::tempdir().unwrap();
+        let shards = single_node(directory.path()).await;
         let service = RaftService {
             shards: Arc::clone(&shards),
-            arriving: Arriving::new(),
+            budget: ReceiveBudget::new(),
         };
         let raft = shards.shard(ShardId::ZERO).unwrap().raft();
         let wait = raft.wait(Some(Duration::from_secs(60)));

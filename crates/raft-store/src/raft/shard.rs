@@ -1,4 +1,4 @@
-//! One shard on this node: its Raft group and its replica, behind a handle without type parameters.
+//! One shard on this node: its Raft group and its replica, behind a non-generic handle.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ use crate::storage::type_config::{LeaderId, Membership, TypeConfig};
 mod commit;
 mod election_timer;
 
-/// How long a write may take before its outcome counts as unknown. Above the longest election; the
-/// proposer resends the same batch.
+/// How long a write may take before its outcome counts as unknown and the proposer resends the
+/// batch. Longer than the longest election.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a read index may take: two round trips and a heartbeat, and room for a busy machine.
+/// Timeout of a read index request: two round trips and a heartbeat, plus a margin for a busy host.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) type ShardRaft = openraft::Raft<TypeConfig, StateMachine>;
@@ -52,7 +52,7 @@ pub struct Shard {
     group_commit: GroupCommit,
 }
 
-/// When this node last accepted something from the shard's leader.
+/// When this node last accepted a message from the shard's leader.
 #[derive(Clone, Default)]
 pub(crate) struct HeardFromLeader(Arc<AtomicU64>);
 
@@ -61,7 +61,7 @@ impl HeardFromLeader {
         self.0.store(now_ms(), Ordering::Relaxed);
     }
 
-    /// `None`: no leader was heard since the start.
+    /// Returns the time since then; `None` if no leader was heard since startup.
     fn silence(&self) -> Option<Duration> {
         let at = self.0.load(Ordering::Relaxed);
         (at != 0).then(|| Duration::from_millis(now_ms().saturating_sub(at)))
@@ -126,25 +126,25 @@ impl Shard {
         }
     }
 
-    /// Which shard it is.
+    /// Returns the id of the shard.
     #[must_use]
     pub fn id(&self) -> ShardId {
         self.id
     }
 
-    /// Commits a batch, as the leader: together with what else waits it becomes an entry, which is
-    /// stamped with this node's time, replicated, and applied. `Ok` means that it is durable on a
-    /// quorum and applied here; its effects were handed out before.
+    /// Commits a batch as the leader. It is combined with other queued batches into an entry, which
+    /// is stamped with this node's time, replicated and applied. `Ok` means that it is durable on a
+    /// quorum and applied locally, and that its effects have been delivered.
     ///
     /// # Errors
-    /// See [`WriteError`]. After [`WriteError::Unknown`] the batch may still be committed.
+    /// See [`WriteError`]. After [`WriteError::Unknown`], the batch may still be committed.
     pub async fn write(&self, batch: Batch) -> Result<Answers, WriteError> {
         self.write_encoded(EncodedBatch::new(batch)).await
     }
 
     pub(crate) async fn write_encoded(&self, batch: EncodedBatch) -> Result<Answers, WriteError> {
         let result = match self.leadership() {
-            // Its turn may not come while an entry before it is overdue.
+            // The batch may remain queued for as long as an earlier entry is overdue.
             Ok(_) => {
                 let write = self.group_commit.write(batch);
                 let written = tokio::time::timeout(2 * WRITE_TIMEOUT, write).await;
@@ -156,7 +156,7 @@ impl Shard {
         result
     }
 
-    /// This node as the leader that it is.
+    /// Returns this node's leader id, or an error if it is not the leader.
     fn leadership(&self) -> Result<LeaderId, WriteError> {
         let server = self.server.borrow_watched();
         if server.current_leader == Some(self.own.0) {
@@ -167,11 +167,11 @@ impl Shard {
         })
     }
 
-    /// As the leader: an index such that a replica which has applied it has everything that was
-    /// acknowledged before this call. A quorum confirmed the leadership meanwhile.
+    /// Returns, as the leader, an index at which a replica has everything that was acknowledged
+    /// before this call. A quorum confirms the leadership during the call.
     ///
     /// # Errors
-    /// [`WriteError::NotLeader`], also when the quorum does not answer; [`WriteError::Stopped`].
+    /// [`WriteError::NotLeader`], also if the quorum does not respond; [`WriteError::Stopped`].
     pub async fn read_index(&self) -> Result<u64, WriteError> {
         let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
         match tokio::time::timeout(READ_TIMEOUT, read).await {
@@ -185,59 +185,60 @@ impl Shard {
         }
     }
 
-    /// The leader as this node knows it. It may be out of date; see [`Self::has_leader_confirmed`].
+    /// Returns the leader known to this node. It may be stale; see [`Self::has_leader_confirmed`].
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         *self.leader.borrow()
     }
 
-    /// Tells of each change of the leader that this node knows.
+    /// Watches the leader known to this node.
     #[must_use]
     pub fn leader_watch(&self) -> watch::Receiver<Option<NodeId>> {
         self.leader.subscribe()
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Returns whether this node is the leader, as far as it knows.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.own.node())
     }
 
-    /// Index of the last entry applied here; 0 before the first. An entry's index shows after its
-    /// effects were handed out, and before [`Self::write`] answers.
+    /// Returns the index of the last entry applied locally; 0 before the first. An index becomes
+    /// visible after the entry's effects were delivered, and before [`Self::write`] returns.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.replica.applied_index()
     }
 
-    /// Changes with each item that is put into the outbox for a shard. A snapshot, or the start,
-    /// may bring items without a change.
+    /// Watches for items added to the outbox for a shard. A snapshot or startup may add items
+    /// without a notification.
     #[must_use]
     pub fn outbox_watch(&self) -> watch::Receiver<u64> {
-        self.replica.followed().outbox()
+        self.replica.watches().outbox()
     }
 
-    /// Changes whenever a will becomes due or goes. A snapshot, or the start, may bring some
-    /// without a change.
+    /// Watches for wills that become due or are removed. A snapshot or startup may add wills
+    /// without a notification.
     #[must_use]
     pub fn wills_watch(&self) -> watch::Receiver<u64> {
-        self.replica.followed().wills()
+        self.replica.watches().wills()
     }
 
-    /// Follows the installation of snapshots here: what such a one brought was not applied entry by
-    /// entry.
+    /// Watches local snapshot installations. The entries that a snapshot covers are not applied
+    /// individually.
     #[must_use]
     pub fn installs_watch(&self) -> watch::Receiver<u64> {
-        self.replica.followed().installs()
+        self.replica.watches().installs()
     }
 
-    /// Index of the first entry that the log still has; of the next one when it is empty.
+    /// Returns the index of the first entry in the log, or of the next entry if the log is empty.
     #[must_use]
     pub fn first_log_index(&self) -> u64 {
         self.replica.log().first_index()
     }
 
-    /// Index of the last entry that this node knows to be committed; 0 when it knows of none yet.
+    /// Returns the index of the last entry that this node knows to be committed; 0 if there is none
+    /// yet.
     #[must_use]
     pub fn commit_index(&self) -> u64 {
         let metrics = self.metrics.borrow_watched();
@@ -245,21 +246,22 @@ impl Shard {
         committed.map_or(0, |log_id| log_id.index)
     }
 
-    /// The shard's current Raft term, as far as this node knows.
+    /// Returns the shard's current Raft term, as far as this node knows.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.server.borrow_watched().vote.leader_id.term
     }
 
-    /// Whether a leader was confirmed within `limit`: to the leader by a quorum that answered it,
-    /// to a follower by the leader's messages.
+    /// Returns whether leadership was confirmed within `limit`: on the leader by responses from a
+    /// quorum, and on a follower by messages from the leader.
     #[must_use]
     pub fn has_leader_confirmed(&self, limit: Duration) -> bool {
         let metrics = self.metrics.borrow_watched();
         match metrics.current_leader {
             None => false,
             Some(leader) if leader == self.own.0 => {
-                // A quorum of one confirms itself; openraft notes only the answers of others.
+                // A single voter is its own quorum; openraft records only the responses of other
+                // nodes.
                 let alone = metrics.membership_config.membership().voter_ids().count() == 1;
                 let acknowledged = metrics.last_quorum_acked;
                 alone || acknowledged.is_some_and(|at| at.elapsed() <= limit)
@@ -268,21 +270,21 @@ impl Shard {
         }
     }
 
-    /// Reads the replica's state. Entries wait meanwhile, so `read` must be short; it must not call
-    /// back into this shard.
+    /// Reads the replica's state. No entries are applied meanwhile, so `read` must be quick; it
+    /// must not call back into this shard.
     pub fn with_machine<R>(&self, read: impl FnOnce(&Machine) -> R) -> R {
         self.replica.with_machine(read)
     }
 
-    /// The content of a body: from memory, or from the disk, which blocks for a moment. `None`: it
-    /// is gone, or the disk failed, which is final.
+    /// Returns the content of a body, from memory or from disk, which blocks briefly. `None` if it
+    /// was deleted, or the disk failed, which is final.
     #[must_use]
     pub fn message(&self, id: u64) -> Option<Arc<StoredMessage>> {
         self.replica.message(id)
     }
 
-    /// Items of one outbox target after a number, at most `max_items` and about `max_bytes`. May
-    /// read from the disk, which blocks for a moment.
+    /// Returns the outbox items for `target` after number `after`: at most `max_items`, and about
+    /// `max_bytes`. May read from disk, which blocks briefly.
     #[must_use]
     pub fn outbox_items(
         &self,
@@ -301,22 +303,23 @@ impl Shard {
             };
             Some((number, item.into_item(content, now)))
         };
-        // Without a gap: whoever took a later item would be said to have taken all before it.
+        // Stop at a gap: acknowledgments are cumulative, so a later item would acknowledge the
+        // missing one.
         waiting.into_iter().map_while(item).collect()
     }
 
-    /// The log of this node that takes part in the shard.
+    /// Returns this node's replica id.
     pub(crate) fn own(&self) -> ReplicaId {
         self.own
     }
 
-    /// The logs that are members of this shard, as this node's log has them.
+    /// Returns the member replicas of this shard, according to the local log.
     pub(crate) fn membership(&self) -> Members {
         let metrics = self.metrics.borrow_watched();
         members(metrics.membership_config.membership())
     }
 
-    /// As the leader: the last entry that a log said to have, and under which leader it said so.
+    /// Returns, on the leader, its leader id and the last index that a replica acknowledged to it.
     pub(crate) fn confirmed_by(&self, replica: ReplicaId) -> Option<(LeaderId, u64)> {
         let metrics = self.metrics.borrow_watched();
         let matching = metrics.replication.as_ref()?.get(&replica.0)?.as_ref()?;
@@ -339,13 +342,13 @@ impl Shard {
         self.metrics.borrow_watched().clone()
     }
 
-    /// Why the Raft group has stopped, if it has.
+    /// Returns why the Raft group has stopped, if it has.
     pub(crate) fn failure(&self) -> Option<String> {
         let running = &self.metrics.borrow_watched().running_state;
         running.as_ref().err().map(ToString::to_string)
     }
 
-    /// Writes the gauges of this shard.
+    /// Updates the gauges of this shard.
     pub(crate) fn report(&self) {
         let shard = self.id.to_string();
         let gauge = |name: &'static str, value: u64| {
@@ -363,7 +366,7 @@ impl Shard {
         );
     }
 
-    /// What the snapshot covers, and as the leader how far each follower is behind.
+    /// Updates the gauges for the snapshot index and, on the leader, for the lag of each follower.
     #[expect(clippy::cast_precision_loss, reason = "gauges; exact below 2^53")]
     fn report_replication(&self, shard: &str) {
         let metrics = self.metrics();
@@ -393,9 +396,9 @@ impl Shard {
         let elections =
             metrics::counter!("holdfast_raft_elections_total", "shard" => self.id.to_string());
         let mut last = None;
-        let mut stood_in = None;
+        let mut campaigned_in = None;
         loop {
-            let (leader, term, stands) = {
+            let (leader, term, campaigns) = {
                 let server = server.borrow_and_update();
                 (
                     server.current_leader.map(node_of),
@@ -404,9 +407,9 @@ impl Shard {
                         || server.current_leader == Some(self.own.0),
                 )
             };
-            // An election that is won at once shows as leadership alone.
-            if stands && stood_in != Some(term) {
-                stood_in = Some(term);
+            // An election that is won immediately is visible only as leadership.
+            if campaigns && campaigned_in != Some(term) {
+                campaigned_in = Some(term);
                 elections.increment(1);
             }
             if leader.is_some() && leader != last {
@@ -415,7 +418,7 @@ impl Shard {
                     shard = self.id.0,
                     term,
                     leader = leader.map(|node| node.0),
-                    "the shard has a leader"
+                    "shard leader changed"
                 );
                 last = leader;
             }
@@ -430,7 +433,7 @@ impl Shard {
         if let Some(reason) = self.failure()
             && !stop.is_cancelled()
         {
-            tracing::error!(shard = self.id.0, reason, "the shard stopped on this node");
+            tracing::error!(shard = self.id.0, reason, "shard stopped on this node");
         }
     }
 }
@@ -439,7 +442,7 @@ fn node_of(id: u64) -> NodeId {
     ReplicaId(id).node()
 }
 
-/// Openraft's membership in Holdfast's terms.
+/// Converts openraft's membership to [`Members`].
 pub(crate) fn members(membership: &Membership) -> Members {
     let voters = membership.get_joint_config().iter();
     let voters = voters.map(|voters| voters.iter().copied().map(ReplicaId).collect());

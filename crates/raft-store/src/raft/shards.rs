@@ -1,4 +1,4 @@
-//! All shards of this node: opened together, written by one log writer, stopped together.
+//! All shards of this node, which start and stop together and share one log writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -37,22 +37,23 @@ mod store;
 
 pub use config::StoreConfig;
 use config::raft_config;
-use housekeeping::Upkeep;
+use housekeeping::Housekeeping;
 pub use store::Store;
 
-/// How long a Raft group may take to stop. Longer only when its disk hangs.
+/// How long a Raft group may take to stop. Exceeded only if the disk is stalled.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of this node's storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageHealth {
-    /// Why nothing is written any more, if so. Final: only a restart on a sound disk helps.
+    /// Why writes have stopped, if they have. This is final: the node must be restarted on a
+    /// healthy disk.
     pub failure: Option<String>,
-    /// How long the write or fsync under way has taken so far.
+    /// How long the write or fsync in progress has been running.
     pub oldest_pending: Duration,
     /// How long the latest write took; zero if there was none recently.
     pub latest_write: Duration,
-    /// Fsyncs of the log since the start.
+    /// Number of log fsyncs since startup.
     pub fsyncs: u64,
 }
 
@@ -60,7 +61,7 @@ pub struct StorageHealth {
 pub struct Shards {
     config: StoreConfig,
     own: ReplicaId,
-    /// Its log had a vote at the start.
+    /// Whether the log had a vote at startup.
     had_voted: bool,
     shards: Vec<Shard>,
     writer: LogWriter,
@@ -70,7 +71,7 @@ pub struct Shards {
     pub(crate) connections: Arc<Connections>,
     dialer: Dialer,
     history: Arc<LocalHistory>,
-    /// Nodes to which no leadership is handed.
+    /// Nodes that are excluded from leadership transfers.
     pub(crate) unfit_to_lead: Mutex<BTreeSet<NodeId>>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -85,7 +86,7 @@ impl fmt::Debug for Shards {
     }
 }
 
-/// What is read from disk before Raft starts.
+/// The storage and replicas, as loaded before Raft starts.
 pub(crate) struct Opened {
     pub(crate) writer: LogWriter,
     pub(crate) thread: LogWriterThread,
@@ -96,11 +97,11 @@ pub(crate) struct Opened {
 
 impl Shards {
     /// Opens the databases, loads the state, and starts a Raft group per shard. Entries that are
-    /// not in the state tables are replayed once a leader says what is committed. At the first
-    /// start the groups form themselves from `config.peers`.
+    /// not in the state tables are replayed once a leader reports the commit index. On first start,
+    /// the groups are formed from `config.peers`.
     ///
     /// # Errors
-    /// See [`StoreError`]; nothing runs then.
+    /// See [`StoreError`]; no shard is running then.
     pub async fn start(
         config: StoreConfig,
         on_applied: OnApplied,
@@ -108,10 +109,10 @@ impl Shards {
         Self::start_in(Store::open(config).await?, on_applied).await
     }
 
-    /// Starts the shards in databases that are open already; see [`Self::start`].
+    /// Starts the shards on databases that are already open; see [`Self::start`].
     ///
     /// # Errors
-    /// See [`StoreError`]; nothing runs then.
+    /// See [`StoreError`]; no shard is running then.
     pub async fn start_in(store: Store, on_applied: OnApplied) -> Result<Arc<Self>, StoreError> {
         let config = store.config.clone();
         let raft_config = Arc::new(raft_config(&config)?);
@@ -126,11 +127,9 @@ impl Shards {
             let StoreConfig {
                 data_dir, shards, ..
             } = store.config;
-            load(&data_dir, shards, (store.log, store.state), &on_applied)
+            load(&data_dir, shards, store.log, store.state, &on_applied)
         });
-        let opened = opened
-            .await
-            .map_err(|error| StoreError::Configuration(error.to_string()))??;
+        let opened = opened.await??;
         history.follow(opened.replicas.iter().map(|(_, replica)| replica));
         let connections = Arc::new(Connections::new(dialer.clone()));
 
@@ -179,96 +178,96 @@ impl Shards {
     }
 
     fn spawn_tasks(self: &Arc<Self>) {
-        for place in 0..self.shards.len() {
+        for index in 0..self.shards.len() {
             let this = Arc::clone(self);
             self.tasks.spawn(async move {
-                let Some(shard) = this.shards.get(place) else {
+                let Some(shard) = this.shards.get(index) else {
                     return;
                 };
                 let stop = this.stop.clone();
                 tokio::join!(
                     shard.follow_leader(stop),
-                    shard.rest_election_timer(&this.stop),
+                    shard.manage_election_timer(&this.stop),
                     this.form(shard),
                     reconfigure::run(&this, shard)
                 );
             });
             let this = Arc::clone(self);
             self.tasks.spawn(async move {
-                if let Some(shard) = this.shards.get(place) {
+                if let Some(shard) = this.shards.get(index) {
                     shard.commit_groups(this.stop.clone()).await;
                 }
             });
         }
         let this = Arc::clone(self);
         self.tasks
-            .spawn(async move { Upkeep::new(this).run().await });
+            .spawn(async move { Housekeeping::new(this).run().await });
         self.tasks.close();
     }
 
-    /// The shard of this number.
+    /// Returns the shard with this id.
     #[must_use]
     pub fn shard(&self, id: ShardId) -> Option<&Shard> {
         self.shards.get(usize::from(id.0))
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     #[must_use]
     pub fn count(&self) -> u16 {
         self.config.shards
     }
 
-    /// All shards in order.
+    /// Iterates over all shards in order.
     pub fn iter(&self) -> impl Iterator<Item = &Shard> {
         self.shards.iter()
     }
 
-    /// The number of this node.
+    /// Returns the id of this node.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.config.node
     }
 
-    /// Opens connections to the peers.
+    /// Returns the dialer, which opens connections to the peers.
     #[must_use]
     pub fn dialer(&self) -> &Dialer {
         &self.dialer
     }
 
-    /// The history in the data directory.
+    /// Returns the history in the data directory.
     #[must_use]
     pub fn history(&self) -> &Arc<LocalHistory> {
         &self.history
     }
 
-    /// Which of its node's logs this is.
+    /// Returns the replica id of this node's log.
     #[must_use]
     pub fn own(&self) -> ReplicaId {
         self.own
     }
 
-    /// The interval between a leader's heartbeats.
+    /// Returns the interval between a leader's heartbeats.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.config.heartbeat
     }
 
-    /// Name of the cluster that this node belongs to.
+    /// Returns the name of the cluster that this node belongs to.
     #[must_use]
     pub fn cluster_name(&self) -> &str {
         &self.config.cluster_name
     }
 
-    /// The state tables of all shards.
+    /// Returns the state tables of all shards.
     pub(crate) fn state_db(&self) -> &StateDb {
         &self.state
     }
 
-    /// Whether [`Self::shutdown`] was called: peers are told at once.
+    /// Returns whether [`Self::shutdown`] was called; peer calls then fail immediately.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stop.is_cancelled()
     }
 
-    /// Whether the storage works, and how long the fsync under way has taken.
+    /// Returns whether the storage is working, and the duration of the fsync in progress.
     #[must_use]
     pub fn storage_health(&self) -> StorageHealth {
         let failure = self.writer.failure().map(str::to_owned);
@@ -291,11 +290,11 @@ impl Shards {
         }
     }
 
-    /// Stops the Raft groups, makes the state durable, and ends the log writer. Acknowledged
-    /// entries are durable anyway: this only shortens the next start.
+    /// Stops the Raft groups, makes the state durable, and stops the log writer. Acknowledged
+    /// entries are already durable; this only shortens the next startup.
     ///
     /// # Errors
-    /// [`StoreError::Write`] when the state could not be made durable.
+    /// [`StoreError::Write`] if the state could not be made durable.
     pub async fn shutdown(&self) -> Result<(), StoreError> {
         self.stop.cancel();
         let stopping = self
@@ -303,7 +302,7 @@ impl Shards {
             .map(|shard| tokio::time::timeout(STOP_TIMEOUT, shard.raft().shutdown()));
         for (shard, stopped) in self.iter().zip(join_all(stopping).await) {
             if stopped.is_err() {
-                tracing::warn!(shard = shard.id().0, "the Raft group did not stop in time");
+                tracing::warn!(shard = shard.id().0, "timed out stopping the Raft group");
             }
         }
         self.tasks.wait().await;
@@ -323,7 +322,7 @@ impl Shards {
         if let Some(thread) = thread {
             drop(tokio::task::spawn_blocking(|| thread.join()).await);
         }
-        // Nothing is written any more; a merge of files need not be waited for.
+        // Writes have ended, so there is no need to wait for compactions.
         self.log.cancel_background_work();
         self.state.cancel_background_work();
         let write_error = |reason| StoreError::Write {
@@ -335,14 +334,14 @@ impl Shards {
             .map_err(|error| write_error(error.into_string()))
     }
 
-    /// At the first start, sets the members of a shard, unless another node has done so.
+    /// Initializes the membership of a shard on first start, unless another node has done so.
     ///
-    /// All nodes would set the same, so any of them may. They take turns, the preferred leader
-    /// first, so that they do not compete for votes, and each leads its own shards from the
-    /// beginning.
+    /// All nodes would set the same members, so any of them may do it. They take turns, starting
+    /// with the preferred leader, so that they do not compete for votes and each leads its own
+    /// shards from the start.
     async fn form(&self, shard: &Shard) {
         if !self.own.is_first() {
-            // The cluster exists, and lets this log in.
+            // The cluster already exists, and will add this log.
             return;
         }
         let members: BTreeMap<u64, PeerAddress> = self
@@ -369,11 +368,15 @@ impl Shards {
             tracing::info!(
                 shard = shard.id().0,
                 members = members.len(),
-                "forming the shard"
+                "initializing the shard"
             );
             if let Err(error) = shard.raft().initialize(members).await {
                 // Another node was faster.
-                tracing::debug!(shard = shard.id().0, %error, "not formed here");
+                tracing::debug!(
+                    shard = shard.id().0,
+                    %error,
+                    "shard was not initialized by this node"
+                );
             }
         }
     }
@@ -383,7 +386,8 @@ impl Shards {
 pub(crate) fn load(
     data_dir: &Path,
     shards: u16,
-    (log, state): (Arc<LogDb>, Arc<StateDb>),
+    log: Arc<LogDb>,
+    state: Arc<StateDb>,
     on_applied: &OnApplied,
 ) -> Result<Opened, StoreError> {
     let (writer, thread) = LogWriter::start(Arc::clone(&log))?;

@@ -1,56 +1,36 @@
-//! What Raft makes of `cluster.heartbeat` and `cluster.election_timeout`, and which pairs it can
-//! work with: the configuration is checked by the same rules that a start needs.
+//! Derives Raft's timeouts from `cluster.heartbeat` and `cluster.election_timeout`. Configuration
+//! validation and startup use the same rules.
 //!
-//! openraft's followers wait for the leader's lease (its `election_timeout_max`) and then for a
-//! random time between its two timeouts. Operators know one time from elsewhere, counted from the
-//! last message of the leader: half of the upper one is the lease here, the rest is that random
-//! time.
+//! openraft's followers wait for the leader's lease (its `election_timeout_max`), and then for a
+//! random time between its two timeouts. Operators expect a single timeout, counted from the
+//! leader's last message. So half of the configured maximum is the lease, and the rest is the
+//! random time.
 //!
-//! openraft gives a vote as long as its `election_timeout_min` takes, from the request to the
-//! answer. The voter syncs its vote before it answers, and its disk may be at another write: so
-//! this is a fixed part of what the operator has set, and who has slow disks sets more.
+//! openraft allows a vote request `election_timeout_min` to complete. The voter syncs its vote
+//! before it responds, and its disk may be busy with another write. So this is a fixed fraction of
+//! the configured timeout, which operators with slow disks can raise.
 
 use std::time::Duration;
 
-/// Raft's times, in milliseconds.
+use crate::storage::config_error::TimeoutError;
+
+/// Raft's timeouts, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// Between two heartbeats of a leader.
+    /// Interval between a leader's heartbeats.
     pub(crate) heartbeat: u64,
-    /// So long a follower grants nobody a vote after it has heard its leader.
+    /// How long a follower refuses to grant votes after it has heard from its leader.
     pub(crate) lease: u64,
-    /// After the lease, the least time until a follower stands for election; and how long the
-    /// answer to a request for a vote may take.
+    /// The minimum time after the lease until a follower starts an election; also the timeout of a
+    /// vote request.
     pub(crate) vote: u64,
 }
 
-/// Why two settings don't fit together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TimeoutError {
-    /// The second is below the first.
-    #[error("the shorter election_timeout comes first")]
-    Order,
-    /// Heartbeats come less often than followers want to hear one.
-    #[error(
-        "heartbeat must be less than the shorter election_timeout, or a living leader is voted out"
-    )]
-    Heartbeat,
-    /// One lost heartbeat would be enough for an election.
-    #[error(
-        "the longer election_timeout must be at least {least}ms with this heartbeat: four heartbeats, \
-         or a living leader is voted out when one is lost"
-    )]
-    Election {
-        /// What the longer one must be, in milliseconds.
-        least: u64,
-    },
-}
-
 impl Timeouts {
-    /// Raft's times for `cluster.heartbeat` and `cluster.election_timeout`.
+    /// Derives Raft's timeouts from `cluster.heartbeat` and `cluster.election_timeout`.
     ///
     /// # Errors
-    /// [`TimeoutError`]: no node can start with these two.
+    /// [`TimeoutError`] if the two settings are incompatible.
     pub fn new(
         heartbeat: Duration,
         election_timeout: (Duration, Duration),
@@ -64,7 +44,7 @@ impl Timeouts {
         if heartbeat >= lower {
             return Err(TimeoutError::Heartbeat);
         }
-        // openraft wants heartbeat < vote < lease, in whole milliseconds.
+        // openraft requires heartbeat < vote < lease, in whole milliseconds.
         let least = heartbeat
             .saturating_mul(4)
             .max(heartbeat.saturating_add(2).saturating_mul(2));

@@ -1,17 +1,17 @@
-//! Shard time on this node: where a leader's `leader_time` comes from (DESIGN section 5).
+//! Shard time on this node: the source of a leader's `leader_time` (DESIGN section 5).
 //!
-//! It runs with the machine's monotonic clock, also while the machine sleeps. A wall clock plays no
-//! role. It is only an offer: the machine clamps what an entry carries so that shard time never
-//! goes back.
+//! Shard time advances with the host's monotonic clock, including while the host is suspended. The
+//! wall clock is not used. The value is only a proposal: the state machine clamps the time of each
+//! entry, so that shard time never goes backward.
 //!
-//! A leader's clock runs on between its own entries, so that the time a commit takes is not lost. A
-//! follower's begins anew with each entry: if the leader's is behind (it was restarted, and does
-//! not know for how long it was down), whoever leads next must not make up for it at one stroke,
-//! since sessions would end and wills be published that much early.
+//! A leader's clock keeps running across its own entries, so that commit latency is not lost. A
+//! follower's clock is reset by each entry. If the leader's clock is behind (it was restarted, and
+//! does not know how long it was down), the next leader must not jump ahead to compensate, because
+//! sessions would expire and wills would be published early by that amount.
 //!
-//! A restarted node goes on where its clocks were, as long as the machine was not booted again
-//! ([`kept`]): the entries that it replays are of the leader whose time it had, or of earlier ones,
-//! and do not set it back. An entry of a later leader does.
+//! A restarted node resumes its clocks unless the host was rebooted ([`kept`]). Replayed entries
+//! come from the leader whose time the node had, or from earlier leaders, and do not set the clock
+//! back. An entry of a later leader does.
 
 pub(crate) mod kept;
 
@@ -25,12 +25,12 @@ use kept::KeptClock;
 
 use crate::storage::type_config::LeaderId;
 
-/// How much unseen time a new leader adds at most when it takes over. A replica that was cut off or
-/// suspended for hours must not end sessions whose clients could not reach it: rather late than
-/// early.
+/// The most time that a new leader adds beyond the last applied entry. A replica that was
+/// partitioned or suspended for hours must not expire sessions whose clients could not reach it:
+/// late is safer than early.
 pub const TAKEOVER_GAP_MAX: Duration = Duration::from_secs(10);
 
-/// Time since the machine's boot, suspended time included.
+/// Returns the time since the host booted, including time suspended.
 #[must_use]
 pub fn since_boot() -> Duration {
     let now = clock_gettime(ClockId::Boottime);
@@ -45,25 +45,27 @@ pub(crate) struct ShardClock(Mutex<Anchor>);
 
 #[derive(Debug, Default)]
 struct Anchor {
-    /// Shard time at `at`, which is time since boot. Nothing was observed yet: both zero.
+    /// Shard time at `at`, which is time since boot. Zero until the first observation.
     time: Timestamp,
     at: Option<Duration>,
-    /// Whose time it is: the leader of the last entry, or this node as it last offered one.
+    /// The source of the time: the leader of the last entry, or this node when it last offered one.
     leader: Option<LeaderId>,
     /// The last time that was applied.
     applied: Timestamp,
-    /// As which leader this node last offered a time. A term may have two leaders, one after the
-    /// other.
+    /// The leader id under which this node last offered a time. A term may have two successive
+    /// leaders.
     offered: Option<LeaderId>,
-    /// It has offered one, and applied no entry of that leader: there may be others to apply
-    /// before, and what they say is not known yet.
+    /// Set from offering a time until an entry of that leadership is applied. Until then, entries
+    /// of earlier leaders, with unknown times, may still be pending.
     opening: bool,
-    /// It is from an earlier process, and no other leader's entry was seen since.
+    /// Set if the clock was resumed from an earlier process, and no other leader's entry was seen
+    /// since.
     resumed: bool,
 }
 
 impl Anchor {
-    /// A take-over, and what was resumed, add no more than the gap to what is in the log.
+    /// Returns shard time. After a takeover or a resume, it exceeds the last applied time by at
+    /// most [`TAKEOVER_GAP_MAX`].
     fn time(&self, now: Duration) -> Timestamp {
         let time = self.unbounded_time(now);
         if self.resumed || self.opening {
@@ -85,18 +87,19 @@ impl Anchor {
 }
 
 impl ShardClock {
-    /// An entry of this leader with this time was applied; `None`: it is what the tables say.
+    /// Records that an entry with this time and leader was applied. `leader` is `None` for a time
+    /// loaded from the tables.
     pub(crate) fn observe(&self, applied: Timestamp, leader: Option<LeaderId>) {
         self.observe_at(applied, leader, since_boot());
     }
 
-    /// Goes on where an earlier process was; `applied_by` is the leader of the last entry in the
+    /// Resumes the clock of an earlier process. `applied_by` is the leader of the last entry in the
     /// tables.
     pub(crate) fn resume(&self, kept: KeptClock, applied_by: Option<LeaderId>) {
         self.resume_at(kept, applied_by, since_boot());
     }
 
-    /// What a later process needs to go on; `None` before the first entry.
+    /// Returns the state that a later process needs to resume; `None` before the first entry.
     pub(crate) fn kept(&self) -> Option<KeptClock> {
         let anchor = self.lock();
         Some(KeptClock {
@@ -107,12 +110,12 @@ impl ShardClock {
         })
     }
 
-    /// Shard time by this node's clock; for reading, on any replica.
+    /// Returns shard time by this node's clock. For reads, on any replica.
     pub(crate) fn time(&self) -> Timestamp {
         self.lock().time(since_boot())
     }
 
-    /// The time to give an entry that this node accepts now, as this leader.
+    /// Returns the time for an entry that this node accepts now as leader `own`.
     pub(crate) fn leader_time(&self, own: LeaderId) -> Timestamp {
         self.leader_time_at(Some(own), since_boot())
     }
@@ -122,7 +125,7 @@ impl ShardClock {
         let before = anchor.applied;
         anchor.applied = before.max(applied);
         if anchor.opening && anchor.offered == leader {
-            // All that other leaders logged is applied: from here on the clock runs on by itself.
+            // All entries of earlier leaders are applied: from here on, the clock runs freely.
             let latest = before.plus(TAKEOVER_GAP_MAX);
             let time = anchor.unbounded_time(now).min(latest).max(applied);
             anchor.set(time, now);
@@ -131,7 +134,7 @@ impl ShardClock {
             return;
         }
         anchor.opening &= leader < anchor.offered;
-        // What a start replays may begin long before the kept clock, with earlier leaders.
+        // The replay at startup may begin long before the saved clock, with earlier leaders.
         let same_clock = anchor.offered == leader || (anchor.resumed && leader <= anchor.leader);
         if anchor.at.is_none() || !same_clock || applied > anchor.unbounded_time(now) {
             anchor.set(applied, now);
@@ -145,9 +148,9 @@ impl ShardClock {
 
     fn resume_at(&self, kept: KeptClock, applied_by: Option<LeaderId>, now: Duration) {
         let mut anchor = self.lock();
-        // What was kept is older than the tables if those have a later leader's time. One that has
-        // only begun to lead has given none: its first entry is empty. A clock that is behind what
-        // it was is another clock.
+        // The saved clock is stale if the tables have a later leader's time. A leader that was just
+        // elected has not supplied a time, because its first entry is empty. If time since boot
+        // went backward, the saved value is from a different clock.
         let has_later_leader = kept.leader() < applied_by && anchor.applied > kept.applied;
         if has_later_leader || kept.at > now {
             return;
@@ -190,7 +193,7 @@ mod tests {
         Timestamp::from_millis(seconds * 1000)
     }
 
-    /// Node 1 in this term; none before the first.
+    /// Returns node 1 as the leader of this term; `None` for term 0.
     fn leader(term: u64) -> Option<LeaderId> {
         (term > 0).then(|| LeaderId::new(term, 1))
     }
@@ -235,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_take_over_adds_at_most_the_capped_gap_and_a_reign_adds_all() {
+    fn a_takeover_adds_at_most_the_capped_gap_and_an_established_leader_adds_all() {
         let clock = ShardClock::default();
         clock.observe_at(at(100), leader(1), seconds(0));
         assert_eq!(clock.leader_time_at(leader(2), seconds(3600)), at(110));
@@ -260,7 +263,7 @@ mod tests {
         }
     }
 
-    /// As a restart does it: the tables say `tables`, of this term.
+    /// Simulates a restart in which the tables hold the time `tables`, from this term.
     fn restarted(tables: Timestamp, term: u64, kept: KeptClock, now_s: u64) -> ShardClock {
         let clock = ShardClock::default();
         clock.observe_at(tables, leader(0), seconds(now_s));
@@ -274,7 +277,7 @@ mod tests {
         before.observe_at(at(100), leader(1), seconds(5));
         let stamped = before.leader_time_at(leader(2), seconds(7));
         before.observe_at(stamped, leader(2), seconds(8));
-        // Idle for three seconds, then away for two.
+        // Idle for three seconds, then down for two.
         let clock = restarted(at(100), 1, before.kept().unwrap(), 13);
         // The log replays what the tables lack.
         clock.observe_at(stamped, leader(2), seconds(14));
@@ -300,8 +303,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_before_a_later_leader_or_by_another_clock_is_not_believed() {
-        // The tables have the time of term 2, which was kept by nobody.
+    fn a_stale_or_foreign_saved_clock_is_ignored() {
+        // The tables have the time of term 2, for which no clock was saved.
         let clock = restarted(at(101), 2, kept(100, 5, 1), 12);
         assert_eq!(clock.leader_time_at(leader(3), seconds(12)), at(101));
         // Time since boot went back.
@@ -325,7 +328,7 @@ mod tests {
     #[test]
     fn a_leader_that_has_not_replayed_its_log_yet_offers_less_and_loses_nothing() {
         let clock = restarted(at(0), 0, kept(100, 5, 2), 12);
-        // Of the log it knows nothing yet; the machine never lets time go back.
+        // It has not applied the log yet; the state machine never lets time go backward.
         assert_eq!(clock.leader_time_at(leader(3), seconds(12)), at(10));
         for (time_s, term) in [(60, 1), (100, 2)] {
             clock.observe_at(at(time_s), leader(term), seconds(12));
@@ -342,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_restart_goes_on_as_well() {
+    fn a_second_restart_also_resumes_the_clock() {
         let first = restarted(at(100), 1, kept(100, 5, 1), 8);
         first.observe_at(at(101), leader(1), seconds(9));
         let clock = restarted(at(101), 1, first.kept().unwrap(), 12);

@@ -1,7 +1,7 @@
-//! What a replica's tables are at one entry, so that the nodes can compare them.
+//! Hashes a replica's tables at a given entry, so that nodes can compare their replicas.
 //!
-//! The same entries make the same tables, byte for byte. Where they differ, a disk, a memory or this
-//! program has made a mistake.
+//! The same entries produce the same tables, byte for byte. A difference indicates a faulty disk,
+//! faulty memory or a bug.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Replica;
-use super::consistent_view::at_one_moment;
+use super::consistent_view::consistent_view;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
 use crate::replica::snapshot::outgoing::read_parts;
 use crate::storage::type_config::{LeaderId, Vote};
 
-/// What the tables of a shard were on this node at one entry.
+/// The hash of a shard's tables on this node at one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableHash {
-    /// Index of the entry after which the tables were looked at.
+    /// Index of the entry after which the tables were hashed.
     pub index: u64,
-    /// A hash of all rows. `None`: this node could not look at them just there, or reads them still.
+    /// A hash of all rows. `None` if hashing is in progress, or was not possible at that entry.
     pub hash: Option<u64>,
-    /// Nothing more comes: either there is a hash, or there will be none.
+    /// Whether hashing has finished, with or without a hash.
     pub is_final: bool,
     /// When the entry was applied.
     pub since: Instant,
@@ -39,8 +39,9 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// The entry just applied asks for it. A node that still reads its tables misses it.
-    pub(super) fn ask(&self, index: u64) {
+    /// Requests a hash at the entry just applied. Ignored if the previous hash is still in
+    /// progress.
+    pub(super) fn request(&self, index: u64) {
         if self.last().is_some_and(|last| !last.is_final) {
             return;
         }
@@ -64,20 +65,20 @@ impl Comparison {
 }
 
 impl Replica {
-    /// What the tables were when that was last asked for.
+    /// Returns the result of the most recently requested comparison.
     pub(crate) fn table_hash(&self) -> Option<TableHash> {
         self.comparison.last()
     }
 
-    /// Looks at the tables if the last entry asks for that. To be called before the next one is applied;
-    /// returns once that may be.
+    /// Starts hashing the tables if the last entry requested it. Call this before applying the next
+    /// entry; it returns as soon as that is safe.
     pub(crate) async fn hash_if_due(self: &Arc<Self>) {
         if !self.comparison.is_due.swap(false, Ordering::Acquire) {
             return;
         }
         let replica = Arc::clone(self);
         let (fixed, is_fixed) = oneshot::channel();
-        // It goes on after the moment is fixed.
+        // The task continues hashing after the view has been taken.
         drop(tokio::task::spawn_blocking(move || replica.hash(fixed)));
         is_fixed.await.ok();
     }
@@ -86,25 +87,30 @@ impl Replica {
         let Some(mut found) = self.table_hash() else {
             return;
         };
-        let moment = at_one_moment(&self.db, &[Arc::clone(&self)], Duration::ZERO);
+        let view = consistent_view(&self.db, &[Arc::clone(&self)], Duration::ZERO);
         fixed.send(()).ok();
-        // Whose tables they are is no part of the hash.
+        // Placeholder vote: it is not part of the hash.
         let vote = Vote {
             leader_id: LeaderId::new(0, 0),
             committed: false,
         };
-        let read = moment.and_then(|moment| {
-            let note = |part| {
-                if let Part::End(end) = part {
-                    found.hash = Some(end.checksum);
-                }
-                ControlFlow::Continue(())
-            };
-            let read = read_parts(&moment, self.shard, &vote, note);
-            read.map_err(|error| error.to_string())
-        });
-        if let Err(reason) = read {
-            tracing::warn!(shard = self.shard.0, reason, "the tables were not compared");
+        let record = |part| {
+            if let Part::End(end) = part {
+                found.hash = Some(end.checksum);
+            }
+            ControlFlow::Continue(())
+        };
+        let failure = match view.map(|view| read_parts(&view, self.shard, &vote, record)) {
+            Ok(Ok(_)) => None,
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(reason) = failure {
+            tracing::warn!(
+                shard = self.shard.0,
+                reason,
+                "failed to hash the state tables"
+            );
         }
         found.is_final = true;
         self.comparison.set(found);

@@ -1,80 +1,104 @@
-//! All shards of a node as of one moment, for a backup.
+//! A point-in-time view of all shards of a node, for a backup.
 //!
-//! What is on its way from one shard to another must not be missing in both: a shard drops an item once
-//! the other one has it, so the other one must be as far on this node, too.
+//! An item in transit between two shards must not be missing from both. A shard drops an item once
+//! the other shard has it, so the other shard's replica on this node must have applied it too.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
 
-use super::saving::Taken;
+use super::saving::PendingChanges;
 use super::{Replica, State};
 use crate::model::command::OutboxTarget;
 use crate::model::ids::ShardId;
-use crate::storage::db::{Moment, StateDb};
+use crate::storage::db::{StateDb, StateView};
 
-/// How long to wait before the shards are looked at again.
-const PAUSE: Duration = Duration::from_millis(20);
-/// How long saves are held up for this node's own log: it gets what a quorum has within milliseconds.
-const DURABLE_WITHIN: Duration = Duration::from_secs(1);
+/// Delay before the next attempt to take a view.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How long saves are blocked waiting for the local log, which normally follows the quorum within
+/// milliseconds.
+const DURABLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Brings the tables of all shards to the same moment, and returns them as they are then. Entries are
-/// applied on meanwhile, but for an instant. Blocks, at most for about `limit`.
+/// The reason why a consistent view of all shards is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum ViewError {
+    /// One shard has dropped outbox items that the local replica of another has not applied yet.
+    #[error("shard {behind} lags behind shard {ahead} on this node")]
+    Lagging {
+        /// The shard that has not applied the items.
+        behind: ShardId,
+        /// The shard that has dropped them.
+        ahead: ShardId,
+    },
+    /// The applied entries did not become durable in the local log in time.
+    #[error("timed out waiting for this node's disk to sync the Raft log")]
+    SlowDisk,
+    /// The state tables are no longer written.
+    #[error("this node's storage has failed ({reason})")]
+    StorageFailed {
+        /// The first failure of the replica.
+        reason: String,
+    },
+}
+
+/// Brings the tables of all shards to the same point in time, and returns a view of them. Applying
+/// entries is paused only briefly. Blocks for at most about `limit`.
 ///
 /// # Errors
-/// Why there was no such moment, for people.
-pub(crate) fn at_one_moment<'a>(
+/// [`ViewError`]: why the last attempt failed.
+pub(crate) fn consistent_view<'a>(
     db: &'a StateDb,
     replicas: &[Arc<Replica>],
     limit: Duration,
-) -> Result<Moment<'a>, String> {
+) -> Result<StateView<'a>, ViewError> {
     let began = Instant::now();
     loop {
-        match look(db, replicas) {
-            Ok(moment) => return Ok(moment),
+        match try_view(db, replicas) {
+            Ok(view) => return Ok(view),
             Err(reason) if began.elapsed() >= limit => return Err(reason),
-            Err(_) => std::thread::sleep(PAUSE),
+            Err(_) => std::thread::sleep(RETRY_DELAY),
         }
     }
 }
 
-fn look<'a>(db: &'a StateDb, replicas: &[Arc<Replica>]) -> Result<Moment<'a>, String> {
-    // Everybody takes these locks in this order, and nobody two of one kind but here.
-    let mut saving: Vec<MutexGuard<'_, Option<Taken>>> =
+fn try_view<'a>(db: &'a StateDb, replicas: &[Arc<Replica>]) -> Result<StateView<'a>, ViewError> {
+    // All code takes these locks in this order, and only this function holds two of one kind.
+    let mut saving: Vec<MutexGuard<'_, Option<PendingChanges>>> =
         replicas.iter().map(|replica| replica.saving()).collect();
     write(replicas, &mut saving)?;
     {
         let mut states: Vec<MutexGuard<'_, State>> =
             replicas.iter().map(|replica| replica.state()).collect();
         if let Some((source, target)) = lagging(&states) {
-            return Err(format!(
-                "on this node shard {target} lags behind shard {source}"
-            ));
+            return Err(ViewError::Lagging {
+                behind: target,
+                ahead: source,
+            });
         }
         for ((state, taken), replica) in states.iter_mut().zip(&mut saving).zip(replicas) {
             **taken = state.take_changes(&replica.lineage);
         }
     }
     write(replicas, &mut saving)?;
-    Ok(db.moment())
+    Ok(db.view())
 }
 
-/// Writes what was taken from the machines, once this node's own log has it.
+/// Writes the changes taken from the state machines, once they are durable in the local log.
 fn write(
     replicas: &[Arc<Replica>],
-    saving: &mut [MutexGuard<'_, Option<Taken>>],
-) -> Result<(), String> {
+    saving: &mut [MutexGuard<'_, Option<PendingChanges>>],
+) -> Result<(), ViewError> {
     let began = Instant::now();
     for (replica, taken) in replicas.iter().zip(saving) {
-        // After a failed write nothing may be written: the tables would lack what that one had.
+        // Nothing may be written after a failed write: the tables would lack its changes.
         check(replica)?;
         let Some(index) = taken.as_ref().map(|taken| taken.state.applied.index) else {
             continue;
         };
         while !replica.log.is_durable(index) {
-            if began.elapsed() >= DURABLE_WITHIN {
-                return Err("the disk of this node is slow".to_owned());
+            if began.elapsed() >= DURABLE_TIMEOUT {
+                return Err(ViewError::SlowDisk);
             }
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -86,14 +110,17 @@ fn write(
     Ok(())
 }
 
-fn check(replica: &Replica) -> Result<(), String> {
+fn check(replica: &Replica) -> Result<(), ViewError> {
     let failure = replica.failure();
     failure.map_or(Ok(()), |reason| {
-        Err(format!("this node's disk has failed: {reason}"))
+        Err(ViewError::StorageFailed {
+            reason: reason.to_owned(),
+        })
     })
 }
 
-/// A shard that has dropped what another one, here, does not have yet.
+/// Finds a source shard that has dropped outbox items that the local replica of the target shard
+/// does not have yet.
 fn lagging(states: &[MutexGuard<'_, State>]) -> Option<(ShardId, ShardId)> {
     let shards = || (0..).map(ShardId).zip(states);
     shards().find_map(|(source, from)| {

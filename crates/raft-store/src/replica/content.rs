@@ -1,4 +1,4 @@
-//! Message bodies whose content is on this node's disk only.
+//! Reads message bodies whose content is only on disk.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::storage::entry::Slot;
 use crate::storage::error::StoreError;
 
 impl Replica {
-    /// The content of a body, from memory or from the tables. `None`: it is gone, or the disk
-    /// failed.
+    /// Returns the content of a body, from memory or from the tables. `None` if it was deleted, or
+    /// the disk failed.
     pub(crate) fn message(&self, id: u64) -> Option<Arc<StoredMessage>> {
-        // What is deleted from the tables is gone from the machine before; and an installed
-        // snapshot changes the slot. So a second look is enough.
+        // A body is removed from the state machine before it is deleted from the tables, and
+        // installing a snapshot changes the slot. So one retry is enough.
         for _ in 0..2 {
             let slot = {
                 let state = self.state();

@@ -1,18 +1,18 @@
-//! What others follow of a replica: each change wakes up whoever has something to do.
+//! Change notifications of a replica, which wake the tasks that have work to do.
 
 use tokio::sync::watch;
 
 use crate::machine::Machine;
 
-/// Counters that change when there is something to do.
+/// Counters that change when there is work to do.
 #[derive(Default)]
-pub(crate) struct Followed {
+pub(crate) struct Watches {
     outbox_pushes: watch::Sender<u64>,
     will_changes: watch::Sender<u64>,
     installs: watch::Sender<u64>,
 }
 
-/// The counters of a machine as of one entry.
+/// The counters of a state machine at one entry.
 #[derive(Clone, Copy)]
 pub(super) struct Counters {
     outbox_pushes: u64,
@@ -28,26 +28,27 @@ impl Counters {
     }
 }
 
-impl Followed {
-    /// Follows [`Machine::outbox_pushes`]. A snapshot may bring items without a change.
+impl Watches {
+    /// Watches [`Machine::outbox_pushes`]. A snapshot may add items without a notification.
     pub(crate) fn outbox(&self) -> watch::Receiver<u64> {
         self.outbox_pushes.subscribe()
     }
 
-    /// Follows [`Machine::will_changes`]. A snapshot may bring some without a change.
+    /// Watches [`Machine::will_changes`]. A snapshot may add wills without a notification.
     pub(crate) fn wills(&self) -> watch::Receiver<u64> {
         self.will_changes.subscribe()
     }
 
-    /// Changes with each installed snapshot, after its effects were handed out.
+    /// Watches snapshot installations; notifies after their effects were delivered.
     pub(crate) fn installs(&self) -> watch::Receiver<u64> {
         self.installs.subscribe()
     }
 
-    /// An entry was applied. Not to be called under a lock that those who follow need.
+    /// Publishes the counters after an entry was applied. Do not call this under a lock that
+    /// watchers need.
     pub(super) fn applied(&self, counters: Counters) {
-        tell(&self.outbox_pushes, counters.outbox_pushes);
-        tell(&self.will_changes, counters.will_changes);
+        notify(&self.outbox_pushes, counters.outbox_pushes);
+        notify(&self.will_changes, counters.will_changes);
     }
 
     pub(super) fn installed(&self) {
@@ -55,6 +56,6 @@ impl Followed {
     }
 }
 
-fn tell(followed: &watch::Sender<u64>, counter: u64) {
+fn notify(followed: &watch::Sender<u64>, counter: u64) {
     followed.send_if_modified(|known| std::mem::replace(known, counter) != counter);
 }

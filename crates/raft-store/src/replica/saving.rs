@@ -1,4 +1,4 @@
-//! Brings the state tables up to date with the machine, as far as this node's own log is durable.
+//! Saves the state machine's changes to the state tables, as far as the local log is durable.
 
 use std::time::{Duration, Instant};
 
@@ -10,17 +10,17 @@ use crate::storage::entry::AppliedState;
 use crate::storage::error::StoreError;
 use crate::storage::history::Lineage;
 
-/// Entries applied before the tables are brought up to date. More means fewer table writes, since
-/// what comes and goes in between never reaches them, and a longer replay.
+/// Entries applied between saves. A higher value means fewer table writes, since short-lived keys
+/// never reach the tables, but a longer replay.
 const SAVE_AFTER_ENTRIES: u64 = 4096;
-/// Bytes of entries applied before the tables are brought up to date: bounds what a save gathers in
-/// memory, and for how long it holds up the entries after it.
+/// Bytes of entries applied between saves. Bounds the memory that a save uses, and how long it
+/// delays later entries.
 const SAVE_AFTER_BYTES: u64 = 8 << 20;
 /// A replica that applies little is saved at least this often.
-const SAVE_AFTER: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Contents of messages that stay in memory after a save: those most likely sent next. With four
-/// shards that is a sixteenth of half a gigabyte; the rest is read from disk when it is sent.
+/// Bytes of message content that remain in memory after a save: those most likely to be sent next.
+/// With four shards that is 32 MiB; the rest is read from disk when it is sent.
 const RESIDENT_BYTES_MAX: u64 = 8 << 20;
 
 /// What was applied since the last save.
@@ -43,17 +43,17 @@ impl Unsaved {
         self.entries > 0
             && (self.entries >= SAVE_AFTER_ENTRIES
                 || self.bytes >= SAVE_AFTER_BYTES
-                || self.since.elapsed() >= SAVE_AFTER)
+                || self.since.elapsed() >= SAVE_INTERVAL)
     }
 }
 
 impl State {
-    /// What has changed since the last time; `None` before the first entry.
-    pub(super) fn take_changes(&mut self, lineage: &Mutex<Lineage>) -> Option<Taken> {
+    /// Takes the changes since the last call; `None` before the first entry.
+    pub(super) fn take_changes(&mut self, lineage: &Mutex<Lineage>) -> Option<PendingChanges> {
         let applied = self.applied?;
         self.unsaved = Unsaved::nothing();
         let lineage = lineage.lock().clone();
-        Some(Taken {
+        Some(PendingChanges {
             state: AppliedState {
                 applied,
                 membership: self.membership.clone(),
@@ -67,14 +67,14 @@ impl State {
     }
 }
 
-/// Changes with how far they reach.
-pub(super) struct Taken {
+/// Changes taken from the state machine, with the applied state that they lead to.
+pub(super) struct PendingChanges {
     pub(super) state: AppliedState,
     changes: Changes,
 }
 
 impl Replica {
-    /// Whether a save is due that has something to write. Does not wait for one under way.
+    /// Returns whether a save is due and can write something. Does not wait for a save in progress.
     pub(crate) fn is_save_due(&self) -> bool {
         let Some(saving) = self.saving.try_lock() else {
             return false;
@@ -85,7 +85,7 @@ impl Replica {
         }
     }
 
-    /// Saves if that is due. Does not wait for the disk, unless that has fallen far behind.
+    /// Saves if a save is due. Does not wait for the disk unless it has fallen far behind.
     pub(crate) fn save_if_due(&self) {
         self.save_when(Unsaved::is_due);
     }
@@ -95,8 +95,8 @@ impl Replica {
         self.save_when(|unsaved| unsaved.entries > 0);
     }
 
-    /// What is not durable yet is taken from the machine all the same, and written by the next
-    /// save: otherwise a node whose disk is slower than the quorum's would never save.
+    /// Changes that are not durable yet are still taken from the state machine, and written by the
+    /// next save. Otherwise a node whose disk is slower than the quorum's would never save.
     fn save_when(&self, due: impl Fn(&Unsaved) -> bool) {
         let mut saving = self.saving();
         for _ in 0..2 {
@@ -114,7 +114,7 @@ impl Replica {
         }
     }
 
-    fn take_changes(&self, due: impl Fn(&Unsaved) -> bool) -> Option<Taken> {
+    fn take_changes(&self, due: impl Fn(&Unsaved) -> bool) -> Option<PendingChanges> {
         let mut state = self.state();
         if due(&state.unsaved) {
             state.take_changes(&self.lineage)
@@ -123,16 +123,16 @@ impl Replica {
         }
     }
 
-    /// Writes changes that the log has as well. Does not wait for the disk.
-    pub(super) fn write(&self, taken: Taken) {
+    /// Writes changes that are already durable in the log. Does not sync.
+    pub(super) fn write(&self, taken: PendingChanges) {
         match self.db.save(self.shard, &taken.state, taken.changes) {
             Ok(()) => self.state().machine.evict(RESIDENT_BYTES_MAX),
             Err(error) => self.fail(error.into_string()),
         }
     }
 
-    /// Saves and waits until the tables are durable. Returns how far they are; `None` before the
-    /// first save. Blocks.
+    /// Saves, and blocks until the tables are durable. Returns their applied state; `None` before
+    /// the first save.
     pub(crate) fn make_durable(&self) -> Result<Option<AppliedState>, StoreError> {
         self.save();
         if let Some(reason) = self.failure() {
@@ -154,7 +154,7 @@ impl Replica {
         })
     }
 
-    pub(super) fn saving(&self) -> MutexGuard<'_, Option<Taken>> {
+    pub(super) fn saving(&self) -> MutexGuard<'_, Option<PendingChanges>> {
         self.saving.lock()
     }
 }

@@ -1,14 +1,15 @@
-//! Snapshots: the state tables of a shard as one replica has them, for one whose log ends before
-//! the leader's begins.
+//! Snapshots: the state tables of a shard, sent to a follower whose log ends before the leader's
+//! begins.
 //!
-//! Nothing is copied to build one. It *is* the live tables: they are read when a follower needs
-//! them, all as of one moment, in chunks. The follower writes the chunks into the slot that is not
-//! live, checks the whole, and only then makes that slot the live one, in one write. Invariants:
-//! - one chunk at a time is in memory, and a few on their way;
-//! - nothing is installed that is not, row for row, what was sent;
-//! - a crash at any point leaves either the old or the new state; a slot that is not live holds
-//!   nothing that counts;
-//! - one snapshot of a shard is received at a time.
+//! Building a snapshot copies nothing, because it *is* the live tables. When a follower needs them,
+//! they are read in chunks from a point-in-time view. The follower writes the chunks to its
+//! inactive slot, verifies the whole, and only then makes that slot live, in one write.
+//!
+//! Invariants:
+//! - Only the current chunk and a few chunks in flight are in memory.
+//! - A snapshot is installed only if it matches, row for row, what was sent.
+//! - A crash at any point leaves either the old or the new state; the inactive slot is ignored.
+//! - Only one snapshot of a shard is received at a time.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) mod outgoing;
 
 pub(crate) use incoming::ReceivedTables;
 
-/// What openraft carries around as a snapshot.
+/// The snapshot handle that openraft passes around.
 pub(crate) enum SnapshotData {
     /// The live tables of this node's replica.
     Live(Arc<Replica>),
@@ -34,7 +35,7 @@ pub(crate) enum SnapshotData {
     Received(Box<ReceivedTables>),
 }
 
-/// What a state stands for, in openraft's words.
+/// Converts an applied state to openraft's snapshot metadata.
 pub(crate) fn meta(state: &AppliedState) -> SnapshotMetaOf<TypeConfig> {
     SnapshotMetaOf::<TypeConfig> {
         last_log_id: Some(state.applied),
@@ -42,7 +43,7 @@ pub(crate) fn meta(state: &AppliedState) -> SnapshotMetaOf<TypeConfig> {
     }
 }
 
-/// Makes the live tables durable and says how far they have come.
+/// Builds a snapshot by making the live tables durable and reporting their applied state.
 pub(crate) struct Builder(pub(crate) Arc<Replica>);
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {

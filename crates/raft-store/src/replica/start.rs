@@ -1,4 +1,4 @@
-//! What a replica does at a start: its state from the tables, and what the log has beyond them.
+//! Replica startup: loads the state from the tables, and determines which log entries to replay.
 
 use std::time::{Duration, Instant};
 
@@ -11,22 +11,22 @@ use crate::storage::error::StoreError;
 use crate::storage::log_store::{Ends, LogStore};
 use crate::storage::type_config::LogId;
 
-/// Entries of the log that the tables lacked at the start.
+/// The log entries that were not in the tables at startup.
 pub(super) struct Replay {
     pub(super) last: u64,
     pub(super) entries: u64,
     pub(super) began: Instant,
 }
 
-/// What was read at a load.
+/// The number of keys and bytes that were loaded.
 #[derive(Default)]
 pub(crate) struct Loaded {
     keys: u64,
     bytes: u64,
 }
 
-/// Builds a machine from the tables in a slot, without the contents of bodies. Blocks; O(size of
-/// the state besides those).
+/// Builds a state machine from the tables in a slot, without message bodies. Blocks; O(size of the
+/// state without bodies).
 pub(crate) fn load_machine(
     db: &StateDb,
     shard: ShardId,
@@ -48,7 +48,8 @@ pub(crate) fn load_machine(
     Ok((machine, loaded))
 }
 
-/// The log must go on where the tables end, and not before: see the module's rules.
+/// Checks that the log continues where the tables end, and does not end before them; see the
+/// invariants of [`crate::replica`].
 pub(crate) fn check_log(
     db: &StateDb,
     shard: ShardId,
@@ -68,7 +69,7 @@ pub(crate) fn check_log(
             purged,
         });
     }
-    // A snapshot is installed before the log is brought in line with it.
+    // A snapshot is installed before the log is aligned with it.
     let just_installed = saved.is_some_and(|saved| saved.installed == applied);
     if index(applied) > index(log.last) && !just_installed {
         let index = log.last.map_or(0, |last| last.index.saturating_add(1));
@@ -105,8 +106,8 @@ pub(super) fn log_load(
     );
 }
 
-/// Tells when everything that the log held at the start is applied.
-pub(super) fn note_replayed(shard: ShardId, replay: &mut Option<Replay>, applied: u64) {
+/// Logs a message once every entry that was in the log at startup is applied.
+pub(super) fn log_replay_end(shard: ShardId, replay: &mut Option<Replay>, applied: u64) {
     if let Some(replay) = replay.take_if(|replay| applied >= replay.last) {
         tracing::info!(
             shard = shard.0,

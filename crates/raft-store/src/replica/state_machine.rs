@@ -1,4 +1,5 @@
-//! openraft's handle on a replica: applies entries, and says what a snapshot is.
+//! The implementation of openraft's state machine interface: applies entries, and builds and
+//! installs snapshots.
 
 use std::io;
 use std::sync::Arc;
@@ -56,14 +57,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         let received = match snapshot {
             SnapshotData::Received(received) => received,
-            SnapshotData::Live(_) => return Err(io::Error::other("these tables are live already")),
+            SnapshotData::Live(_) => {
+                return Err(io::Error::other(
+                    "cannot install a snapshot of the live tables",
+                ));
+            }
         };
         let replica = Arc::clone(&self.0);
         let installed = spawn_blocking(move || replica.install(*received)).await;
         Ok(installed.map_err(io::Error::other)??)
     }
 
-    /// The live tables as they are: they may be newer than when they were last made durable.
+    /// Returns the live tables, which may be newer than when they were last made durable.
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
@@ -94,7 +99,7 @@ pub(crate) mod tests {
     use crate::model::ids::{NodeId, ShardId};
     use crate::proto::holdfast::raft::v1::snapshot_part::Part;
     use crate::replica::OnApplied;
-    use crate::replica::consistent_view::at_one_moment;
+    use crate::replica::consistent_view::consistent_view;
     use crate::replica::snapshot::incoming::{
         Reception, ReceptionError, SnapshotHead, head_from_wire,
     };
@@ -114,7 +119,7 @@ pub(crate) mod tests {
         log: LogStore,
         writer: LogWriter,
         thread: Option<LogWriterThread>,
-        folder: Option<TempDir>,
+        directory: Option<TempDir>,
     }
 
     impl Drop for Storage {
@@ -123,7 +128,7 @@ pub(crate) mod tests {
                 tokio::runtime::Handle::current().block_on(self.writer.stop());
                 self.thread.take().unwrap().join();
             });
-            drop(self.folder.take());
+            drop(self.directory.take());
         }
     }
 
@@ -135,8 +140,8 @@ pub(crate) mod tests {
         }
     }
 
-    fn open(folder: &Path) -> Storage {
-        let (log, state) = db::open(folder, Budget::new(1 << 20), &owner()).unwrap();
+    fn open(directory: &Path) -> Storage {
+        let (log, state) = db::open(directory, Budget::new(1 << 20), &owner()).unwrap();
         let log_db = Arc::new(log);
         let (writer, thread) = LogWriter::start(Arc::clone(&log_db)).unwrap();
         let applied = state.applied(SHARD).unwrap().map(|saved| saved.applied);
@@ -147,7 +152,7 @@ pub(crate) mod tests {
             log,
             writer,
             thread: Some(thread),
-            folder: None,
+            directory: None,
         }
     }
 
@@ -172,14 +177,14 @@ pub(crate) mod tests {
         }
     }
 
-    /// What a replica is in the suite, which hands a snapshot over without a network.
-    struct Suited {
+    /// Adapts a replica to openraft's test suite, which transfers snapshots without a network.
+    struct SuiteMachine {
         machine: StateMachine,
         /// Where entries are logged before they are applied; a snapshot reaches no further.
         log: Option<LogStore>,
     }
 
-    impl RaftStateMachine<TypeConfig> for Suited {
+    impl RaftStateMachine<TypeConfig> for SuiteMachine {
         type SnapshotData = SnapshotData;
         type SnapshotBuilder = Builder;
 
@@ -250,8 +255,10 @@ pub(crate) mod tests {
     }
 
     async fn append(log: &mut LogStore, entry: Entry) {
-        let (told, waiter) = TypeConfig::oneshot();
-        log.append([entry], IOFlushed::signal(told)).await.unwrap();
+        let (callback, waiter) = TypeConfig::oneshot();
+        log.append([entry], IOFlushed::signal(callback))
+            .await
+            .unwrap();
         waiter.await.unwrap().unwrap();
     }
 
@@ -263,25 +270,27 @@ pub(crate) mod tests {
         Logging,
     }
 
-    impl StoreBuilder<TypeConfig, LogStore, Suited, Storage> for SuiteBuilder {
-        async fn build(&self) -> Result<(Storage, LogStore, Suited), StorageError<TypeConfig>> {
-            let folder = tempfile::tempdir().unwrap();
-            let mut storage = open(folder.path());
-            storage.folder = Some(folder);
+    impl StoreBuilder<TypeConfig, LogStore, SuiteMachine, Storage> for SuiteBuilder {
+        async fn build(
+            &self,
+        ) -> Result<(Storage, LogStore, SuiteMachine), StorageError<TypeConfig>> {
+            let directory = tempfile::tempdir().unwrap();
+            let mut storage = open(directory.path());
+            storage.directory = Some(directory);
             let machine = StateMachine(Arc::new(load(&storage).unwrap()));
             let log = storage.log.clone();
-            let suited = Suited {
+            let adapter = SuiteMachine {
                 machine,
                 log: (*self == Self::Logging).then(|| log.clone()),
             };
-            Ok((storage, log, suited))
+            Ok((storage, log, adapter))
         }
     }
 
     /// The cases of openraft's suite that are about a state machine.
     #[tokio::test(flavor = "multi_thread")]
     async fn openrafts_state_machine_cases_pass() {
-        type Cases = Suite<TypeConfig, LogStore, Suited, SuiteBuilder, Storage>;
+        type Cases = Suite<TypeConfig, LogStore, SuiteMachine, SuiteBuilder, Storage>;
         macro_rules! check {
             ($builder:ident: $($case:ident)*) => {$(
                 let (_storage, log, machine) = SuiteBuilder::$builder.build().await.unwrap();
@@ -313,8 +322,8 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_save_reaches_no_further_than_the_durable_log() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut storage = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut storage = open(directory.path());
         let replica = load(&storage).unwrap();
         replica.apply(blank(0));
         replica.save();
@@ -328,20 +337,20 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn nothing_is_written_for_a_backup_after_a_failed_write() {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
         let replica = Arc::new(load(&storage).unwrap());
-        let look = || {
+        let take_view = || {
             let replicas = [Arc::clone(&replica)];
-            at_one_moment(&storage.state, &replicas, std::time::Duration::ZERO).map(drop)
+            consistent_view(&storage.state, &replicas, std::time::Duration::ZERO).map(drop)
         };
         append(&mut storage.log.clone(), blank(0)).await;
         replica.apply(blank(0));
-        look().unwrap();
+        take_view().unwrap();
         append(&mut storage.log.clone(), blank(1)).await;
         replica.apply(blank(1));
         replica.fail("the disk was full".to_owned());
-        assert!(look().is_err());
+        assert!(take_view().is_err());
         let saved = storage.state.applied(SHARD).unwrap().unwrap();
         assert_eq!(saved.applied.index, 0);
     }
@@ -359,8 +368,8 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn tables_that_are_ahead_of_the_log_are_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
         storage.state.save(SHARD, &at(5), Vec::new()).unwrap();
         assert!(matches!(
             load(&storage),
@@ -369,9 +378,9 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_log_that_was_cut_off_without_a_state_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut storage = open(folder.path());
+    async fn a_purged_log_without_a_state_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut storage = open(directory.path());
         for index in 0..10 {
             append(&mut storage.log, blank(index)).await;
         }
@@ -384,12 +393,12 @@ pub(crate) mod tests {
         load(&storage).unwrap();
     }
 
-    /// Earlier versions could delete that entry, with the file of those before it.
+    /// Earlier versions could delete that entry along with the file of the entries before it.
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_log_without_its_first_entry_goes_on_behind_it_if_the_state_has_it() {
-        let folder = tempfile::tempdir().unwrap();
+    async fn a_missing_first_entry_is_skipped_if_the_state_covers_it() {
+        let directory = tempfile::tempdir().unwrap();
         {
-            let storage = open(folder.path());
+            let storage = open(directory.path());
             let mut batch = db::LogBatch::default();
             batch.purge(SHARD, &blank(4).log_id);
             for index in 6..10 {
@@ -399,16 +408,16 @@ pub(crate) mod tests {
             storage.state.save(SHARD, &at(7), Vec::new()).unwrap();
             storage.state.flush().unwrap();
         }
-        let verified = crate::verify(folder.path(), &owner()).unwrap();
+        let verified = crate::verify(directory.path(), &owner()).unwrap();
         assert_eq!(verified[0].log, Some((7, 9)));
 
-        let mut storage = open(folder.path());
+        let mut storage = open(directory.path());
         load(&storage).unwrap();
         let entries = storage.log.try_get_log_entries(..).await.unwrap();
         assert_eq!(entries, [7, 8, 9].map(blank));
         append(&mut storage.log, blank(10)).await;
 
-        // It is on disk as well where the log begins.
+        // The new start of the log is also stored on disk.
         let again = LogStore::open(
             SHARD,
             Arc::clone(&storage.log_db),
@@ -427,11 +436,12 @@ pub(crate) mod tests {
             installed: Some(blank(20).log_id),
             ..at(20)
         };
-        // It ends before; a higher term ends before; another entry is at its place.
+        // The log ends before the snapshot; ends before it with a higher term; has a conflicting
+        // entry.
         let ends = [(1, 10), (2, 10), (2, 25)];
         for (term, last) in ends {
-            let folder = tempfile::tempdir().unwrap();
-            let mut storage = open(folder.path());
+            let directory = tempfile::tempdir().unwrap();
+            let mut storage = open(directory.path());
             for index in 0..=last {
                 let mut entry = blank(index);
                 entry.log_id.leader_id = LeaderId::new(term, 1);
@@ -459,8 +469,8 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_log_that_holds_an_installed_snapshots_last_entry_stays() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut storage = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut storage = open(directory.path());
         for index in 0..=25 {
             append(&mut storage.log, blank(index)).await;
         }
@@ -501,16 +511,16 @@ pub(crate) mod tests {
         replica.with_machine(|machine| machine.digest())
     }
 
-    /// The process ends without a trace at two points: while a snapshot comes in, and when all of
-    /// it is there but not yet live.
+    /// Simulates a crash at two points: while a snapshot is being received, and when it is complete
+    /// but not yet live.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_crash_before_the_installation_leaves_the_old_state_and_an_empty_slot() {
-        let source_folder = tempfile::tempdir().unwrap();
-        let mut source = open(source_folder.path());
+        let source_directory = tempfile::tempdir().unwrap();
+        let mut source = open(source_directory.path());
         let other = filled(&mut source).await;
         for complete in [false, true] {
-            let folder = tempfile::tempdir().unwrap();
-            let storage = open(folder.path());
+            let directory = tempfile::tempdir().unwrap();
+            let storage = open(directory.path());
             let replica = Arc::new(load(&storage).unwrap());
             let before = digest(&replica);
             let received = transfer(Arc::clone(&other), &replica).await;
@@ -523,9 +533,9 @@ pub(crate) mod tests {
             assert_eq!(storage.state.is_clear(SHARD, Slot::B).unwrap(), !complete);
             drop((replica, storage));
 
-            // `forget` has kept its database open: what is on the disk counts.
+            // `forget` keeps the database open, so check a copy of what is on disk.
             let copy = tempfile::tempdir().unwrap();
-            testkit::crash_copy(folder.path(), copy.path());
+            testkit::crash_copy(directory.path(), copy.path());
             let storage = open(copy.path());
             let replica = load(&storage).unwrap();
             assert_eq!(digest(&replica), before);
@@ -533,14 +543,14 @@ pub(crate) mod tests {
         }
     }
 
-    /// A full disk fails the installation, and then makes it durable after all.
+    /// A full disk fails the installation, which later becomes durable anyway.
     #[tokio::test(flavor = "multi_thread")]
     async fn after_a_failed_write_no_snapshot_comes_into_either_slot() {
-        let source_folder = tempfile::tempdir().unwrap();
-        let mut source = open(source_folder.path());
+        let source_directory = tempfile::tempdir().unwrap();
+        let mut source = open(source_directory.path());
         let other = filled(&mut source).await;
-        let folder = tempfile::tempdir().unwrap();
-        let storage = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
         let replica = Arc::new(load(&storage).unwrap());
         let received = transfer(Arc::clone(&other), &replica).await;
         let state = received.state.clone();
@@ -564,14 +574,14 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_installed_snapshot_is_the_state_after_a_restart_and_the_old_one_is_gone() {
-        let source_folder = tempfile::tempdir().unwrap();
-        let mut source = open(source_folder.path());
+        let source_directory = tempfile::tempdir().unwrap();
+        let mut source = open(source_directory.path());
         let other = filled(&mut source).await;
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         {
-            let storage = open(folder.path());
+            let storage = open(directory.path());
             let replica = Arc::new(load(&storage).unwrap());
-            // There and back, so that each slot was live once.
+            // Install twice, so that each slot is live once.
             for live in [Slot::B, Slot::A] {
                 let received = transfer(Arc::clone(&other), &replica).await;
                 replica.install(received).unwrap();
@@ -581,7 +591,7 @@ pub(crate) mod tests {
             }
             replica.reclaim();
         }
-        let mut storage = open(folder.path());
+        let mut storage = open(directory.path());
         let replica = load(&storage).unwrap();
         replica.align_log().await.unwrap();
         assert_eq!(digest(&replica), digest(&other));
@@ -591,12 +601,12 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn what_waits_for_the_log_to_be_durable_is_saved_with_the_next_save() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut storage = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut storage = open(directory.path());
         let replica = load(&storage).unwrap();
         append(&mut storage.log, blank(0)).await;
         replica.apply(blank(0));
-        // Applied, as others have it, before it is in the own log.
+        // Committed by a quorum and applied before it is in the local log.
         replica.apply(blank(1));
         replica.save();
         assert_eq!(storage.state.applied(SHARD).unwrap(), None);

@@ -1,7 +1,7 @@
 //! The two databases of a node.
 //!
-//! **`log`**: the Raft logs, votes and purge marks of all shards. Every write is synced. Only the
-//! log writer's thread writes. Keys are 11 bytes: `shard u16 BE | kind u8 | index u64 BE`.
+//! **`log`** holds the Raft logs, votes and purge marks of all shards. Every write is synced. Only
+//! the log writer thread writes. Keys are 11 bytes: `shard u16 BE | kind u8 | index u64 BE`.
 //!
 //! | shard | kind | index | value (`proto/raft.proto`) |
 //! |---|---|---|---|
@@ -10,17 +10,17 @@
 //! | n | 3 | index | `Entry` |
 //! | 65535 | 0 | 0 | `Identity`: format, cluster, node, number of shards, history |
 //!
-//! **`state`**: the state tables of all shards, without a write-ahead log. One write carries the
-//! changed keys of one shard together with how far it has applied. All is in one column family, so
-//! a table flush makes a prefix of the writes durable: a crash finds a consistent older state, and
-//! the log replays the rest. Keys are `shard u16 BE | kind u8 | …`:
+//! **`state`** holds the state tables of all shards, without a write-ahead log. Each write contains
+//! the changed keys of one shard and its applied index. There is a single column family, so a flush
+//! makes a prefix of the writes durable: after a crash the state is older but consistent, and the
+//! rest is replayed from the log. Keys are `shard u16 BE | kind u8 | …`:
 //!
 //! | kind | rest | value |
 //! |---|---|---|
-//! | 0 | | `AppliedState`: applied entry, membership, which slot is live |
-//! | 1, 2 | the machine's key | the machine's value; slot A, slot B |
+//! | 0 | | `AppliedState`: applied entry, membership, live slot |
+//! | 1, 2 | the state machine's key | the state machine's value in slot A or slot B |
 //!
-//! A snapshot is received into the slot that is not live; one write of `AppliedState` installs it.
+//! A snapshot is received into the inactive slot; a single write of `AppliedState` installs it.
 
 #[cfg(test)]
 use std::fs;
@@ -40,43 +40,46 @@ mod state;
 pub(crate) use log::LogBatch;
 pub use log::LogDb;
 pub use state::StateDb;
-pub(crate) use state::{Changes, Live, Moment};
+pub(crate) use state::{Changes, Live, StateView};
 
-/// Shards are numbered below this; the rest of the key space is the node's own.
+/// The maximum number of shards; the rest of the key space is reserved for the node.
 pub const SHARDS_MAX: u16 = 1024;
 
 /// A key and its value.
 type Item = (Box<[u8]>, Box<[u8]>);
 
-/// Of a table file that is being written, the disk gets so much at a time: what the log syncs
-/// meanwhile does not wait for a whole file.
+/// Table files are synced in increments of this size, so that a log fsync does not wait for a whole
+/// file.
 const SYNCED_BYTES: u64 = 1 << 20;
 
-/// Memory that the databases may use, and the size of their files.
+/// Memory limits and file sizes of the databases.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     /// Cache of table blocks, shared by both databases.
     pub block_cache_bytes: u64,
-    /// Each database fills write buffers of this size; a few are full and wait for their flush.
+    /// Size of each write buffer; a few full ones may be waiting to be flushed.
     pub write_buffer_bytes: usize,
-    /// The newest entries of all shards' logs, in memory.
+    /// Memory for the newest log entries of all shards.
     pub log_tail_bytes: usize,
-    /// Tables that are merged are cut into files of this size.
+    /// Target size of the files that compaction writes.
     pub table_file_bytes: u64,
-    /// Flushed files of the log before they are merged.
+    /// Number of level-0 files of the log database that triggers a compaction.
     pub log_files_before_merge: i32,
 }
 
-/// Files of the first level that is merged, before some go to the next one.
+/// Size of level 1 in files, beyond which files are compacted into the next level.
 const FILES_OF_A_LEVEL: u64 = 4;
 
 impl Budget {
-    /// Write buffers of 16 MiB: large enough that flushes are rare, small enough that both
-    /// databases together take less than 130 MiB, and that the replay of the write-ahead log at a
-    /// start takes less than a second. Tails of 16 MiB: a follower that lags no further, a second
-    /// or two at full load, is served from memory. Files of 64 MiB: RocksDB's default.
-    /// 16 files of the log: when they are merged, most of what they hold was purged, so that little is
-    /// copied. More would delay that, and a read has to look into each file.
+    /// Returns the default budget with the given block cache size.
+    ///
+    /// - Write buffers of 16 MiB: flushes are rare, both databases together use less than 130 MiB,
+    ///   and replaying the write-ahead log at startup takes less than a second.
+    /// - Log tails of 16 MiB: a follower that lags by less, a second or two at full load, is served
+    ///   from memory.
+    /// - Files of 64 MiB: RocksDB's default.
+    /// - 16 level-0 log files: most of their entries are purged by the time they are compacted, so
+    ///   little is copied. More would delay compaction, and a read must check each file.
     #[must_use]
     pub fn new(block_cache_bytes: u64) -> Self {
         Self {
@@ -89,21 +92,21 @@ impl Budget {
     }
 }
 
-/// Whose data it is.
+/// The node and cluster that a data directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// Name of the cluster, from the setting `cluster.name`.
     pub cluster: String,
-    /// Number of the node, from the setting `node.id`.
+    /// Id of the node, from the setting `node.id`.
     pub node: NodeId,
     /// Number of shards, from the setting `cluster.shards`.
     pub shards: u16,
 }
 
-/// Opens both databases of a node, making them at the first start.
+/// Opens both databases of a node, creating them on first start.
 ///
 /// # Errors
-/// See [`StoreError`]; in particular a corrupt log is refused, while a torn end is cut.
+/// See [`StoreError`]. A corrupt log is rejected, whereas a torn final write is truncated.
 pub fn open(
     data_dir: &Path,
     budget: Budget,
@@ -136,7 +139,7 @@ fn options(budget: Budget, cache: &Cache) -> Options {
     options
 }
 
-fn make_folder(path: &Path) -> Result<(), StoreError> {
+fn create_directory(path: &Path) -> Result<(), StoreError> {
     directory_sync::create_durably(path).map_err(|source| StoreError::Directory {
         path: path.to_owned(),
         source,
@@ -153,12 +156,12 @@ fn open_error(path: &Path, source: rocksdb::Error) -> StoreError {
     }
 }
 
-/// Copies the files of an open database as a kill at this moment would leave them.
+/// Copies the files of an open database as killing the process now would leave them.
 #[cfg(test)]
 fn copy_files(db: &DB, from: &Path, to: &Path) {
     db.disable_file_deletions().unwrap();
     fs::create_dir_all(to).unwrap();
-    // First what names the others: all that it names is there by then, and stays.
+    // Copy the manifest first: every file that it lists exists by then, and is not deleted.
     for names_others in [true, false] {
         for item in fs::read_dir(from).unwrap() {
             let name = item.unwrap().file_name();
@@ -167,7 +170,7 @@ fn copy_files(db: &DB, from: &Path, to: &Path) {
                 continue;
             }
             if let Err(error) = fs::copy(from.join(&name), to.join(&name)) {
-                // It was on its way out already.
+                // The file was already being deleted.
                 assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
             }
         }
@@ -175,14 +178,14 @@ fn copy_files(db: &DB, from: &Path, to: &Path) {
     db.enable_file_deletions().unwrap();
 }
 
-/// How a database copes with what is written to it.
+/// Compaction backlog and write stall state of a database.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WritePressure {
-    /// Estimate of what it has to rewrite.
+    /// Estimated bytes that compaction must rewrite.
     pub(crate) pending_compaction_bytes: u64,
     /// Writes are slowed down.
     pub(crate) is_delayed: bool,
-    /// Nothing can be written.
+    /// Writes are stopped entirely.
     pub(crate) is_stopped: bool,
 }
 

@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Syncs the directory that contains `path`, so that a creation or rename of `path` survives a power
-/// failure. Blocks for one fsync.
+/// Syncs the directory that contains `path`, so that a creation or rename of `path` survives a
+/// power failure. Blocks for one fsync.
 ///
 /// Does nothing where a directory cannot be synced at all: on a file system without that operation,
 /// and in a directory that the user may write but not read.
@@ -30,8 +30,8 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Creates a directory and its missing ancestors, durably. Blocks for one fsync per level.
 ///
-/// The name is synced even if the directory exists: the process that created it may have been killed
-/// before its own sync.
+/// The name is synced even if the directory exists: the process that created it may have been
+/// killed before its own sync.
 ///
 /// # Errors
 /// A directory cannot be created or synced.

@@ -1,9 +1,9 @@
-//! A log entry and Raft's small records as bytes: the same on the wire and on disk
+//! Encoding of log entries and Raft metadata, identical on the wire and on disk
 //! (`proto/raft.proto`).
 //!
-//! A batch is encoded once, by its proposer. Its bytes then travel untouched: to the leader, into
-//! an entry with those of other proposers, into the leader's log, to each follower, into their
-//! logs.
+//! A batch is encoded once, by its proposer. Its bytes are then passed on unchanged: to the leader,
+//! into an entry with the batches of other proposers, into the leader's log, and to the log of each
+//! follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,11 +12,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use codec::Timestamp;
 use openraft::EntryPayload;
+use openraft::errors::MembershipError;
 use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use crate::model::batch::{Batch, ProposerId, weight};
-use crate::model::encoding::{decode_batch, encode_batch};
+use crate::model::encoding::{EncodingError, decode_batch, encode_batch};
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::storage::history::{EntryId, Lineage, Marks};
 use crate::storage::type_config::{
@@ -26,37 +27,37 @@ use crate::storage::type_config::{
 /// The format of entries, messages and records that this version writes. Older ones stay readable.
 pub const FORMAT: u32 = 1;
 
-/// Bytes that are no entry or record of a format that this version knows.
+/// An entry or record cannot be decoded by this version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// Not protobuf, or cut.
-    #[error("not decodable: {0}")]
+    /// The bytes are not valid protobuf, or are truncated.
+    #[error("invalid protobuf: {0}")]
     Protobuf(#[from] prost::DecodeError),
     /// Written by a newer version.
-    #[error("format {found}, this version knows up to {FORMAT}")]
+    #[error("unsupported format {found} (this version supports 1 to {FORMAT})")]
     Format {
         /// Format of the entry that was found.
         found: u32,
     },
-    /// A field that must be there is not.
+    /// A required field is missing.
     #[error("field `{0}` is missing")]
     Missing(&'static str),
-    /// The batch inside is not decodable.
-    #[error("batch: {0}")]
-    Batch(String),
-    /// Voters without addresses, or no voters.
-    #[error("membership: {0}")]
-    Membership(String),
-    /// Entries are missing: what follows them must not be written without them.
-    #[error("entry {found} where {expected} is due")]
+    /// A batch in the entry cannot be decoded.
+    #[error("invalid batch: {0}")]
+    Batch(EncodingError),
+    /// The membership has no voters, or a voter has no address.
+    #[error("invalid membership: {0}")]
+    Membership(MembershipError<u64>),
+    /// Entries are missing, so the entries after them must not be written.
+    #[error("expected entry {expected}, found entry {found}")]
     Gap {
-        /// The index that comes next.
+        /// The index that should come next.
         expected: u64,
         /// The index that was found instead.
         found: u64,
     },
-    /// There are two slots.
-    #[error("slot {0}, there are 0 and 1")]
+    /// The slot number is neither 0 nor 1.
+    #[error("invalid slot {0}: expected 0 or 1")]
     Slot(u32),
 }
 
@@ -78,14 +79,14 @@ impl EncodedBatch {
     /// Decodes a batch; its commands are slices of `bytes`.
     ///
     /// # Errors
-    /// [`EntryError::Batch`] when the bytes are no batch.
+    /// [`EntryError::Batch`] if the bytes are not a valid batch.
     pub fn decode(bytes: Bytes) -> Result<Self, EntryError> {
-        let batch =
-            decode_batch(bytes.clone()).map_err(|error| EntryError::Batch(error.to_string()))?;
+        let batch = decode_batch(bytes.clone()).map_err(EntryError::Batch)?;
         Ok(Self { batch, bytes })
     }
 
-    /// Whether it belongs to a numbered stream, which its sender's own replica answers.
+    /// Returns whether the batch belongs to a numbered stream, whose sender gets the responses from
+    /// its local replica.
     #[must_use]
     pub fn is_numbered(&self) -> bool {
         match self.batch.proposer {
@@ -94,20 +95,21 @@ impl EncodedBatch {
         }
     }
 
-    /// How large this batch is for adaptive batching ([`weight`](crate::model::batch::weight)).
+    /// Returns the size of this batch for adaptive batching
+    /// ([`weight`](crate::model::batch::weight)).
     pub(crate) fn weight(&self) -> usize {
         weight(self.batch.commands.len(), self.bytes.len())
     }
 
-    /// Bytes in an entry.
+    /// Returns the encoded size in bytes.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         self.bytes.len()
     }
 }
 
-/// What one entry carries: batches of one proposer or of several, and the leader's time. Clones
-/// share it.
+/// The payload of an entry: batches from one or more proposers, and the leader time. Clones share
+/// the batches.
 #[derive(Clone)]
 pub struct Proposal(Arc<Batches>);
 
@@ -117,7 +119,7 @@ struct Batches {
 }
 
 impl Proposal {
-    /// All batches take effect at `leader_time`, in this order.
+    /// Creates a proposal whose batches all take effect at `leader_time`, in the given order.
     #[must_use]
     pub fn new(leader_time: Timestamp, mut batches: Vec<EncodedBatch>) -> Self {
         for encoded in &mut batches {
@@ -129,18 +131,18 @@ impl Proposal {
         }))
     }
 
-    /// The batches, each with the entry's leader time.
+    /// Returns the batches, each with the entry's leader time.
     pub fn batches(&self) -> impl ExactSizeIterator<Item = &Batch> {
         self.0.batches.iter().map(|encoded| &encoded.batch)
     }
 
-    /// Bytes of all batches.
+    /// Returns the encoded size of all batches.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         self.0.batches.iter().map(EncodedBatch::len_bytes).sum()
     }
 
-    /// A hash of its content, the same on every replica.
+    /// Returns a hash of the content, identical on every replica.
     pub(crate) fn hash(&self) -> u64 {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
         hash.update(&self.0.leader_time.as_millis().to_le_bytes());
@@ -178,7 +180,7 @@ impl fmt::Debug for Proposal {
 }
 
 impl fmt::Display for Proposal {
-    /// Names the batches without their content: message payloads never reach a log line.
+    /// Describes the batches without their content: message payloads are never logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for batch in self.batches() {
             let Batch {
@@ -207,13 +209,13 @@ impl PartialEq for Proposal {
 
 impl Eq for Proposal {}
 
-/// An entry's bytes as stored.
+/// Encodes an entry for storage.
 #[must_use]
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     entry_to_wire(entry).encode_to_vec()
 }
 
-/// An entry's bytes as stored, with the highest index that is known to be committed.
+/// Encodes an entry for storage, with the highest index that is known to be committed.
 pub(crate) fn encode_entry_with_committed(entry: &Entry, committed: Option<u64>) -> Vec<u8> {
     wire::Entry {
         committed,
@@ -222,10 +224,10 @@ pub(crate) fn encode_entry_with_committed(entry: &Entry, committed: Option<u64>)
     .encode_to_vec()
 }
 
-/// The entry in stored bytes; a batch in it is a slice of them.
+/// Decodes a stored entry; its batches are slices of `bytes`.
 ///
 /// # Errors
-/// What is broken, or a format that only newer versions know.
+/// The entry is malformed, or has the format of a newer version.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, EntryError> {
     entry_from_wire(wire::Entry::decode(bytes)?)
 }
@@ -261,9 +263,10 @@ pub(crate) fn entry_from_wire(entry: wire::Entry) -> Result<Entry, EntryError> {
     Ok(Entry { log_id, payload })
 }
 
-/// About how much memory an entry holds: its bytes, and on the leader the commands a second time.
+/// Estimates the memory that an entry uses: its bytes and, on the leader, a second copy of the
+/// commands.
 pub(crate) fn entry_memory_bytes(entry: &Entry) -> usize {
-    // The entry itself, its place in the tail, and the proposal's own allocation.
+    // The entry itself, its slot in the tail, and the proposal's own allocation.
     const FIXED: usize = 256;
     let payload = match &entry.payload {
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -354,19 +357,19 @@ pub(crate) fn membership_from_wire(membership: wire::Membership) -> Result<Membe
     if voters.is_empty() && members.is_empty() {
         return Ok(Membership::default());
     }
-    Membership::new(voters, members).map_err(|error| EntryError::Membership(error.to_string()))
+    Membership::new(voters, members).map_err(EntryError::Membership)
 }
 
-/// What goes with the state tables of a shard.
+/// Metadata stored with the state tables of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedState {
     /// The last entry whose effects are in the tables.
     pub applied: LogId,
     /// The membership at that entry.
     pub membership: StoredMembership,
-    /// Where the tables are.
+    /// The slot that holds the live tables.
     pub slot: Slot,
-    /// The last entry of the snapshot that was installed last, if one ever was.
+    /// The last entry of the most recently installed snapshot, if any.
     pub installed: Option<LogId>,
     /// The first entry of each of the most recent leaders; earlier releases record none.
     pub leaders: Vec<EntryId>,
@@ -375,7 +378,7 @@ pub struct AppliedState {
 }
 
 impl AppliedState {
-    /// The leaders of the entries up to `applied`.
+    /// Returns the lineage of the entries up to `applied`.
     pub(crate) fn lineage(&self) -> Lineage {
         Lineage::new(
             self.leaders.clone(),
@@ -385,18 +388,18 @@ impl AppliedState {
     }
 }
 
-/// One of the two places for a shard's tables: one is live, a snapshot is received into the other.
+/// One of two key ranges for a shard's tables: one is live, and the other receives snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Slot {
-    /// The first one, live until a snapshot is installed.
+    /// The first slot, live until a snapshot is installed.
     #[default]
     A,
-    /// The second place, into which the first snapshot is received.
+    /// The second slot, which receives the first snapshot.
     B,
 }
 
 impl Slot {
-    /// The slot beside this one: while one is live, the other receives a snapshot.
+    /// Returns the other slot of the pair.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
@@ -406,7 +409,7 @@ impl Slot {
     }
 }
 
-/// The record that goes with the state tables of a shard.
+/// Encodes the metadata that is stored with the state tables of a shard.
 #[must_use]
 pub fn encode_applied(state: &AppliedState) -> Vec<u8> {
     let record = wire::AppliedState {
@@ -425,10 +428,10 @@ pub fn encode_applied(state: &AppliedState) -> Vec<u8> {
     record.encode_to_vec()
 }
 
-/// How far state tables have come, the membership at that entry, and where they are.
+/// Decodes the metadata that is stored with the state tables of a shard.
 ///
 /// # Errors
-/// As [`decode_entry`].
+/// See [`decode_entry`].
 pub fn decode_applied(bytes: &[u8]) -> Result<AppliedState, EntryError> {
     let record = wire::AppliedState::decode(bytes)?;
     check_format(record.format)?;
@@ -532,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_entry_is_an_error() {
+    fn a_truncated_entry_is_an_error() {
         let entry = Entry {
             log_id: log_id(9),
             payload: EntryPayload::Blank,

@@ -1,48 +1,56 @@
-//! What can go wrong with a node's storage and shards. Each variant is a decision that someone must
-//! take.
+//! Errors of a node's storage and shards. Each variant calls for a different action by the operator
+//! or the caller.
 
 use std::io;
 use std::path::PathBuf;
 
 use crate::model::ids::{NodeId, ShardId};
+use crate::storage::config_error::ConfigError;
 use crate::storage::entry::EntryError;
 
-/// Why the shards of this node do not start, or stopped.
+/// The reason why the shards of this node failed to start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The configuration makes no sense.
-    #[error("configuration: {0}")]
-    Configuration(String),
-    /// The data folder cannot be made or read.
-    #[error("cannot use {path}: {source}; the folder and its parent must be writable by this user")]
+    /// The configuration is invalid.
+    #[error("invalid configuration: {0}")]
+    Configuration(#[from] ConfigError),
+    /// A blocking storage task panicked or was canceled.
+    #[error("storage task failed: {0}")]
+    Task(#[from] tokio::task::JoinError),
+    /// The data directory cannot be created or read.
+    #[error(
+        "cannot access {path}: {source}; the directory and its parent must be writable by the user \
+         that runs holdfast"
+    )]
     Directory {
-        /// The folder or file.
+        /// The directory or file that cannot be accessed.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// RocksDB's own lock is held.
+    /// Another process holds RocksDB's lock.
     #[error(
-        "{path} is in use by another process: stop that one, or give this node another data_dir"
+        "{path} is in use by another process: stop that process, or set a different node.data_dir"
     )]
     InUse {
-        /// Folder of the database that is in use.
+        /// Directory of the database that is in use.
         path: PathBuf,
     },
-    /// RocksDB does not open.
-    #[error("cannot open {path}: {source}")]
+    /// RocksDB failed to open a database.
+    #[error("cannot open database {path}: {source}")]
     Open {
-        /// Folder of the database that does not open.
+        /// Directory of the database that cannot be opened.
         path: PathBuf,
         /// Error that RocksDB reported.
         source: rocksdb::Error,
     },
-    /// The folder was made by another node or cluster.
+    /// The directory was created by another node or cluster.
     #[error(
-        "{path} belongs to {found}, not to {expected}: check node.id, cluster.name and data_dir"
+        "{path} belongs to {found}, not to {expected}: check node.id, cluster.name and \
+         node.data_dir"
     )]
     Foreign {
-        /// Folder of the database that belongs to another node.
+        /// Directory of the database that belongs to another node.
         path: PathBuf,
         /// Node and cluster that the database belongs to.
         found: String,
@@ -51,115 +59,125 @@ pub enum StoreError {
     },
     /// `cluster.shards` was changed after the first start.
     #[error(
-        "cluster.shards is {configured}, but {path} was made with {stored}: it is fixed at the first start"
+        "cluster.shards is {configured}, but {path} was created with {stored}: the number of \
+         shards cannot change after the first start; set cluster.shards = {stored}"
     )]
     ShardCount {
-        /// Folder of the database that was made with another number of shards.
+        /// Directory of the database that was created with a different number of shards.
         path: PathBuf,
-        /// What the configuration says.
+        /// The number of shards in the configuration.
         configured: u16,
-        /// What the first start said.
+        /// The number of shards recorded at the first start.
         stored: u32,
     },
-    /// The write-ahead log lacks writes that were once on disk: acknowledged entries are gone.
+    /// The write-ahead log has lost writes that were synced, and possibly acknowledged.
     #[error(
-        "the Raft log is corrupt {damage}: acknowledged entries may be \
-         lost, so node {node} must not vote with it. Keep {path} as it is. If the node has peers, set that aside and \
-         start it with an empty data folder: it gets its data from them"
+        "the Raft log is corrupt {damage}: acknowledged entries may be lost, so node {node} must \
+         not vote with this log. Do not modify or delete {path}. If the node has peers, move its \
+         data directory aside and start it with an empty one to resync from them"
     )]
     CorruptLog {
-        /// Folder of the database with the corrupt log.
+        /// Directory of the database with the corrupt log.
         path: PathBuf,
         /// The evidence of the loss.
         damage: LogDamage,
         /// This node, which must not vote with the corrupt log.
         node: NodeId,
     },
-    /// A record cannot be read back.
+    /// A stored record cannot be decoded.
     #[error(
-        "{path}: {what} of shard {shard}: {source}. Check the disk, and keep the folder. If the node has peers, it can \
-         start with an empty one and get its data from them"
+        "{path}: cannot decode {what} of shard {shard}: {source}. Check the disk, and do not \
+         delete the data directory. If the node has peers, move the directory aside and start the \
+         node with an empty one to resync from them"
     )]
     Record {
-        /// Folder of the database that holds the record.
+        /// Directory of the database that holds the record.
         path: PathBuf,
         /// Kind of record, for example "vote" or "log entry".
         what: String,
         /// Shard that the record belongs to.
         shard: ShardId,
-        /// What is wrong with it.
+        /// Why the record cannot be decoded.
         source: EntryError,
     },
-    /// The log has a hole, or is shorter than what was applied from it.
+    /// The log has a gap, or ends before the last applied entry.
     #[error(
-        "{path}: shard {shard} lacks log entry {index}, which this node once had: it must not vote with this log. \
-         Put back its whole data folder; if the node has peers, it can also start with an empty one and get its data from \
-         them"
+        "{path}: log entry {index} of shard {shard} was stored on this node but is missing, so the \
+         node must not vote with this log. If files were moved or deleted, put the complete, \
+         current data directory back. Otherwise, if the node has peers, move the directory aside \
+         and start the node with an empty one to resync from them"
     )]
     LostEntry {
-        /// Folder of the database that lacks the entry.
+        /// Directory of the database in which the inconsistency was found.
         path: PathBuf,
         /// Shard whose log lacks the entry.
         shard: ShardId,
         /// The first missing entry.
         index: u64,
     },
-    /// The log was cut off behind a state that is no longer there.
+    /// The log was compacted, but the state that replaced the purged entries is missing.
     #[error(
-        "{path}: the state of shard {shard} is gone or too old: its log begins after entry {purged}, and what is \
-         before that can come only from other nodes. Put back its whole data folder; if the node has peers, it can also start \
-         with an empty one and get its data from them"
+        "{path}: the state of shard {shard} is missing or too old, and cannot be rebuilt because \
+         the log is compacted up to entry {purged}. If files were moved or deleted, put the \
+         complete, current data directory back. Otherwise, if the node has peers, move the \
+         directory aside and start the node with an empty one to resync from them"
     )]
     LostState {
-        /// Folder of the database that lacks the state.
+        /// Directory of the database that lacks the state.
         path: PathBuf,
         /// Shard whose state is lost.
         shard: ShardId,
-        /// The last entry that was cut off.
+        /// The last purged entry.
         purged: u64,
     },
-    /// RocksDB could not read; the shard stops on this node.
-    #[error("cannot read {path}: {source}; shard {shard} stops on this node")]
+    /// A RocksDB read failed; the shard stops on this node.
+    #[error(
+        "cannot read {path}: {source}; shard {shard} is unavailable on this node. Check the disk \
+         (kernel log, SMART)"
+    )]
     Read {
-        /// Folder of the database that could not be read.
+        /// Directory of the database that could not be read.
         path: PathBuf,
         /// Shard that stops on this node.
         shard: ShardId,
         /// Error that RocksDB reported.
         source: rocksdb::Error,
     },
-    /// The state tables are not what this version wrote.
-    #[error("{path}: state of shard {shard}: {reason}")]
+    /// The state tables cannot be decoded, or are inconsistent.
+    #[error("{path}: invalid state in shard {shard}: {reason}")]
     State {
-        /// Folder of the state database.
+        /// Directory of the state database.
         path: PathBuf,
         /// Shard that the state belongs to.
         shard: ShardId,
-        /// What is wrong with the state.
+        /// Description of the invalid state.
         reason: String,
     },
-    /// A write or fsync failed. Nothing is acknowledged any more: the node leaves the quorum.
+    /// A write or fsync failed. The node stops acknowledging and leaves the quorum.
     #[error(
-        "cannot write {path}: {reason}; nothing is acknowledged any more. Replace the disk, see docs/operations/replace-a-disk.md"
+        "cannot write {path}: {reason}; this node has stopped acknowledging writes. Check free \
+         space and the disk (kernel log, SMART) before restarting; to replace the disk, see \
+         docs/operations/replace-a-disk.md"
     )]
     Write {
-        /// Folder of the database that could not be written.
+        /// Directory of the database that could not be written.
         path: PathBuf,
-        /// What the system or RocksDB said, at the first failure.
+        /// The error of the first failed write, from the operating system or RocksDB.
         reason: String,
     },
-    /// A Raft group does not start or has stopped.
+    /// A Raft group failed to start, or has stopped.
     #[error("shard {shard} stopped on this node: {reason}")]
     Raft {
-        /// Shard whose Raft group does not run.
+        /// Shard whose Raft group is not running.
         shard: ShardId,
-        /// Why the Raft group does not run.
+        /// Why the Raft group is not running.
         reason: String,
     },
 }
 
 impl StoreError {
-    /// Whether it is about what is in the data folder: the same folder fails again.
+    /// Returns whether the cause is the content of the data directory, so that a restart with the
+    /// same directory fails again.
     #[must_use]
     pub fn concerns_data_dir(&self) -> bool {
         match self {
@@ -174,6 +192,7 @@ impl StoreError {
                 source.kind() == rocksdb::ErrorKind::Corruption
             }
             Self::Configuration(_)
+            | Self::Task(_)
             | Self::Directory { .. }
             | Self::InUse { .. }
             | Self::Write { .. }
@@ -217,17 +236,17 @@ impl From<StoreError> for io::Error {
     }
 }
 
-/// Why a batch was not written, or not known to be.
+/// The reason why a batch was not written, or why its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// This node cannot take it now; nothing was appended. Send it to the leader, or retry here
-    /// when there is none yet.
+    /// This node cannot accept the batch now; nothing was appended. Send it to the leader, or retry
+    /// here if there is none yet.
     #[error("not the leader")]
     NotLeader {
-        /// Who is, if this node knows. May be this node itself, when it waits for its quorum.
+        /// The leader, if known. This may be the local node while it waits for a quorum.
         leader: Option<NodeId>,
     },
-    /// It may have been committed or may still be: resend the same batch.
+    /// The batch may have been committed, or may still be: resend the same batch.
     #[error("outcome unknown")]
     Unknown,
     /// This node's replica has stopped.

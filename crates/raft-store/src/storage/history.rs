@@ -1,8 +1,9 @@
-//! Histories: what distinguishes two clusters of the same name, and two pasts of one cluster.
+//! Cluster histories, which distinguish two clusters of the same name, and two diverged copies of
+//! one cluster.
 //!
-//! A cluster gets a random id at its bootstrap, and a new one when it is restored or recovered. A
+//! A cluster gets a random id at bootstrap, and a new one when it is restored or recovered. A
 //! cluster of an earlier release gets one when its upgrade is finalized. Data directories with the
-//! same id can still diverge, if a majority was reverted to an older state: [`Lineage`] detects
+//! same id can still diverge if a majority was reverted to an older state; [`Lineage`] detects
 //! that.
 
 mod lineage;
@@ -82,7 +83,7 @@ impl DirectoryId {
 pub enum Origin {
     /// It started from empty directories.
     Bootstrap,
-    /// It is older than cluster ids, and its upgrade was finalized.
+    /// It predates cluster ids, and its upgrade was finalized.
     Upgrade,
     /// It was created by `holdfast backup restore`.
     Restore,
@@ -90,14 +91,14 @@ pub enum Origin {
     Recovery,
 }
 
-/// One cluster, from its bootstrap, restore or recovery on.
+/// The identity of a cluster since its bootstrap, restore or recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     /// The id that every peer call carries.
     pub id: ClusterId,
-    /// How it got that id.
+    /// How the cluster got its id.
     pub origin: Origin,
-    /// When, in seconds of the Unix epoch.
+    /// Creation time, in seconds since the Unix epoch.
     pub created_unix_s: u64,
     /// The id of the cluster that was restored or recovered, if that had one.
     pub parent: Option<ClusterId>,
@@ -107,7 +108,7 @@ pub struct History {
 }
 
 impl History {
-    /// A history with a new random id that starts now.
+    /// Creates a history with a new random id, starting now.
     #[must_use]
     pub fn new(origin: Origin) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -120,15 +121,15 @@ impl History {
         }
     }
 
-    /// The history that shard 0 has committed, if any.
+    /// Returns the history that shard 0 has committed, if any.
     #[must_use]
     pub fn committed(machine: &Machine) -> Option<Self> {
         let setting = machine.settings().get(&Utf8::try_from(SETTING).ok()?)?;
         Self::from_wire(wire::History::decode(setting.value.clone()).ok()?).ok()
     }
 
-    /// The command that commits this history in shard 0. It is refused if another one is committed
-    /// after the state of `machine`.
+    /// Returns the command that commits this history in shard 0. The command is rejected if another
+    /// history is committed after the state of `machine`.
     #[must_use]
     pub fn commit(&self, machine: &Machine) -> Command {
         let changes = Utf8::try_from(SETTING).map(|name| SettingChange {
@@ -142,7 +143,7 @@ impl History {
         Command::SetSettings(changes.into_iter().collect())
     }
 
-    /// Whether the directory of a node, which has no cluster id yet, is part of this history.
+    /// Returns whether a node's directory, which has no cluster id yet, is part of this history.
     pub(crate) fn includes(&self, node: NodeId, directory: DirectoryId) -> bool {
         let recorded = self.directories.get(&node);
         recorded.is_some_and(|recorded| recorded.matches(directory))
@@ -192,7 +193,7 @@ impl History {
 /// What is known about the history that a data directory belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Provenance {
-    /// Nothing: its node runs a release without cluster ids.
+    /// The node runs a release without cluster ids.
     #[default]
     Unknown,
     /// Its cluster had no id when the directory was last updated.
@@ -202,7 +203,7 @@ pub enum Provenance {
 }
 
 impl Provenance {
-    /// The history, if it has an id.
+    /// Returns the history, if it has an id.
     #[must_use]
     pub fn history(&self) -> Option<&History> {
         match self {
@@ -211,9 +212,9 @@ impl Provenance {
         }
     }
 
-    /// Whether the directory of `node` and that of another node can be of one history.
+    /// Returns whether the directories of `node` and `other_node` can belong to the same history.
     #[must_use]
-    pub fn is_compatible(&self, node: NodeId, (other_node, other): (NodeId, &Self)) -> bool {
+    pub fn is_compatible(&self, node: NodeId, other_node: NodeId, other: &Self) -> bool {
         match (self, other) {
             (Self::Known(own), Self::Known(other)) => own.id == other.id,
             (Self::Known(own), Self::Pending(directory)) => own.includes(other_node, *directory),
@@ -245,8 +246,8 @@ mod tests {
     fn a_directory_without_an_id_joins_only_the_upgrade_that_recorded_it() {
         let joins = |history: History, node, other: Provenance| {
             let (own, node) = (Provenance::Known(history), NodeId(node));
-            let joins = own.is_compatible(NodeId(1), (node, &other));
-            assert_eq!(joins, other.is_compatible(node, (NodeId(1), &own)));
+            let joins = own.is_compatible(NodeId(1), node, &other);
+            assert_eq!(joins, other.is_compatible(node, NodeId(1), &own));
             joins
         };
         let pending = |directory| Provenance::Pending(DirectoryId(directory));

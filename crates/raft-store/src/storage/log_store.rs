@@ -1,13 +1,14 @@
-//! One shard's Raft log, as openraft wants it: append, truncate, purge, vote, read.
+//! The Raft log of one shard, as openraft's storage interface: append, truncate, purge, vote, read.
 //!
-//! An appended entry can be read at once, long before it is durable, because the tail of the log is
-//! kept in memory; older entries come from the database. Invariants:
-//! - the tail has no gap and ends at the last entry;
-//! - **an entry that is not yet written is in the tail**, so only written ones are ever dropped
-//!   from it;
-//! - what a reader is given at one index changes only after a truncation, and openraft never
-//!   truncates what is committed;
-//! - the log may be cut off while it is read: what is gone by then is left out.
+//! An appended entry is readable immediately, before it is durable, because the tail of the log is
+//! kept in memory; older entries are read from the database.
+//!
+//! Invariants:
+//! - The tail has no gap and ends at the last entry.
+//! - **An entry that is not yet written is in the tail**, so only written entries are evicted.
+//! - The entry at an index changes only after a truncation, and openraft never truncates committed
+//!   entries.
+//! - The log may be purged during a read; purged entries are omitted from the result.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -35,7 +36,7 @@ mod tail;
 pub(crate) use ends::Ends;
 use tail::{Plan, Tail};
 
-/// Entries of one replication message, and of one step of a replay.
+/// Maximum bytes of entries in one replication message, and in one step of a replay.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// One shard's log. Clones share it; openraft uses one for writing and others for reading.
@@ -53,10 +54,11 @@ struct ShardLog {
 }
 
 impl LogStore {
-    /// Reads a shard's vote and the ends of its log. `applied`: how far its saved state reaches.
+    /// Reads a shard's vote and the bounds of its log. `applied` is the last entry in its saved
+    /// state.
     ///
     /// # Errors
-    /// When they cannot be read or make no sense.
+    /// They cannot be read, or are invalid.
     pub fn open(
         shard: ShardId,
         db: Arc<LogDb>,
@@ -70,7 +72,7 @@ impl LogStore {
             tracing::warn!(
                 shard = shard.0,
                 index = upto.index,
-                "the log lacks entries that the saved state holds: it counts as cut off there"
+                "log entries are missing but covered by the saved state; treating them as purged"
             );
             let mut batch = LogBatch::default();
             batch.purge(shard, &upto);
@@ -100,30 +102,30 @@ impl LogStore {
         })))
     }
 
-    /// The last entry, durable or not.
+    /// Returns the last entry, durable or not.
     #[must_use]
     pub fn last_log_id(&self) -> Option<LogId> {
         self.tail().last
     }
 
-    /// The newest vote, durable or not.
+    /// Returns the newest vote, durable or not.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.tail().vote
     }
 
-    /// Index of the first entry; of the next one when there is none.
+    /// Returns the index of the first entry, or of the next entry if the log is empty.
     pub(crate) fn first_index(&self) -> u64 {
         self.tail().first
     }
 
-    /// How many entries it holds.
+    /// Returns the number of entries in the log.
     pub(crate) fn entries(&self) -> u64 {
         let tail = self.tail();
         let next = tail.last.map_or(0, |last| last.index.saturating_add(1));
         next.saturating_sub(tail.first)
     }
 
-    /// Where it begins and ends.
+    /// Returns the bounds of the log.
     pub(crate) fn ends(&self) -> Ends {
         let tail = self.tail();
         Ends {
@@ -132,7 +134,7 @@ impl LogStore {
         }
     }
 
-    /// Whether every entry up to `index` is on this node's disk.
+    /// Returns whether every entry up to `index` is on this node's disk.
     #[must_use]
     pub fn is_durable(&self, index: u64) -> bool {
         let written = self.0.progress.written();
@@ -147,7 +149,7 @@ impl LogStore {
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        // Nothing that holds it can panic half-way through a change.
+        // No holder of this lock can panic in the middle of a change.
         self.0.tail.lock()
     }
 
@@ -170,12 +172,12 @@ impl LogStore {
             .await
     }
 
-    /// How long the log is.
+    /// Returns the size of the log.
     pub(crate) fn length(&self) -> LogLength {
         self.tail().length.clone()
     }
 
-    /// The last purged entry, once its purge is on the disk.
+    /// Returns the last purged entry, once its purge is durable.
     pub(crate) fn durable_purge(&self) -> Option<LogId> {
         let written = self.0.progress.written();
         let purge = self.tail().purge;
@@ -184,7 +186,7 @@ impl LogStore {
             .map(|(upto, _)| upto)
     }
 
-    /// Frees disk space that purged entries take. Blocks for a moment.
+    /// Deletes the files that contain only purged entries. Blocks briefly.
     ///
     /// # Errors
     /// [`StoreError::Write`].
@@ -199,17 +201,17 @@ impl LogStore {
         })
     }
 
-    /// Merges purged entries away. Blocks for as long as that takes.
+    /// Compacts the purged entries. Blocks until the compaction finishes.
     pub fn reclaim(&self) {
         if let Some(upto) = self.durable_purge() {
             self.0.db.reclaim(self.0.shard, upto.index);
         }
     }
 
-    /// Whether the log holds this very entry, or ends with it.
+    /// Returns whether the log contains this exact entry, or was purged up to it.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// The log cannot be read.
     pub(crate) fn holds(&self, log_id: LogId) -> Result<bool, StoreError> {
         let (purged, end) = (self.tail().purged, log_id.index.saturating_add(1));
         let entries = self.read(log_id.index, end, usize::MAX)?;
@@ -217,10 +219,10 @@ impl LogStore {
         Ok(purged == Some(log_id) || found == Some(log_id))
     }
 
-    /// Makes the log empty, as if all up to `log_id` had been purged; durable when it returns.
+    /// Empties the log, as if it had been purged up to `log_id`. Durable on return.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// The log cannot be written.
     pub(crate) async fn restart_after(&self, log_id: LogId) -> io::Result<()> {
         let (truncation, purge) = {
             let mut tail = self.tail();
@@ -232,13 +234,14 @@ impl LogStore {
         let from = log_id.index.saturating_add(1);
         self.submit(Change::Truncate(from), truncation, IOFlushed::noop())
             .await?;
-        let (told, waiter) = TypeConfig::oneshot();
-        self.submit(Change::Purge(log_id), purge, IOFlushed::signal(told))
+        let (callback, waiter) = TypeConfig::oneshot();
+        self.submit(Change::Purge(log_id), purge, IOFlushed::signal(callback))
             .await?;
         waiter.await.map_err(io::Error::other)?
     }
 
-    /// Entries `start..end` as far as the log has them, but no more once they take `bytes_max`.
+    /// Reads the entries in `start..end` that the log contains, stopping once they reach
+    /// `bytes_max`.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, StoreError> {
         loop {
             let (plan, truncations) = {
@@ -261,7 +264,7 @@ impl LogStore {
                 let tail = self.tail();
                 (tail.first, tail.truncations)
             };
-            // Something else was at its place, or it is cut off by now.
+            // The entries were replaced or purged during the read.
             if truncations_now != truncations || start < first {
                 continue;
             }
@@ -290,7 +293,7 @@ fn begins_with(entries: &[Entry], index: u64) -> bool {
     first.is_some_and(|entry| entry.log_id.index == index)
 }
 
-/// The indices of a range, end exclusive.
+/// Returns the start and the exclusive end of a range.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -320,7 +323,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read(start, end, READ_BYTES_MAX)?;
-        // An openraft that asks for purged entries must not be given later ones instead.
+        // If openraft requests purged entries, it must not receive later ones instead.
         if !begins_with(&entries, start) {
             entries.clear();
         }
@@ -331,7 +334,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.tail().vote)
     }
 
-    /// In steps, so that the replay of a long log takes bounded memory.
+    /// Reads in steps, so that replaying a long log uses bounded memory.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -368,8 +371,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let number = self.tail().next_write();
-        let (told, waiter) = TypeConfig::oneshot();
-        self.submit(Change::Vote(*vote), number, IOFlushed::signal(told))
+        let (callback, waiter) = TypeConfig::oneshot();
+        self.submit(Change::Vote(*vote), number, IOFlushed::signal(callback))
             .await?;
         waiter.await.map_err(io::Error::other)??;
         self.tail().vote = Some(*vote);
@@ -399,7 +402,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let written = self.0.progress.written();
             let mut tail = self.tail();
             let number = tail.next_write();
-            // Recorded with each entry, so that a node knows after a crash what it must not give up.
+            // Recorded with each entry, so that after a crash the node knows which entries it must
+            // keep.
             let committed = tail.committed.map(|committed| committed.index);
             let committed = committed.max(self.0.committed_before);
             for entry in entries {

@@ -1,15 +1,14 @@
-//! One thread that writes the logs of all shards: what waits becomes one write, one fsync, then
-//! each waiter is told, in the order the writes were handed in.
+//! The thread that writes the logs of all shards. It combines all queued writes into one write and
+//! one fsync, then notifies the callers in submission order.
 //!
 //! Invariants:
-//! - Writes become durable in the order they were handed in, whatever their shard.
-//! - Nobody is told that a write is durable before the fsync that made it so has returned.
+//! - Writes become durable in submission order, regardless of shard.
+//! - No write is reported as durable before its fsync has returned.
 //! - **The first failure is final.** The kernel may have dropped the pages of a failed fsync, so a
-//!   retry that succeeds proves nothing: everything after the failure is refused with the same
-//!   reason.
+//!   successful retry proves nothing. Every later write fails with the same reason.
 //!
-//! Bounded: at most [`JOBS_MAX`] writes and [`QUEUED_BYTES_MAX`] wait; more than that waits in the
-//! callers, which are the Raft cores, and through them in the proposers.
+//! At most [`JOBS_MAX`] writes and [`QUEUED_BYTES_MAX`] bytes are queued. Beyond that, backpressure
+//! applies to the Raft cores, and through them to the proposers.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,12 +25,12 @@ use crate::storage::db::{LogBatch, LogDb};
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{LogId, TypeConfig, Vote};
 
-/// Writes that may wait, over all shards.
+/// Maximum number of queued writes, over all shards.
 const JOBS_MAX: usize = 1024;
-/// Bytes of entries that may wait, over all shards. A single larger write still passes, alone.
+/// Maximum bytes of queued entries, over all shards. A single larger write is admitted alone.
 const QUEUED_BYTES_MAX: u32 = 64 << 20;
 
-/// Hands writes to the log writer's thread. Clones share it.
+/// Submits writes to the log writer thread. Clones share the thread.
 #[derive(Clone)]
 pub struct LogWriter {
     jobs: mpsc::Sender<Job>,
@@ -39,23 +38,23 @@ pub struct LogWriter {
     status: Arc<Status>,
 }
 
-/// The thread behind a [`LogWriter`]. To be joined when everything that writes has stopped.
+/// The thread behind a [`LogWriter`]. Join it after all writers have stopped.
 pub struct LogWriterThread(JoinHandle<()>);
 
 /// One change of one shard's log.
 pub(crate) enum Change {
-    /// Entries with their bytes.
+    /// Append these encoded entries, given with their indexes.
     Append(Vec<(u64, Vec<u8>)>),
     Vote(Vote),
     /// Remove the entries from this index on.
     Truncate(u64),
     /// Remove the entries up to this one.
     Purge(LogId),
-    /// Nothing to write: end the thread once all before it is written.
+    /// Stop the thread once all earlier changes are written.
     Stop,
 }
 
-/// How far the writes of one shard have come: the number of the last one that is durable.
+/// The number of the last durable write of one shard.
 #[derive(Clone, Default)]
 pub(crate) struct Progress(Arc<AtomicU64>);
 
@@ -65,7 +64,7 @@ impl Progress {
     }
 }
 
-/// A change together with who waits for it.
+/// A change and its completion callback.
 pub(crate) struct Write {
     pub(crate) shard: ShardId,
     pub(crate) change: Change,
@@ -80,14 +79,14 @@ struct Job {
     _budget: OwnedSemaphorePermit,
 }
 
-/// For this long, the latest write tells how fast the disk is.
+/// How long the duration of the latest write remains a valid measure of disk latency.
 const LATEST_WRITE_AGE_MAX: Duration = Duration::from_secs(10);
 
 struct Status {
     /// Reason of the first failed write; every later write is refused with it.
     failed: OnceLock<String>,
     started: Instant,
-    /// When the write under way began, in milliseconds after `started`, plus one; 0: none.
+    /// Start of the write in progress, in milliseconds after `started`, plus one; 0 if idle.
     busy_since_ms: AtomicU64,
     /// When the latest write ended, and how long it took.
     latest: Mutex<Option<(Instant, Duration)>>,
@@ -106,7 +105,7 @@ impl LogWriter {
     /// Starts the thread that writes the Raft logs of all shards.
     ///
     /// # Errors
-    /// [`StoreError::Directory`] when the system gives no thread.
+    /// [`StoreError::Directory`] if the thread cannot be spawned.
     pub fn start(db: Arc<LogDb>) -> Result<(Self, LogWriterThread), StoreError> {
         let (jobs, waiting) = mpsc::channel(JOBS_MAX);
         let status = Arc::new(Status {
@@ -141,10 +140,10 @@ impl LogWriter {
         ))
     }
 
-    /// Hands a write in. Waits only while too much is waiting; never for the disk otherwise.
+    /// Queues a write. Waits only if the queue is full, not for the disk.
     ///
     /// # Errors
-    /// When an earlier write failed or the thread has ended. The write's waiter is told as well.
+    /// An earlier write failed or the thread has exited. The write's callback gets the error too.
     pub(crate) async fn submit(&self, write: Write) -> io::Result<()> {
         let bytes = match &write.change {
             Change::Append(entries) => entries.iter().map(|(_, bytes)| bytes.len()).sum(),
@@ -167,7 +166,7 @@ impl LogWriter {
         Err(self.status.error())
     }
 
-    /// Ends the thread once all that was handed in is written.
+    /// Stops the thread once all submitted writes are done.
     pub async fn stop(&self) {
         let write = Write {
             shard: ShardId::ZERO,
@@ -176,17 +175,17 @@ impl LogWriter {
             progress: Progress::default(),
             done: IOFlushed::noop(),
         };
-        // An error says that the thread has ended already.
+        // An error means that the thread has already exited.
         drop(self.submit(write).await);
     }
 
-    /// The first failure of a write or fsync, if there was one.
+    /// Returns the first write or fsync failure, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.status.failed.get().map(String::as_str)
     }
 
-    /// How long the write and fsync under way have taken so far; zero when none is.
+    /// Returns how long the current write and fsync have been running; zero if idle.
     #[must_use]
     pub fn oldest_pending(&self) -> Duration {
         match self.status.busy_since_ms.load(Ordering::Relaxed) {
@@ -199,7 +198,8 @@ impl LogWriter {
         }
     }
 
-    /// How long the latest write and its fsync took; zero if it ended too long ago to tell anything.
+    /// Returns how long the latest write and its fsync took; zero if it is too old to be
+    /// meaningful.
     #[must_use]
     pub fn latest_write(&self) -> Duration {
         let latest = *self.status.latest();
@@ -207,7 +207,7 @@ impl LogWriter {
         recent.map_or(Duration::ZERO, |(_, took)| took)
     }
 
-    /// Fsyncs since the start.
+    /// Returns the number of fsyncs since startup.
     #[must_use]
     pub fn fsyncs(&self) -> u64 {
         self.status.fsyncs.load(Ordering::Relaxed)
@@ -215,10 +215,10 @@ impl LogWriter {
 }
 
 impl LogWriterThread {
-    /// Waits for the thread's end. Blocks.
+    /// Blocks until the thread has exited.
     pub fn join(self) {
         if self.0.join().is_err() {
-            tracing::error!("the log writer's thread panicked");
+            tracing::error!("log writer thread panicked");
         }
     }
 }
@@ -246,7 +246,7 @@ impl Thread {
         let mut jobs = Vec::new();
         while self.waiting.blocking_recv_many(&mut jobs, JOBS_MAX) > 0 {
             let began = Instant::now();
-            let (batch, entries) = gather(&jobs);
+            let (batch, entries) = combine(&jobs);
             let result = self.write(batch);
             if result.is_ok() {
                 fsync_duration.record(began.elapsed());
@@ -286,26 +286,29 @@ impl Thread {
         *self.status.latest() = Some((Instant::now(), began.elapsed()));
         self.status.busy_since_ms.store(0, Ordering::Relaxed);
         self.status.fsyncs.fetch_add(1, Ordering::Relaxed);
-        written.map_err(|reason| {
-            tracing::error!(path = %self.db.path().display(), reason, "cannot write the Raft log: no shard writes again");
+        written.map_err(|error| {
+            let reason = error.to_string();
+            tracing::error!(
+                path = %self.db.path().display(),
+                reason,
+                "failed to write the Raft log; all shards have stopped writing"
+            );
             metrics::counter!("holdfast_storage_failures_total").increment(1);
             self.status.failed.get_or_init(|| reason);
         })
     }
 
-    fn write_synced(&self, batch: LogBatch) -> Result<(), String> {
+    fn write_synced(&self, batch: LogBatch) -> io::Result<()> {
         #[cfg(test)]
         if self.status.fail_next.swap(false, Ordering::Relaxed) {
-            return Err("injected".to_owned());
+            return Err(io::Error::other("injected"));
         }
-        self.db
-            .write_synced(batch)
-            .map_err(rocksdb::Error::into_string)
+        self.db.write_synced(batch).map_err(io::Error::other)
     }
 }
 
-/// All changes in order as one write, and how many entries are in it.
-fn gather(jobs: &[Job]) -> (LogBatch, usize) {
+/// Combines all changes, in order, into one batch. Also returns the number of entries in it.
+fn combine(jobs: &[Job]) -> (LogBatch, usize) {
     let mut batch = LogBatch::default();
     let mut entries = 0;
     for Job {
@@ -339,27 +342,27 @@ mod tests {
     use crate::storage::db::{Budget, Owner};
     use crate::storage::type_config::LeaderId;
 
-    fn open(folder: &std::path::Path) -> Arc<LogDb> {
+    fn open(directory: &std::path::Path) -> Arc<LogDb> {
         let owner = Owner {
             cluster: "test".to_owned(),
             node: NodeId(1),
             shards: 4,
         };
         Arc::new(
-            crate::storage::db::open(folder, Budget::new(1 << 20), &owner)
+            crate::storage::db::open(directory, Budget::new(1 << 20), &owner)
                 .unwrap()
                 .0,
         )
     }
 
     async fn write(writer: &LogWriter, number: u64, progress: &Progress) -> io::Result<()> {
-        let (told, waiter) = TypeConfig::oneshot();
+        let (callback, waiter) = TypeConfig::oneshot();
         let vote = Vote {
             leader_id: LeaderId::new(number, 1),
             committed: false,
         };
         let progress = progress.clone();
-        let (shard, change, done) = (ShardId(1), Change::Vote(vote), IOFlushed::signal(told));
+        let (shard, change, done) = (ShardId(1), Change::Vote(vote), IOFlushed::signal(callback));
         writer
             .submit(Write {
                 shard,
@@ -374,8 +377,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn after_a_failed_write_everything_fails_with_its_reason_and_nothing_is_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let db = open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let db = open(directory.path());
         let (writer, thread) = LogWriter::start(Arc::clone(&db)).unwrap();
         let progress = Progress::default();
         write(&writer, 1, &progress).await.unwrap();

@@ -1,55 +1,55 @@
-//! How much of a shard's log is kept: when its state is to be made durable so that the log can be
-//! cut off behind it, and where.
+//! Log retention: decides when a shard's state is made durable so that its log can be compacted,
+//! and how far.
 //!
 //! Invariants:
-//! - only what the state durably holds is cut off (openraft refuses more);
-//! - what a follower needs that is being sent entries or a snapshot stays, unless that takes
-//!   [`HELD_FACTOR`] times the ordinary length;
-//! - a tail stays, so that a follower that was away for a moment catches up from the log;
-//! - entries that a lineage will soon forget do not stay: a new replica that replayed them could not
-//!   be compared with its peers until it had caught up.
+//! - Only entries covered by the durable state are purged (openraft rejects more).
+//! - Entries needed by a follower that is receiving entries or a snapshot are retained, up to
+//!   [`HELD_FACTOR`] times the normal log length.
+//! - A tail is retained, so that a follower that was briefly offline catches up from the log.
+//! - Entries whose leaders are about to be dropped from the lineage are purged: a new replica that
+//!   replayed them could not be compared with its peers until it had caught up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Bytes logged after which the log is cut off, although they are few entries: with four shards a
-/// node's logs stay below half a gigabyte.
+/// Bytes logged after which the log is compacted, regardless of the entry count. With four shards,
+/// a node's logs stay below half a gigabyte.
 const SNAPSHOT_AFTER_BYTES: u64 = 64 << 20;
-/// Of a log that is cut off this much stays: some seconds at full load.
+/// Bytes retained after a compaction: a few seconds at full load.
 const KEPT_BYTES: u64 = 32 << 20;
-/// And this part of `snapshot_after`.
-const KEPT_ENTRIES_PART: u64 = 4;
-/// How many times its ordinary length the log may have for the sake of a follower. One that takes
-/// longer to receive a snapshot starts again; one that is slower than the others gets one.
+/// Divisor of `snapshot_after` that gives the number of entries retained after a compaction.
+const KEPT_ENTRIES_DIVISOR: u64 = 4;
+/// Maximum log length, as a multiple of the normal length, that is retained for a follower. Beyond
+/// it, a snapshot transfer restarts, and a slow follower is sent a snapshot.
 const HELD_FACTOR: u64 = 4;
-/// The distance between two marks of how long the log is.
-const MARK_EVERY_BYTES: u64 = 256 << 10;
+/// The distance between two marks of a [`LogLength`].
+const MARK_INTERVAL_BYTES: u64 = 256 << 10;
 
-/// When the log of a shard is cut off.
+/// The thresholds for compacting the log of a shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
     /// `storage.snapshot_after`: entries since the last snapshot.
     pub(crate) snapshot_after: u64,
     /// Bytes of entries since the last snapshot after which the next one is due.
     pub(crate) snapshot_after_bytes: u64,
-    /// Bytes of entries that stay in the log when it is cut off, for followers that lag behind.
+    /// Bytes of entries retained after a compaction, for lagging followers.
     pub(crate) kept_bytes: u64,
 }
 
-/// Where a shard's log stands.
+/// The positions in a shard's log that determine retention.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogPosition {
     /// The last applied entry.
     pub(crate) applied: u64,
     /// The last entry that the durable state is known to hold.
     pub(crate) snapshot: Option<u64>,
-    /// The last entry that was cut off.
+    /// The last purged entry.
     pub(crate) purged: Option<u64>,
-    /// The oldest snapshot that is being sent: its receiver needs what comes after.
+    /// The last entry of the oldest snapshot being sent; its receiver needs the entries after it.
     pub(crate) sending: Option<u64>,
-    /// The last entry of the leaders that the lineage will forget first.
+    /// The last entry of the leaders that the lineage will drop first.
     pub(crate) outdated: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ impl Retention {
         }
     }
 
-    /// Whether the state is to be made durable now.
+    /// Returns whether the state should be made durable now.
     pub(crate) fn is_snapshot_due(self, at: LogPosition, length: &LogLength) -> bool {
         let next = at.snapshot.map_or(0, |index| index.saturating_add(1));
         let entries = at.applied.saturating_add(1).saturating_sub(next);
@@ -71,10 +71,10 @@ impl Retention {
             || (entries > 0 && length.bytes_from(next) >= self.snapshot_after_bytes)
     }
 
-    /// The last entry to cut off now, if any.
+    /// Returns the last entry to purge now, if any.
     pub(crate) fn purge_upto(self, at: LogPosition, length: &LogLength) -> Option<u64> {
         let snapshot = at.snapshot?;
-        let kept_entries = self.snapshot_after / KEPT_ENTRIES_PART;
+        let kept_entries = self.snapshot_after / KEPT_ENTRIES_DIVISOR;
         let by_entries = snapshot.checked_sub(kept_entries);
         let by_bytes = length.first_of_last(self.kept_bytes).checked_sub(1);
         let mut upto = by_entries.max(by_bytes).max(at.outdated)?.min(snapshot);
@@ -83,7 +83,7 @@ impl Retention {
         {
             upto = upto.min(sending);
         }
-        // Each cut costs a write: not for a handful of entries.
+        // Each purge costs a write, so skip it for only a few entries.
         let first = at.purged.map_or(0, |purged| purged.saturating_add(1));
         let count = upto.saturating_add(1).saturating_sub(first);
         let bytes = length
@@ -94,7 +94,7 @@ impl Retention {
         (count > 0 && worth).then_some(upto)
     }
 
-    /// Whether the log is longer than it may be for the sake of any follower.
+    /// Returns whether the log exceeds the length that may be retained for a follower.
     pub(crate) fn is_overlong(self, at: LogPosition, length: &LogLength) -> bool {
         !self.may_hold(at.purged.unwrap_or(0), at, length)
     }
@@ -106,17 +106,17 @@ impl Retention {
     }
 }
 
-/// How many bytes of entries a log has from which entry on; exact to about one mark.
+/// Tracks the size of a log from any entry on, accurate to about one mark.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogLength {
-    /// Bytes of all entries logged so far, also of those purged since.
+    /// Bytes of all entries logged so far, including purged ones.
     total: u64,
-    /// An entry, and the bytes logged before it; ascending.
+    /// Pairs of an entry index and the bytes logged before it, in ascending order.
     marks: VecDeque<(u64, u64)>,
 }
 
 impl LogLength {
-    /// A log that starts with entry `first` and takes about `bytes`.
+    /// Creates the length of a log that starts at entry `first` and holds about `bytes`.
     pub(crate) fn new(first: u64, bytes: u64) -> Self {
         Self {
             total: bytes,
@@ -124,10 +124,10 @@ impl LogLength {
         }
     }
 
-    /// An entry was appended.
+    /// Records an appended entry.
     pub(crate) fn push(&mut self, index: u64, bytes: usize) {
         let marked = self.marks.back().map(|(_, before)| *before);
-        if marked.is_none_or(|before| self.total.saturating_sub(before) >= MARK_EVERY_BYTES) {
+        if marked.is_none_or(|before| self.total.saturating_sub(before) >= MARK_INTERVAL_BYTES) {
             self.marks.push_back((index, self.total));
         }
         self.total = self
@@ -135,43 +135,43 @@ impl LogLength {
             .saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
-    /// The entries from `from` on were removed.
+    /// Records the removal of the entries from `from` on.
     pub(crate) fn truncate(&mut self, from: u64) {
         while let Some((_, before)) = self.marks.pop_back_if(|(index, _)| *index >= from) {
             self.total = before;
         }
     }
 
-    /// The entries up to `upto` were removed.
+    /// Records the removal of the entries up to `upto`.
     pub(crate) fn purge(&mut self, upto: u64) {
         let next = upto.saturating_add(1);
         while self.marks.get(1).is_some_and(|(index, _)| *index <= next) {
             self.marks.pop_front();
         }
-        // What is before it in the distance of a mark counts on.
+        // Purged bytes between the preceding mark and `next` are still counted.
         if let Some((first, _)) = self.marks.front_mut() {
             *first = next.max(*first);
         }
     }
 
-    /// Bytes of all entries.
+    /// Returns the size of all entries.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes_from(0)
     }
 
-    /// Bytes of the entries from `from` on.
+    /// Returns the size of the entries from `from` on.
     pub(crate) fn bytes_from(&self, from: u64) -> u64 {
-        let place = self.marks.partition_point(|(index, _)| *index <= from);
-        let mark = self.marks.get(place.saturating_sub(1));
+        let position = self.marks.partition_point(|(index, _)| *index <= from);
+        let mark = self.marks.get(position.saturating_sub(1));
         mark.map_or(0, |(_, before)| self.total.saturating_sub(*before))
     }
 
-    /// The first of the last entries that take no more than `bytes`; 0 when that is all of them.
+    /// Returns the start of the longest suffix of at most `bytes`; 0 if that is the whole log.
     fn first_of_last(&self, bytes: u64) -> u64 {
         let long = |(_, before): &(u64, u64)| self.total.saturating_sub(*before) > bytes;
         match self.marks.partition_point(long) {
             0 => 0,
-            place => match self.marks.get(place) {
+            position => match self.marks.get(position) {
                 Some((index, _)) => *index,
                 // Even the last mark is too far from the end.
                 None => self.marks.back().map_or(0, |(index, _)| *index),
@@ -180,17 +180,17 @@ impl LogLength {
     }
 }
 
-/// The snapshots that are being sent, each with the last entry that is in it.
+/// The snapshots being sent, each with the index of its last entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sending(Arc<Mutex<SendingState>>);
 
 #[derive(Debug, Default)]
 struct SendingState {
     next: u64,
-    under_way: BTreeMap<u64, u64>,
+    in_flight: BTreeMap<u64, u64>,
 }
 
-/// A snapshot is being sent as long as this lives.
+/// Marks a snapshot as being sent until it is dropped.
 #[derive(Debug)]
 pub(crate) struct SendingGuard {
     sending: Sending,
@@ -202,7 +202,7 @@ impl Sending {
         let mut state = self.0.lock();
         let number = state.next;
         state.next += 1;
-        state.under_way.insert(number, applied);
+        state.in_flight.insert(number, applied);
         drop(state);
         SendingGuard {
             sending: self.clone(),
@@ -212,14 +212,14 @@ impl Sending {
 
     pub(crate) fn oldest(&self) -> Option<u64> {
         let state = self.0.lock();
-        state.under_way.values().min().copied()
+        state.in_flight.values().min().copied()
     }
 }
 
 impl Drop for SendingGuard {
     fn drop(&mut self) {
         let mut state = self.sending.0.lock();
-        state.under_way.remove(&self.number);
+        state.in_flight.remove(&self.number);
     }
 }
 
@@ -233,7 +233,7 @@ mod tests {
         kept_bytes: 32 << 20,
     };
 
-    /// A log from 0 on of entries that are all `bytes` long.
+    /// Returns a log that starts at 0 and has entries of `bytes` each.
     fn log(entries: u64, bytes: usize) -> LogLength {
         let mut length = LogLength::new(0, 0);
         (0..entries).for_each(|index| length.push(index, bytes));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_due_after_so_many_entries_or_so_many_bytes() {
+    fn a_snapshot_is_due_at_the_entry_or_byte_threshold() {
         let small = log(200, 10);
         assert!(!RETENTION.is_snapshot_due(at(98, None), &small));
         assert!(RETENTION.is_snapshot_due(at(99, None), &small));
@@ -268,7 +268,7 @@ mod tests {
             RETENTION.purge_upto(at(99, Some(99)), &log(100, 10)),
             Some(74)
         );
-        // 64 entries are less than there may be of them, but 32 of them are 32 MiB.
+        // 64 entries are below the entry limit, but 32 of them reach 32 MiB.
         assert_eq!(
             RETENTION.purge_upto(at(63, Some(63)), &log(64, 1 << 20)),
             Some(38)
@@ -281,7 +281,7 @@ mod tests {
             few.purge_upto(at(63, Some(63)), &log(64, 1 << 20)),
             Some(31)
         );
-        // Never what is not in the durable state.
+        // Entries beyond the durable state are never purged.
         assert_eq!(
             few.purge_upto(at(63, Some(20)), &log(64, 1 << 20)),
             Some(20)
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_receiver_of_a_snapshot_needs_stays_for_a_while() {
+    fn entries_after_a_snapshot_in_flight_are_retained_up_to_a_limit() {
         let sending = |sending, applied| LogPosition {
             sending: Some(sending),
             ..at(applied, Some(applied))
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_not_kept_for_ever_for_a_follower_that_is_too_slow() {
+    fn a_log_is_not_retained_indefinitely_for_a_slow_follower() {
         let at = |applied| LogPosition {
             purged: Some(50),
             ..at(applied, Some(applied))
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_snapshot_under_way_counts() {
+    fn the_oldest_snapshot_in_flight_counts() {
         let sending = Sending::default();
         let (first, second) = (sending.begin(5), sending.begin(9));
         assert_eq!(sending.oldest(), Some(5));

@@ -1,4 +1,4 @@
-//! openraft's type declarations, nothing else.
+//! Type declarations for openraft.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ openraft::declare_raft_types!(
         Node = PeerAddress,
 );
 
-/// Where a member's Raft service is reached: `host:port`. The host may be a DNS name; it is
-/// resolved at each connect.
+/// The `host:port` of a member's Raft service. The host may be a DNS name, which is resolved for
+/// each connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerAddress(pub String);
 
@@ -32,11 +32,11 @@ impl fmt::Display for PeerAddress {
 pub type LogId = alias::LogIdOf<TypeConfig>;
 /// A leader: term and node.
 pub type LeaderId = alias::LeaderIdOf<TypeConfig>;
-/// A vote, granted or asked for.
+/// A vote, granted or requested.
 pub type Vote = alias::VoteOf<TypeConfig>;
 /// An entry of a shard's Raft log.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// What an entry carries.
+/// The payload of a log entry.
 pub type Payload = alias::PayloadOf<TypeConfig>;
 /// Voters and members, as an entry sets them.
 pub type Membership = openraft::Membership<u64, PeerAddress>;

@@ -1,33 +1,35 @@
-//! Tells a torn end of the log from a corrupt middle, before RocksDB opens it.
+//! Distinguishes a torn final write from corruption in the write-ahead log, before RocksDB opens
+//! it.
 //!
-//! RocksDB's point-in-time recovery (the only mode that goes with recycled files) drops everything
-//! after the first record that it cannot read. That is right for a torn end: the last write never
-//! finished, so nothing of it was acknowledged. It would silently lose acknowledged entries if the
-//! record was damaged later. The difference can be seen in the files, because each write is synced
-//! before the next one begins: **if a later write follows an unreadable record, then the unreadable
-//! one was once on disk and acknowledged.**
+//! RocksDB's point-in-time recovery (the only mode compatible with recycled files) drops everything
+//! after the first unreadable record. That is correct for a torn write, which never finished and so
+//! was never acknowledged. If the record was damaged later, it would silently lose acknowledged
+//! entries. The two cases can be distinguished because each write is synced before the next one
+//! starts: **if a later write follows an unreadable record, then that record was once on disk and
+//! acknowledged.**
 //!
-//! RocksDB does not notice every gap either. It skips zeroed space and a missing file, and it takes a
-//! record with another log number for the old content of a recycled file, after which it silently drops
-//! all later files unless their sequence numbers follow. So **the sequence numbers must be contiguous
-//! from the tables through every live file**, however a file ends.
+//! RocksDB does not detect every gap either. It skips zeroed space and missing files, and it treats
+//! a record with another log number as old content of a recycled file, after which it silently
+//! drops all later files unless their sequence numbers follow. So **the sequence numbers must be
+//! contiguous from the tables through every live file**, however a file ends.
 //!
-//! Not signs of damage:
-//! - Files that wait to be recycled are obsolete; the manifest says which files are live.
-//! - RocksDB begins a new file with an empty write while it still repairs a torn end, and a crash
-//!   may leave both. Only a write that changes something counts.
-//! - A torn write may hold what a client sent, and that may look like a record. Within a file a
-//!   write counts only if its number can follow on what came before, which no client knows.
+//! These do not indicate corruption:
+//! - Files waiting to be recycled are obsolete; the manifest specifies which files are live.
+//! - RocksDB starts a new file with an empty write while it is still repairing a torn write, and a
+//!   crash may leave both. Only a write that changes something counts.
+//! - A torn write may contain a client's payload that looks like a record. Within a file, a write
+//!   counts only if its sequence number can follow the preceding one, which clients do not know.
 //!
-//! Not detectable: the loss of the last writes, or of the newest of several live files. Both look like
-//! a crash before those writes.
+//! The loss of the last writes, or of the newest of several live files, cannot be detected: both
+//! look like a crash before those writes.
 //!
-//! The format is RocksDB's: blocks of 32 KiB, records of `crc32c masked u32 LE | length u16 LE |
-//! type u8 | log number u32 LE`; no record crosses a block. A write begins with `sequence u64 LE |
-//! number of changes u32 LE`, and each change takes the next sequence number.
+//! The format is RocksDB's: blocks of 32 KiB, and records with the header
+//! `crc32c masked u32 LE | length u16 LE | type u8 | log number u32 LE`. No record crosses a block
+//! boundary. A write starts with `sequence u64 LE | number of changes u32 LE`, and each change
+//! takes the next sequence number.
 //!
-//! The file `wal_start` holds, as decimal text, the number of the log file that the last open created.
-//! `wal_start.new` exists while an open is in progress.
+//! The file `wal_start` holds, as decimal text, the number of the log file that the last open
+//! created. `wal_start.new` exists while an open is in progress.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -41,13 +43,14 @@ const HEADER_BYTES: usize = 11;
 const START_FILE: &str = "wal_start";
 const OPENING_FILE: &str = "wal_start.new";
 
-/// Types of records. RocksDB has others for files that are not recycled, which ours always are.
+/// Record types of recyclable files. RocksDB has others for non-recyclable files, which Holdfast
+/// never writes.
 const FULL: u8 = 5;
 const FIRST: u8 = 6;
 const MIDDLE: u8 = 7;
 const LAST: u8 = 8;
 
-/// What the manifest says is in table files.
+/// What has been flushed to table files, according to the manifest.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Flushed {
     /// Sequence number of the last change in a table.
@@ -56,22 +59,23 @@ pub(crate) struct Flushed {
     pub(crate) first_live_file: u64,
 }
 
-/// Reads all live log files. `Ok(Some(…))`: acknowledged writes are lost; a torn end is `Ok(None)`.
+/// Scans all live log files. Returns `Ok(Some(…))` if acknowledged writes are lost, and `Ok(None)`
+/// if the log is intact or only its final write is torn.
 ///
-/// Cost: reads the write-ahead log once (bounded by the write buffers), and one fsync per file.
-pub(crate) fn find_corruption(folder: &Path, flushed: Flushed) -> io::Result<Option<LogDamage>> {
-    let mut files = log_files(folder)?;
+/// Reads the write-ahead log once (bounded by the write buffers), with one fsync per file.
+pub(crate) fn find_corruption(directory: &Path, flushed: Flushed) -> io::Result<Option<LogDamage>> {
+    let mut files = log_files(directory)?;
     files.retain(|(number, _)| *number >= flushed.first_live_file);
-    let required = read_start(folder)?.max(flushed.first_live_file);
+    let required = read_start(directory)?.max(flushed.first_live_file);
     let newest = files.last().map_or(0, |(number, _)| *number);
     // The empty file that an interrupted open created need not have reached the disk.
-    if newest < required && !folder.join(OPENING_FILE).try_exists()? {
+    if newest < required && !directory.join(OPENING_FILE).try_exists()? {
         return Ok(Some(LogDamage::MissingFile { number: required }));
     }
     let mut expected = flushed.last_sequence.saturating_add(1);
     for (number, file) in files {
         // After a kill, the last write may be only in the page cache. Recovery continues from its
-        // sequence number, so a power failure must not take it back.
+        // sequence number, so it must survive a power failure.
         File::open(&file)?.sync_data()?;
         let scan = scan(&fs::read(&file)?, number);
         if let Some(offset) = scan.corrupt_at {
@@ -93,28 +97,28 @@ pub(crate) fn find_corruption(folder: &Path, flushed: Flushed) -> io::Result<Opt
 }
 
 /// Records that RocksDB is about to replace the log files. Durable when it returns.
-pub(crate) fn note_opening(folder: &Path) -> io::Result<()> {
-    let opening = folder.join(OPENING_FILE);
+pub(crate) fn record_opening(directory: &Path) -> io::Result<()> {
+    let opening = directory.join(OPENING_FILE);
     File::create(&opening)?.sync_all()?;
     sync_parent(&opening)
 }
 
 /// Records the log file that the open created. Called before the first write; durable when it
 /// returns.
-pub(crate) fn note_opened(folder: &Path) -> io::Result<()> {
-    let (newest, path) = log_files(folder)?.pop().ok_or(io::ErrorKind::NotFound)?;
+pub(crate) fn record_opened(directory: &Path) -> io::Result<()> {
+    let (newest, path) = log_files(directory)?.pop().ok_or(io::ErrorKind::NotFound)?;
     File::open(path)?.sync_all()?;
-    let opening = folder.join(OPENING_FILE);
+    let opening = directory.join(OPENING_FILE);
     let mut file = File::create(&opening)?;
     file.write_all(newest.to_string().as_bytes())?;
     file.sync_all()?;
-    let start = folder.join(START_FILE);
+    let start = directory.join(START_FILE);
     fs::rename(&opening, &start)?;
     sync_parent(&start)
 }
 
-fn read_start(folder: &Path) -> io::Result<u64> {
-    match fs::read_to_string(folder.join(START_FILE)) {
+fn read_start(directory: &Path) -> io::Result<u64> {
+    match fs::read_to_string(directory.join(START_FILE)) {
         Ok(text) => text
             .trim()
             .parse()
@@ -124,10 +128,10 @@ fn read_start(folder: &Path) -> io::Result<u64> {
     }
 }
 
-/// The log files with their numbers, oldest first.
-pub(crate) fn log_files(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+/// Returns the log files with their numbers, oldest first.
+pub(crate) fn log_files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
-    let items = match fs::read_dir(folder) {
+    let items = match fs::read_dir(directory) {
         Ok(items) => items,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(files),
         Err(error) => return Err(error),
@@ -152,7 +156,7 @@ pub(crate) fn log_files(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 struct Scan {
     /// Sequence number of the first write that changes something.
     first_change: Option<u64>,
-    /// That of the write after the last one that can be read.
+    /// Sequence number that follows the last readable write.
     next: Option<u64>,
     /// Offset of an unreadable record that a later write follows.
     corrupt_at: Option<u64>,
@@ -166,7 +170,7 @@ fn scan(bytes: &[u8], number: u64) -> Scan {
     loop {
         let left = BLOCK_BYTES - offset % BLOCK_BYTES;
         if left < HEADER_BYTES {
-            // Too short for a header: the next one begins the next block.
+            // Too short for a header: the next record starts in the next block.
             offset += left;
             continue;
         }
@@ -197,17 +201,18 @@ fn scan(bytes: &[u8], number: u64) -> Scan {
     }
 }
 
-/// What the next write must begin with.
+/// Constraints on the next write in a file.
 #[derive(Clone, Copy, Default)]
 struct Expected {
-    /// Its sequence number; `None`: not known.
+    /// Its sequence number, if known.
     sequence: Option<u64>,
-    /// From where on it may come.
+    /// The lowest offset at which it can start.
     offset: usize,
 }
 
 impl Expected {
-    /// Whether a write at `offset` can belong to this log: each change takes a byte at least.
+    /// Returns whether a write at `offset` can belong to this log, given that each change takes at
+    /// least one byte.
     fn allows(self, write: WriteHead, offset: usize) -> bool {
         let distance = u64::try_from(offset.saturating_sub(self.offset)).unwrap_or(u64::MAX);
         self.sequence.is_none_or(|next| {
@@ -219,23 +224,29 @@ impl Expected {
     }
 }
 
-/// Whether a write of this log begins anywhere at or after `from`.
+/// Returns whether a write of this log starts at or after `from`.
 fn has_later_write(bytes: &[u8], from: usize, number: u64, expected: Expected) -> bool {
-    let types = bytes.iter().enumerate().skip(from + TYPE_AT);
+    let types = bytes.iter().enumerate().skip(from + TYPE_OFFSET);
     types
         .filter(|(_, kind)| matches!(**kind, FULL | FIRST))
-        .filter_map(|(at, _)| Some((at - TYPE_AT, Record::read(bytes, at - TYPE_AT, number)?)))
+        .filter_map(|(at, _)| {
+            Some((
+                at - TYPE_OFFSET,
+                Record::read(bytes, at - TYPE_OFFSET, number)?,
+            ))
+        })
         .any(|(offset, record)| {
-            // The checksum comes last: it takes long, and a client may have sent what looks right.
+            // Verify the checksum last: it is slow, and a client's payload may contain many
+            // plausible headers.
             let write = WriteHead::read(record.payload());
             write.is_none_or(|write| expected.allows(write, offset)) && record.is_intact()
         })
 }
 
-/// Where the type is in a record.
-const TYPE_AT: usize = 6;
+/// Offset of the type byte in a record.
+const TYPE_OFFSET: usize = 6;
 
-/// What may be a record of this log.
+/// A candidate record of this log, not yet verified.
 struct Record<'a> {
     kind: u8,
     checksum: u32,
@@ -244,7 +255,7 @@ struct Record<'a> {
 
 const WRITE_HEAD_BYTES: usize = 12;
 
-/// How a write begins.
+/// The header of a write batch.
 #[derive(Clone, Copy)]
 struct WriteHead {
     sequence: u64,
@@ -260,14 +271,14 @@ impl WriteHead {
         })
     }
 
-    /// The sequence number of the write after it.
+    /// Returns the sequence number of the next write.
     fn next(self) -> Option<u64> {
         self.sequence.checked_add(u64::from(self.changes))
     }
 }
 
 impl<'a> Record<'a> {
-    /// What is at `offset`, if its header makes sense and all of it is there.
+    /// Returns the record at `offset`, if its header is valid and it is complete.
     fn read(bytes: &'a [u8], offset: usize, number: u64) -> Option<Self> {
         let header: &[u8; HEADER_BYTES] = bytes.get(offset..)?.first_chunk()?;
         let [c0, c1, c2, c3, l0, l1, kind, log @ ..] = *header;
@@ -276,7 +287,7 @@ impl<'a> Record<'a> {
         }
         let length = HEADER_BYTES + usize::from(u16::from_le_bytes([l0, l1]));
         let left = BLOCK_BYTES - offset % BLOCK_BYTES;
-        // A write goes on in the next block only when this one is full.
+        // A write continues in the next block only if this block is full.
         let fits = match kind {
             FIRST | MIDDLE => length == left,
             _ => length <= left,
@@ -291,9 +302,9 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// The checksum covers all from the type on.
+    /// Verifies the checksum, which covers everything from the type byte on.
     fn is_intact(&self) -> bool {
-        let checked = self.bytes.get(TYPE_AT..).unwrap_or_default();
+        let checked = self.bytes.get(TYPE_OFFSET..).unwrap_or_default();
         mask(crc32c(checked)) == self.checksum
     }
 
@@ -315,12 +326,13 @@ fn is_known(kind: u8) -> bool {
     matches!(kind, FULL..=LAST | 11 | 131)
 }
 
-/// RocksDB masks checksums, so that one of data that holds checksums is not weak.
+/// Masks a checksum as RocksDB does, so that checksums over data that contains checksums stay
+/// strong.
 fn mask(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-/// CRC-32C (Castagnoli), a table of bytes: 64 MiB take a fifth of a second.
+/// Computes CRC-32C (Castagnoli) with a byte-wise table; 64 MiB take about 200 ms.
 fn crc32c(bytes: &[u8]) -> u32 {
     const TABLE: [u32; 256] = crc32c_table();
     let step = |crc: u32, byte: &u8| {
@@ -380,12 +392,12 @@ mod tests {
         payload
     }
 
-    /// A write of one change, the so-manieth of the log.
-    fn write(place: u64, content: &[u8]) -> Vec<u8> {
-        record_of(9, FULL, &payload(FIRST_SEQUENCE + place, 1, content))
+    /// Returns a write with one change, at the given position in the log.
+    fn write(position: u64, content: &[u8]) -> Vec<u8> {
+        record_of(9, FULL, &payload(FIRST_SEQUENCE + position, 1, content))
     }
 
-    /// How many writes can be read; `None`: the file is corrupt.
+    /// Returns the number of readable writes, or `None` if the file is corrupt.
     fn check(bytes: &[u8]) -> Option<u64> {
         let scan = scan(bytes, NUMBER);
         let writes = scan.next.map_or(0, |next| next - FIRST_SEQUENCE);
@@ -451,7 +463,7 @@ mod tests {
         assert_eq!(check(&log), Some(1));
     }
 
-    /// Whether a file that can't be read to its end, and a later one, are taken for corruption.
+    /// Checks whether a torn file followed by a later file is reported as corruption.
     #[test]
     fn only_a_change_that_does_not_follow_proves_that_something_is_missing() {
         let later = |sequence, changes| {
@@ -462,21 +474,21 @@ mod tests {
         let torn = &torn[..torn.len() - 3];
         for (later, is_corrupt) in [
             (Vec::new(), false),
-            // A repair that a second crash has ended.
+            // A repair that was interrupted by a second crash.
             (later(1, 0), false),
             (later(2, 1), true),
             ([later(2, 0), later(2, 1)].concat(), true),
-            // It was complete, and ends in what the file held before.
+            // The file was complete, and ends in old content from before it was recycled.
             (later(1, 1), false),
         ] {
-            let folder = tempfile::tempdir().unwrap();
-            fs::write(folder.path().join("000009.log"), torn).unwrap();
-            fs::write(folder.path().join("000010.log"), &later).unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            fs::write(directory.path().join("000009.log"), torn).unwrap();
+            fs::write(directory.path().join("000010.log"), &later).unwrap();
             let flushed = Flushed {
                 last_sequence: FIRST_SEQUENCE - 1,
                 first_live_file: NUMBER,
             };
-            let found = find_corruption(folder.path(), flushed).unwrap();
+            let found = find_corruption(directory.path(), flushed).unwrap();
             assert_eq!(found.is_some(), is_corrupt, "{later:?}");
         }
     }

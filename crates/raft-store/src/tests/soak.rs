@@ -1,14 +1,13 @@
-//! The storage soak: one thread plays thousands of random steps on the real databases of a node,
-//! ends it in every way, and compares what each opening finds with what must be there.
+//! Storage soak test: one thread runs thousands of random steps on a node's real databases, stops
+//! or crashes the node in various ways, and checks what each reopening finds.
 //!
-//! - Each entry that was acknowledged is there as it was written, none that was cut off comes back,
-//!   and the log has no gap.
-//! - A write under way at a crash is there as a whole or not at all.
-//! - The state is one that was saved, no older than the last that was made durable, and goes on
-//!   from the log to what it was.
+//! - Every acknowledged entry is intact, no removed entry reappears, and the log has no gap.
+//! - A write in flight at a crash is either complete or absent.
+//! - The state is one that was saved, is no older than the last durable one, and catches up from
+//!   the log to its former value.
 //!
-//! A failure prints its seed and the last steps. The steps repeat with the seed; when RocksDB
-//! merges its files in the background does not.
+//! A failure prints its seed and the last steps. The seed reproduces the steps, but not the timing
+//! of RocksDB's background compactions.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -33,10 +32,10 @@ use node::{Node, SHARDS, crash_while_opening, tear};
 
 /// In `make test`; some twenty seconds.
 const STEPS: u32 = 4000;
-/// Steps that a failure tells.
+/// Number of steps that a failure prints.
 const STEPS_TOLD: usize = 30;
 
-/// One change of a log that may be under way at a crash.
+/// One change of a log that may be in flight at a crash.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Append,
@@ -74,7 +73,7 @@ enum Step {
     Follower,
 }
 
-/// With how many of a hundred steps are such.
+/// The steps, each with its probability in percent.
 const MIX: [(Step, u64); 10] = [
     (Step::Change, 44),
     (Step::Apply, 20),
@@ -99,7 +98,7 @@ struct Soak {
     follower: Option<(TempDir, Vec<NaiveShard>)>,
     /// Number of entries made since the test began.
     made: u64,
-    told: Vec<String>,
+    callback: Vec<String>,
     openings: u32,
     tables: BTreeSet<String>,
 }
@@ -109,7 +108,7 @@ impl Drop for Soak {
         if std::thread::panicking() {
             report(&format!(
                 "the last steps:\n{}\nrepeat with HOLDFAST_TEST_SEED={}",
-                self.told.join("\n"),
+                self.callback.join("\n"),
                 self.random.seed()
             ));
         }
@@ -131,13 +130,13 @@ async fn what_was_acknowledged_survives_whatever_happens_to_a_node() {
     ));
 }
 
-/// RocksDB counts the end of such a range as part of it: where that is overlooked, one of a few
-/// cuts takes an entry along that had to stay.
+/// The end of such a range is inclusive in RocksDB. If that is overlooked, some purges delete an
+/// entry that must be retained.
 #[tokio::test(flavor = "multi_thread")]
 async fn it_notices_when_the_first_entry_goes_with_the_files_before_it() {
     let mut soak = Soak::new(Random::from_environment());
     soak.deletes_too_much = true;
-    // It takes a twentieth of them.
+    // About one purge in twenty triggers it.
     let noticed = AssertUnwindSafe(soak.run(4 * STEPS)).catch_unwind().await;
     let noticed = noticed.unwrap_err();
     let noticed = noticed.downcast_ref::<String>().unwrap();
@@ -158,7 +157,7 @@ impl Soak {
             shards: vec![NaiveShard::default(); usize::from(SHARDS)],
             follower: None,
             made: 0,
-            told: Vec::new(),
+            callback: Vec::new(),
             openings: 0,
             tables: BTreeSet::new(),
         }
@@ -189,10 +188,10 @@ impl Soak {
     }
 
     fn tell(&mut self, what: String) {
-        if self.told.len() == STEPS_TOLD {
-            self.told.remove(0);
+        if self.callback.len() == STEPS_TOLD {
+            self.callback.remove(0);
         }
-        self.told.push(what);
+        self.callback.push(what);
     }
 
     fn node(&self) -> &Node {
@@ -223,7 +222,7 @@ impl Soak {
         }
     }
 
-    /// Deletes the files of what was cut off.
+    /// Deletes the files of purged entries.
     fn drop_files(&self, shard: usize) {
         let purged = self.shards[shard].purged;
         if self.deletes_too_much && purged > 0 {
@@ -240,8 +239,10 @@ impl Soak {
         match change {
             Change::Append => {
                 let entries = self.make_entries(shard);
-                let (told, waiter) = TypeConfig::oneshot();
-                log.append(entries, IOFlushed::signal(told)).await.unwrap();
+                let (callback, waiter) = TypeConfig::oneshot();
+                log.append(entries, IOFlushed::signal(callback))
+                    .await
+                    .unwrap();
                 waiter.await.unwrap().unwrap();
             }
             Change::Vote => {
@@ -345,8 +346,8 @@ impl Soak {
                 self.make_durable(shard);
             }
         }
-        let folder = self.node.take().unwrap().close();
-        self.open(folder).await;
+        let directory = self.node.take().unwrap().close();
+        self.open(directory).await;
     }
 
     /// The power fails, mostly in the middle of a write; now and then once more while the node
@@ -378,8 +379,8 @@ impl Soak {
         self.go_on_with(node).await;
     }
 
-    async fn open(&mut self, folder: TempDir) {
-        let node = Node::open(folder).await.unwrap();
+    async fn open(&mut self, directory: TempDir) {
+        let node = Node::open(directory).await.unwrap();
         self.go_on_with(node).await;
     }
 
@@ -413,10 +414,10 @@ impl Soak {
         }
     }
 
-    /// A copy of the node that was away comes back. Where others' logs begin later, or it just is
-    /// so, it gets a snapshot. It takes the place of the node.
+    /// Replaces the node with a copy that was offline. The copy gets a snapshot if it is too far
+    /// behind, and sometimes at random.
     async fn follower(&mut self) {
-        let Some((folder, had)) = self.follower.take() else {
+        let Some((directory, had)) = self.follower.take() else {
             self.follower = Some((self.node().copy(), self.shards.clone()));
             return;
         };
@@ -425,7 +426,7 @@ impl Soak {
         }
         let leader = self.node.take().unwrap();
         let leads = std::mem::replace(&mut self.shards, had);
-        self.open(folder).await;
+        self.open(directory).await;
         let mut is_cut = true;
         for (shard, leads) in leads.iter().enumerate() {
             let term = leads.term.max(self.shards[shard].term) + 1;
@@ -441,14 +442,14 @@ impl Soak {
         }
         drop(leader.close());
         if !is_cut {
-            self.tell("   a crash before the log is cut off behind a snapshot".to_owned());
+            self.tell("   a crash before the log is purged up to a snapshot".to_owned());
             let copy = self.node().copy();
             drop(self.node.take().unwrap().close());
             self.open(copy).await;
         }
     }
 
-    /// After a snapshot openraft deletes what contradicts it, and cuts the log off; unless a crash
+    /// After a snapshot, openraft deletes conflicting entries and purges the log, unless a crash
     /// comes first.
     async fn installed(&mut self, shard: usize, leads: &NaiveShard, cuts: bool) {
         let mut log = self.node().log(shard);

@@ -1,8 +1,8 @@
-//! What is sent on a stream ends with whoever waits for the answers.
+//! Ends a request stream when its caller stops waiting for responses.
 //!
-//! The transport holds the sending side of a call for as long as the peer takes nothing, also when
-//! the caller has long given the call up: without this it would go on to take, and to send, what is
-//! meant for the next call.
+//! The transport holds on to the sending side of a call for as long as the peer reads nothing, even
+//! after the caller has abandoned the call. Without this module, it would keep consuming and
+//! sending items that are meant for the next call.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,22 +12,22 @@ use futures::{Stream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// A stream that others may end.
+/// A stream whose source can be removed by a [`CancelGuard`].
 struct Revocable<S>(Arc<Mutex<Option<S>>>);
 
-/// Ends the stream when it is dropped. The source is dropped then and there, not when the transport
-/// next looks.
-pub(crate) struct GivenUp<S> {
+/// Ends the stream when dropped. The source is dropped immediately, not at the transport's next
+/// poll.
+pub(crate) struct CancelGuard<S> {
     source: Arc<Mutex<Option<S>>>,
-    _wakes_the_transport: DropGuard,
+    _wake_on_drop: DropGuard,
 }
 
-/// What `source` gives, until the second value is dropped.
-pub(crate) fn until_given_up<S>(
+/// Returns a stream that yields the items of `source` until the returned guard is dropped.
+pub(crate) fn cancel_on_drop<S>(
     source: S,
 ) -> (
     impl Stream<Item = S::Item> + Send + Unpin + 'static,
-    GivenUp<S>,
+    CancelGuard<S>,
 )
 where
     S: Stream + Send + Unpin + 'static,
@@ -36,14 +36,14 @@ where
     let ended = CancellationToken::new();
     let stream = Revocable(Arc::clone(&source));
     let stream = stream.take_until(Box::pin(ended.clone().cancelled_owned()));
-    let guard = GivenUp {
+    let guard = CancelGuard {
         source,
-        _wakes_the_transport: ended.drop_guard(),
+        _wake_on_drop: ended.drop_guard(),
     };
     (stream, guard)
 }
 
-impl<S> Drop for GivenUp<S> {
+impl<S> Drop for CancelGuard<S> {
     fn drop(&mut self) {
         let source = locked(&self.source).take();
         drop(source);
@@ -73,28 +73,28 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_ends_with_its_caller_although_nobody_looks_at_it() {
+    async fn a_stream_ends_with_its_caller_without_being_polled() {
         let (sender, receiver) = mpsc::channel(8);
         let source = Box::pin(stream::unfold(receiver, |mut receiver| async move {
             Some((receiver.recv().await?, receiver))
         }));
-        let (mut sent, given_up) = until_given_up(source);
+        let (mut sent, cancel_guard) = cancel_on_drop(source);
         sender.send(1).await.unwrap();
         assert_eq!(sent.next().await, Some(1));
 
         sender.send(2).await.unwrap();
-        drop(given_up);
-        // Not even the next look takes what was there.
+        drop(cancel_guard);
+        // The next poll does not yield the queued item.
         assert!(sender.is_closed());
         assert_eq!(sent.next().await, None);
     }
 
     #[tokio::test]
     async fn the_transport_that_waits_for_more_is_woken() {
-        let (sent, given_up) = until_given_up(stream::pending::<u8>());
+        let (sent, cancel_guard) = cancel_on_drop(stream::pending::<u8>());
         let waits = tokio::spawn(sent.collect::<Vec<_>>());
         tokio::task::yield_now().await;
-        drop(given_up);
+        drop(cancel_guard);
         assert!(waits.await.unwrap().is_empty());
     }
 }

@@ -1,8 +1,9 @@
 //! The connections of this node to its peers, shared by all shards.
 //!
-//! Three per peer: one for log entries, one for snapshots, one for heartbeats, votes and
-//! hand-overs, so that bulk never delays an election, and a snapshot no entries. Each connects when
-//! first used and again when broken, to where the peer is by then.
+//! There are three per peer: one for log entries, one for snapshots, and one for heartbeats, votes
+//! and leadership transfers. Bulk traffic therefore never delays an election, and a snapshot never
+//! delays entries. Each connects on first use and reconnects after a failure, to the peer's current
+//! address.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,17 +21,17 @@ use crate::storage::entry::EntryError;
 use crate::storage::type_config::{PeerAddress, TypeConfig};
 use crate::transport::dialer::{Dialer, PeerChannel};
 
-/// Unread bytes that a sender may have under way, per stream and per connection.
+/// Unread bytes that a sender may have in flight, per stream and per connection.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// One message: a megabyte of entries and one entry, which may hold the largest packet of MQTT. An
-/// entry that the leader logged but could not send would stop its shard for good.
+/// Maximum message size: a megabyte of entries plus one entry, which may hold the largest MQTT
+/// packet. An entry that the leader logged but could not send would stop its shard permanently.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 512 << 20;
 
-/// Metadata of each Raft call: the log that it is meant for.
+/// Metadata key of each Raft call: the replica id of the intended receiver.
 pub(crate) const TO_KEY: &str = "holdfast-to";
 
-/// A failure that openraft answers with a retry.
+/// A failure after which openraft retries.
 pub(crate) type RpcError = RPCError<TypeConfig>;
 
 /// The connections of this node to all its peers.
@@ -44,20 +45,20 @@ pub(crate) struct Peer {
     pub(crate) clients: Clients,
     /// A refusal was logged; reset by a success.
     refused: AtomicBool,
-    /// It answered that it takes no part in Raft; reset by a success.
-    is_out: AtomicBool,
-    /// How far it said to have applied each shard.
+    /// The peer responded that it is not participating in Raft; reset by a success.
+    is_inactive: AtomicBool,
+    /// The applied index that the peer reported for each shard.
     applied: Mutex<BTreeMap<ShardId, u64>>,
-    /// The way of each shard's entries to it.
+    /// The replication lane of each shard.
     lanes: Mutex<BTreeMap<ShardId, Arc<Lane>>>,
 }
 
-/// The way of one shard's entries to one peer.
+/// Controls the replication stream of one shard to one peer.
 pub(crate) struct Lane {
     /// Ends the stream to a follower that lags so far behind that it needs a snapshot.
     pub(crate) interrupt: Notify,
-    /// One place: the next stream waits until the transport is done with the one before. A peer
-    /// that takes nothing would otherwise be sent as much again with each new stream.
+    /// A single permit: the next stream waits until the transport has released the previous one.
+    /// Otherwise each new stream would queue more data for a peer that reads nothing.
     pub(crate) free: Arc<Semaphore>,
 }
 
@@ -89,20 +90,22 @@ impl Connections {
         peers.get(&node).cloned()
     }
 
-    /// How far a peer has applied a shard, by its last answer to a heartbeat from here. `None` also
-    /// of one that is about to stop.
+    /// Returns the applied index that a peer reported in its last heartbeat response. `None` if it
+    /// is unknown, or the peer is about to stop.
     pub(crate) fn applied(&self, node: u64, shard: ShardId) -> Option<u64> {
         self.known(node)?.applied(shard)
     }
 
-    /// Breaks the streams of a shard's entries to a peer: openraft then decides anew what to send.
+    /// Interrupts a shard's replication streams to a peer, so that openraft reconsiders what to
+    /// send.
     pub(crate) fn interrupt(&self, node: u64, shard: ShardId) {
         if let Some(peer) = self.known(node) {
             peer.lane(shard).interrupt.notify_waiters();
         }
     }
 
-    /// `logged`: its address as the membership has it, for a member that is not configured.
+    /// Returns the clients for a peer. `logged` is its address in the membership, used if the peer
+    /// is not configured.
     pub(crate) fn peer(&self, node: u64, logged: &PeerAddress) -> Arc<Peer> {
         self.dialer.add(ReplicaId(node).node(), &logged.0);
         let mut peers = self.peers.lock();
@@ -127,7 +130,7 @@ impl Connections {
                 control: client(),
             },
             refused: AtomicBool::new(false),
-            is_out: AtomicBool::new(false),
+            is_inactive: AtomicBool::new(false),
             applied: Mutex::default(),
             lanes: Mutex::default(),
         }
@@ -139,8 +142,8 @@ impl Peer {
         self.applied.lock().get(&shard).copied()
     }
 
-    /// `None`: it is not to lead.
-    pub(crate) fn note_applied(&self, shard: ShardId, index: Option<u64>) {
+    /// Records the peer's applied index; `None` if it declines leadership.
+    pub(crate) fn record_applied(&self, shard: ShardId, index: Option<u64>) {
         let mut applied = self.applied.lock();
         match index {
             Some(index) => applied.insert(shard, index),
@@ -148,24 +151,24 @@ impl Peer {
         };
     }
 
-    /// The way of this shard's entries to it.
+    /// Returns the replication lane of a shard.
     pub(crate) fn lane(&self, shard: ShardId) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
         Arc::clone(lanes.entry(shard).or_default())
     }
 
-    /// Notes that the peer answered and takes part in Raft.
-    pub(crate) fn answered(&self) {
+    /// Records that the peer responded and participates in Raft.
+    pub(crate) fn record_response(&self) {
         self.refused.store(false, Ordering::Relaxed);
-        self.is_out.store(false, Ordering::Relaxed);
+        self.is_inactive.store(false, Ordering::Relaxed);
     }
 
-    /// Nothing large is sent to a node that takes no part: it would be thrown away, and sent again
-    /// at once. Heartbeats go on, and notice when it does.
-    pub(crate) fn takes_part(&self) -> Result<(), RpcError> {
-        match self.is_out.load(Ordering::Relaxed) {
+    /// Fails if the peer is not participating: it would discard a large message, which would be
+    /// resent immediately. Heartbeats continue, and detect when it joins.
+    pub(crate) fn check_participating(&self) -> Result<(), RpcError> {
+        match self.is_inactive.load(Ordering::Relaxed) {
             false => Ok(()),
-            true => Err(self.unreachable("it takes no part")),
+            true => Err(self.unreachable("not participating in Raft")),
         }
     }
 
@@ -182,23 +185,27 @@ impl Peer {
         )))
     }
 
-    /// Every failure makes openraft wait a moment before the next try.
+    /// Converts a failed call to an error that makes openraft back off before it retries.
     pub(crate) fn failed(&self, status: &Status) -> RpcError {
         let refused = matches!(
             status.code(),
             Code::FailedPrecondition | Code::PermissionDenied
         );
-        // A node that waits for its peers, or stays out, answers only who it is.
+        // A node that is waiting for its peers, or is idle, serves only `Identify`.
         if refused || status.code() == Code::Unimplemented {
-            self.is_out.store(true, Ordering::Relaxed);
+            self.is_inactive.store(true, Ordering::Relaxed);
         }
         if refused && !self.refused.swap(true, Ordering::Relaxed) {
-            tracing::error!(peer = %ReplicaId(self.node).node(), reason = status.message(), "the peer refuses this node");
+            tracing::error!(
+                peer = %ReplicaId(self.node).node(),
+                reason = status.message(),
+                "peer rejected this node"
+            );
         }
         self.unreachable(status)
     }
 
     pub(crate) fn malformed(&self, error: &EntryError) -> RpcError {
-        self.unreachable(format_args!("its answer makes no sense: {error}"))
+        self.unreachable(format_args!("invalid response: {error}"))
     }
 }

@@ -1,9 +1,10 @@
-//! Connections to peers, wherever they are now.
+//! Connects to peers at their current addresses.
 //!
-//! A channel names a node, not an address: each connection attempt looks the address up again. A
-//! peer that is listed by host name can also be at an IP address that DNS does not return yet, so
-//! [`Dialer::identify`] tries where its calls came from and where other members reach it. Such an
-//! address is used only after the right node has answered there.
+//! A channel identifies a node, not an address: each connection attempt looks up the address again.
+//! A peer that is listed by host name may have an IP address that DNS does not return yet, so
+//! [`Dialer::identify`] also tries the source address of its calls, and the addresses at which
+//! other members reach it. Such an address is used only after the expected node has responded
+//! there.
 
 mod cache;
 mod route;
@@ -54,7 +55,7 @@ impl Interceptor for Stamp {
     }
 }
 
-/// Knows where the peers are, and opens connections to them. Clones share their state.
+/// Tracks the addresses of peers, and opens connections to them. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Dialer(Arc<Shared>);
 
@@ -94,7 +95,7 @@ impl Dialer {
         &self.0.identity
     }
 
-    /// Peer authentication on both ends of each connection.
+    /// Returns the peer authentication used on both ends of each connection.
     #[must_use]
     pub fn security(&self) -> &PeerSecurity {
         &self.0.security
@@ -108,7 +109,7 @@ impl Dialer {
         self.routes().get_mut(&node).map(change)
     }
 
-    /// A new channel to a peer, with a connection of its own.
+    /// Creates a channel to a peer, with its own connection.
     #[must_use]
     pub fn channel(&self, peer: NodeId) -> PeerChannel {
         let dialer = self.clone();
@@ -124,8 +125,7 @@ impl Dialer {
         let route = self.with_route(peer, |route| {
             (route.address(), route.pinned, route.reset.clone())
         });
-        let (address, pinned, reset) =
-            route.ok_or_else(|| io::Error::other("no address is known"))?;
+        let (address, pinned, reset) = route.ok_or_else(|| io::Error::other("no known address"))?;
         let dialed = socket::dial(&self.0.security, &HostPort::parse(&address)?, pinned).await;
         self.with_route(peer, |route| match &dialed {
             // The route has changed meanwhile.
@@ -136,7 +136,7 @@ impl Dialer {
         Ok(Dialed::new(dialed?.0, reset))
     }
 
-    /// Where the cluster port of a node is, as `host:port`.
+    /// Returns the address of a node's cluster port, as `host:port`.
     #[must_use]
     pub fn address_of(&self, node: NodeId) -> Option<String> {
         self.with_route(node, |route| route.address())
@@ -149,7 +149,7 @@ impl Dialer {
             .or_insert_with(|| Route::new(address));
     }
 
-    /// Follows the table of members.
+    /// Updates the addresses from the member table.
     pub fn set_members(&self, table: &MemberTable) {
         let mut routes = self.routes();
         for (node, member) in &table.members {
@@ -160,25 +160,25 @@ impl Dialer {
         }
     }
 
-    /// Where a node is that the table of members has at `listed`.
+    /// Returns the current address of a node whose address in the member table is `listed`.
     #[must_use]
     pub fn now_at(&self, node: NodeId, listed: &str) -> String {
         let found = self.with_route(node, |route| route.now_at(listed));
         found.unwrap_or_else(|| listed.to_owned())
     }
 
-    /// A node that the table of members has at `listed` responds at another address.
+    /// Records that a node whose address in the member table is `listed` responds at `address`.
     pub fn found_at(&self, node: NodeId, listed: String, address: String) {
         self.with_route(node, |route| route.found_at(listed, address));
     }
 
-    /// The IP address at which a peer that is listed by host name was last reached.
+    /// Returns the IP address at which a peer that is listed by host name was last reached.
     #[must_use]
     pub fn resolved(&self, node: NodeId) -> Option<IpAddr> {
         self.with_route(node, |route| route.resolved())?
     }
 
-    /// A peer may be at this IP address.
+    /// Records an unverified IP address for a peer.
     pub fn hint(&self, node: NodeId, ip: IpAddr) {
         self.with_route(node, |route| route.hint(ip));
     }
@@ -191,13 +191,14 @@ impl Dialer {
         }
     }
 
-    /// For how long every attempt to open a connection to a peer has failed.
+    /// Returns how long all connection attempts to a peer have been failing.
     #[must_use]
     pub fn failing_for(&self, node: NodeId) -> Option<Duration> {
         self.with_route(node, |route| route.failing_for())?
     }
 
-    /// Whether the peer's host refuses connections: unless a firewall does so, the process is dead.
+    /// Returns whether the peer's host refuses connections. Unless a firewall rejects them, this
+    /// means that the process is dead.
     pub async fn is_refused(&self, node: NodeId, timeout: Duration) -> bool {
         let Some((address, last)) = self.with_route(node, |route| (route.address(), route.last))
         else {
@@ -206,8 +207,9 @@ impl Dialer {
         tokio::time::timeout(timeout, socket::is_refused(&address, last)).await == Ok(true)
     }
 
-    /// Asks a peer who it is: where it last responded, then wherever else it may be. `replica`: the
-    /// log that it should have, if known. Later connections go to the address where it responded.
+    /// Identifies a peer, first at the address where it last responded, then at the other
+    /// candidates. `replica` is its expected replica id, if known. Later connections use the
+    /// address where it responded.
     pub async fn identify(
         &self,
         peer: NodeId,
@@ -217,14 +219,14 @@ impl Dialer {
         let route = self.with_route(peer, |route| {
             (route.address(), route.inquiry(self), route.candidates())
         });
-        let mut who = Err(NoAnswer::Silent("no address is known".to_owned()));
+        let mut who = Err(NoAnswer::Silent("no known address".to_owned()));
         let Some((address, first, candidates)) = route else {
             return Answer {
                 address: String::new(),
                 who,
             };
         };
-        // What is reported if the peer is not found: the response at its listed address.
+        // If the peer is not found, report the response from its listed address.
         let has_candidates = !candidates.is_empty();
         let others = candidates
             .into_iter()
@@ -236,8 +238,8 @@ impl Dialer {
             (inquiry.ask(history).await, inquiry, is_listed)
         };
         let all = others.chain([(first, Duration::ZERO, !has_candidates)]);
-        let mut asked: FuturesUnordered<_> = all.map(ask).collect();
-        while let Some((response, inquiry, is_listed)) = asked.next().await {
+        let mut pending: FuturesUnordered<_> = all.map(ask).collect();
+        while let Some((response, inquiry, is_listed)) = pending.next().await {
             let is_found = match &response {
                 Ok(who) => self.is_expected(peer, replica, who),
                 Err(NoAnswer::FirstRelease) => is_listed,
@@ -252,7 +254,7 @@ impl Dialer {
                 who = response;
             }
         }
-        drop(asked);
+        drop(pending);
         Answer { address, who }
     }
 
@@ -260,7 +262,7 @@ impl Dialer {
         let own = &self.0.identity;
         let is_same = own
             .provenance()
-            .is_compatible(own.node(), (peer, &who.history.provenance));
+            .is_compatible(own.node(), peer, &who.history.provenance);
         // An empty node, on either side, belongs to no history yet.
         let is_member = replica.is_none_or(|replica| is_same && replica == who.replica);
         who.node == peer && (!who.has_data() || is_member)
@@ -272,8 +274,8 @@ impl Dialer {
         self.with_route(node, |route| route.is_diverged = diverged);
     }
 
-    /// Checks that a call comes from this node's history and is meant for this node, and learns
-    /// where its caller is.
+    /// Checks that a call comes from this node's history and is meant for this node, and records
+    /// the caller's address.
     ///
     /// # Errors
     /// `PermissionDenied`; the refusal is counted and logged.
@@ -314,19 +316,21 @@ impl Dialer {
             Mismatch::Cluster | Mismatch::Node => {
                 format!("this is node {node} of cluster {cluster:?}")
             }
-            Mismatch::History => format!("node {node} has another history of cluster {cluster:?}"),
+            Mismatch::History => {
+                format!("node {node} has a different history of cluster {cluster:?}")
+            }
         };
         refuse_peer(&peer, mismatch.reason(), &detail);
         Status::permission_denied(detail)
     }
 
-    /// Caches where the peers are for the next start, if that has changed. Blocks.
+    /// Caches the peer addresses for the next start, if they have changed. Blocks.
     pub(crate) fn save(&self) {
         let resolved = |(node, route): (&NodeId, &Route)| Some((*node, route.resolved()?));
         let resolved = self.routes().iter().filter_map(resolved).collect();
         let mut cache = self.0.cache.lock();
         if let Err(error) = cache.update(resolved) {
-            tracing::warn!(%error, "failed to cache the addresses of the peers");
+            tracing::warn!(%error, "failed to cache peer addresses");
         }
     }
 }

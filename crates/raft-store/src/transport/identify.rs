@@ -1,17 +1,17 @@
-//! `Identify`: who is at an address, and what a node whose log is empty makes of the answers.
+//! The `Identify` RPC, and how a node with an empty log acts on the responses.
 //!
-//! A member that lost its log has forgotten what it voted for and what it confirmed. Taking part
-//! again under the same id, it could make a majority with a node that lacks an acknowledged entry.
-//! So a node without a single vote asks before it sends or accepts a Raft message, and [`next_step`]
-//! says what follows: a member that lost its log begins a new one, with an id of its own, and waits
-//! until the cluster gives that the place of the lost one. A node with votes asks, too, whether
-//! somebody has an [`objection`].
+//! A member that lost its log has forgotten its votes and acknowledgments. If it participated again
+//! under the same id, it could form a majority with a node that lacks an acknowledged entry. So a
+//! node without any vote queries its peers before it sends or accepts a Raft message, and
+//! [`next_step`] decides what follows: a member that lost its log starts a new one with a new
+//! replica id, and waits until the cluster has replaced the lost log with it. A node that has votes
+//! also queries its peers, to check for an [`objection`].
 //!
 //! Invariants:
-//! - Nobody takes part before every listed node was *admitted*, which stands in its log from then
-//!   on. So a node that some cluster names, and whose log does not say so, has lost its log.
-//! - A node is admitted only when all listed nodes answer and none of them is part of a cluster:
-//!   one that does not answer may have the data.
+//! - No node participates before every listed node was *admitted*, which is recorded in its log. So
+//!   a member of a cluster whose log has no such record has lost its log.
+//! - A node is admitted only if all listed nodes respond and none of them belongs to a cluster,
+//!   because a node that does not respond may have the data.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -26,56 +26,57 @@ mod rpc;
 pub use objection::objection;
 pub use rpc::{IdentifyService, Inquiry};
 
-/// What a node says of itself.
+/// What a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introduction {
     /// Name of the node's cluster, from its setting `cluster.name`.
     pub cluster: String,
-    /// Number of the node, from its setting `node.id`.
+    /// Id of the node, from its setting `node.id`.
     pub node: NodeId,
     /// Number of shards, from the node's setting `cluster.shards`.
     pub shards: u16,
-    /// The members of its cluster, as its own log has them. None while it is part of no cluster.
+    /// The members of its cluster, according to its own log. Empty if it belongs to no cluster.
     pub members: Vec<NodeId>,
-    /// Its log says that it may take part.
+    /// Whether its log records that it may participate.
     pub admitted: bool,
-    /// Why it takes no part, for people. Empty: it does, or will in a moment.
+    /// The human-readable reason why it is not participating. Empty if it is, or is about to.
     pub idle: String,
-    /// A random number of the process that says so; [`PROCESS`] of this one.
+    /// A random id of the responding process; [`PROCESS`] for this one.
     pub process: u64,
-    /// Which of its node's logs it has.
+    /// The replica id of its log.
     pub replica: ReplicaId,
-    /// Its log is a new one, and waits to take the place of an earlier one.
+    /// Whether its log is new, and is waiting to replace an earlier one.
     pub joins: bool,
-    /// The newest format of batches that it reads; 0: it does not say.
+    /// The newest batch format that it can read; 0 if not reported.
     pub batch_format: u32,
-    /// Which log the node that asked has, as the cluster of this one knows it.
+    /// The replica id of the requesting node, as known to the responder's cluster.
     pub yours: Option<ReplicaId>,
-    /// Since when that is so, in seconds of the Unix epoch; 0 for a node's first log.
+    /// When that id took effect, in seconds since the Unix epoch; 0 for a node's first log.
     pub yours_since: u64,
-    /// What the log of the node that asked has confirmed to this node as a leader.
+    /// The entries that the requesting node has acknowledged to the responder as leader.
     pub confirmed: Vec<Confirmed>,
-    /// It was part of a cluster before this start, and says soon which nodes are.
+    /// Whether it belonged to a cluster before this start; if so, it will report the members
+    /// shortly.
     pub has_voted: bool,
     /// What its data directory holds.
     pub history: HistoryReport,
 }
 
-/// An entry that a follower said to have on its disk.
+/// An entry that a follower acknowledged as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmed {
     /// The shard that has the entry.
     pub shard: ShardId,
-    /// Term of the leader that it said so to.
+    /// Term of the leader that received the acknowledgment.
     pub term: u64,
-    /// Which log of its node the leader wrote to.
+    /// Replica id of that leader.
     pub leader: ReplicaId,
     /// Index of the entry.
     pub index: u64,
 }
 
 impl Introduction {
-    /// What a node says that is no member anywhere yet.
+    /// Returns the introduction of a node that is not a member of any cluster yet.
     pub(crate) fn of_newcomer(cluster: &str, replica: ReplicaId, shards: u16) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -88,97 +89,99 @@ impl Introduction {
         }
     }
 
-    /// Whether its data directory has been part of a cluster.
+    /// Returns whether its data directory has been part of a cluster.
     #[must_use]
     pub fn has_data(&self) -> bool {
         self.has_voted || !self.members.is_empty()
     }
 }
 
-/// Tells this process from another one with the same name in the same cluster.
+/// Distinguishes this process from another one with the same node id in the same cluster.
 pub static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
 
-/// Why nobody said who is at an address.
+/// The reason why the node at an address was not identified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// A node of the first release, which does not know the question.
+    /// A node of the first release, which does not implement `Identify`.
     FirstRelease,
-    /// A node of another cluster: what it says, for people.
+    /// A node of another cluster, with its human-readable response.
     Stranger(String),
-    /// What went wrong, for people.
+    /// The call failed, with the human-readable cause.
     Silent(String),
 }
 
-/// What was answered at the address of a peer.
+/// The result of identifying the node at a peer's address.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The address in `cluster.peers`.
     pub address: String,
-    /// What the node at this address says of itself, or why there is no such answer.
+    /// The introduction of the node at this address, or the reason why there is none.
     pub who: Result<Introduction, NoAnswer>,
 }
 
 impl Answer {
-    /// Why the answer is none of `peer`, if so: for people, as the rest of a sentence about that
-    /// node.
+    /// Returns why this is not a valid response from `peer`, if it is not. The text is
+    /// human-readable, and continues a sentence that starts with "node N".
     #[must_use]
     pub fn problem(&self, own: &Introduction, peer: NodeId) -> Option<String> {
         let address = &self.address;
         let who = match &self.who {
             Ok(who) if who.shards != own.shards => {
                 return Some(format!(
-                    "at {address} has cluster.shards = {}, this one {}: give both the same",
+                    "at {address} has cluster.shards = {}, but this node has {}: set the same \
+                     value on both",
                     who.shards, own.shards
                 ));
             }
             Ok(who) if who.node != peer => format!("this is node {}", who.node),
             Ok(_) | Err(NoAnswer::FirstRelease) => return None,
             Err(NoAnswer::Stranger(who)) => who.clone(),
-            Err(NoAnswer::Silent(why)) => {
-                return Some(format!("does not answer at {address}: {why}"));
+            Err(NoAnswer::Silent(reason)) => {
+                return Some(format!("is unreachable at {address}: {reason}"));
             }
         };
         Some(format!(
-            "is not at {address}, which says {who:?}: correct cluster.peers or cluster.name"
+            "is not at {address}, which responded {who:?}: check cluster.peers or cluster.name"
         ))
     }
 }
 
-/// What a node without a vote in its log does next.
+/// The next action of a node whose log has no vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Note in the log that it may take part, and ask again.
+    /// Record in the log that the node may participate, and query the peers again.
     Admit,
-    /// Begin a new log, which is to take the place of this one of the same node, and ask again.
+    /// Start a new log to replace this earlier log of the node, and query the peers again.
     BeginAgain(ReplicaId),
-    /// Take part in the cluster's Raft groups.
+    /// Participate in the cluster's Raft groups.
     TakePart,
-    /// The cluster has so many shards, and this node was made for another number.
+    /// The cluster has this many shards, which differs from this node's number.
     OtherShards(u16),
-    /// Ask again later; why, for people.
+    /// Query the peers again later, for this human-readable reason.
     Wait(String),
-    /// Take no part, and ask again later; why, for people.
+    /// Remain idle and query the peers again later, for this human-readable reason.
     StayOut(String),
 }
 
-/// What follows from the answers of all other listed nodes. `own`: what this node says of itself.
+/// Decides the next action from the responses of all other listed nodes. `own` is this node's
+/// introduction.
 #[must_use]
-pub fn next_step(own: &Introduction, answers: &BTreeMap<NodeId, Answer>) -> Step {
+pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Answer>) -> Step {
     let of_cluster = || {
-        let answers = answers.values();
-        answers.filter_map(|answer| Some((answer.who.as_ref().ok()?, &answer.address)))
+        let responses = responses.values();
+        responses.filter_map(|answer| Some((answer.who.as_ref().ok()?, &answer.address)))
     };
     let member = of_cluster().find(|(who, _)| !who.members.is_empty());
     if let Some((member, _)) = member.filter(|(member, _)| member.shards != own.shards) {
         return Step::OtherShards(member.shards);
     }
-    // Also one that should not be at that address: its word counts all the same.
+    // A member's response counts even if that member is not the node expected at the address.
     if let Some((member, address)) = of_cluster().find(|(who, _)| who.members.contains(&own.node)) {
         let mut known = of_cluster().filter_map(|(who, _)| who.yours);
         return if own.admitted && known.any(|yours| yours == own.replica) {
             Step::TakePart
         } else if own.joins {
-            Step::Wait(joins(own, member.node, address))
+            Step::Wait(rejoin_reason(own, member.node, address))
         } else {
             Step::BeginAgain(member.yours.unwrap_or_else(|| ReplicaId::first(own.node)))
         };
@@ -186,8 +189,8 @@ pub fn next_step(own: &Introduction, answers: &BTreeMap<NodeId, Answer>) -> Step
     if let Some((member, address)) = of_cluster().find(|(who, _)| !who.members.is_empty()) {
         let members: Vec<String> = member.members.iter().map(ToString::to_string).collect();
         return Step::StayOut(format!(
-            "the cluster of node {} at {address} has the members {} and not node {}: run `holdfast members add \
-             {}@HOST:PORT` against one of them to let it in",
+            "the cluster of node {} at {address} has the members {}, which do not include node {}: \
+             run `holdfast members add {}@HOST:PORT` against one of them to add it",
             member.node,
             members.join(", "),
             own.node,
@@ -196,22 +199,22 @@ pub fn next_step(own: &Introduction, answers: &BTreeMap<NodeId, Answer>) -> Step
     }
     if let Some((member, address)) = of_cluster().find(|(who, _)| who.has_voted) {
         return Step::Wait(format!(
-            "node {} at {address} has a cluster's data and is starting. This node's log is empty, so it waits to hear \
-             who the members are",
+            "node {} at {address} has existing cluster data and is still starting. This node's log \
+             is empty, so it is waiting for that node to report the members",
             member.node
         ));
     }
-    for (peer, answer) in answers {
+    for (peer, answer) in responses {
         if let Some(problem) = answer.problem(own, *peer) {
             return Step::Wait(format!(
-                "node {peer} {problem}. This node's log is empty, so it waits for all of cluster.peers: any of them \
-                 may have the cluster's data"
+                "node {peer} {problem}. This node's log is empty, so it is waiting for every node \
+                 in cluster.peers: any of them may have the cluster's data"
             ));
         }
         if answer.who == Err(NoAnswer::FirstRelease) {
             return Step::Wait(format!(
-                "node {peer} at {} runs an older version, which cannot say whether this node was a member: its log \
-                 is empty, so it waits until that one is upgraded",
+                "node {peer} at {} runs an older version that cannot report whether this node was \
+                 a member. This node's log is empty, so it is waiting for that node to be upgraded",
                 answer.address
             ));
         }
@@ -221,16 +224,20 @@ pub fn next_step(own: &Introduction, answers: &BTreeMap<NodeId, Answer>) -> Step
     }
     match of_cluster().find(|(who, _)| !who.admitted) {
         None => Step::TakePart,
-        Some((who, _)) => Step::Wait(format!("node {} is about to find the others", who.node)),
+        Some((who, _)) => Step::Wait(format!("node {} is still discovering its peers", who.node)),
     }
 }
 
-/// The history that a node with an empty log adopts at [`Step::TakePart`]; `None`: its cluster has
-/// no id yet. Each founder of a new cluster proposes a history, and that of the lowest node wins.
+/// Returns the history that a node with an empty log adopts at [`Step::TakePart`]; `None` if its
+/// cluster has no id yet. Each founder of a new cluster proposes a history, and that of the lowest
+/// node id wins.
 #[must_use]
-pub fn history_to_adopt(own: &Introduction, answers: &BTreeMap<NodeId, Answer>) -> Option<History> {
+pub fn history_to_adopt(
+    own: &Introduction,
+    responses: &BTreeMap<NodeId, Answer>,
+) -> Option<History> {
     let peers = || {
-        answers
+        responses
             .values()
             .filter_map(|answer| answer.who.as_ref().ok())
     };
@@ -248,13 +255,15 @@ pub fn history_to_adopt(own: &Introduction, answers: &BTreeMap<NodeId, Answer>) 
     proposed.pop_first().map(|(_, history)| history)
 }
 
-/// The first sentence says what is so; lists show it alone.
-fn joins(own: &Introduction, by: NodeId, address: &str) -> String {
+/// Describes why a node waits to rejoin. The first sentence must stand alone, because lists show
+/// only that one.
+fn rejoin_reason(own: &Introduction, by: NodeId, address: &str) -> String {
     format!(
-        "its log is empty, but node {by} at {address} says that it is a member of cluster {:?}. It takes its place \
-         again with a new log, once the leader of shard 0 has noted that and sees no other process of node {}; \
-         a majority of the nodes must run, all in a version that can do so. If its data is elsewhere (a disk that is \
-         not mounted, another node.data_dir), stop it now and start it with that",
+        "its log is empty, but node {by} at {address} reports that it is a member of cluster {:?}. \
+         It will rejoin with a new log once the leader of shard 0 has recorded the replacement and \
+         sees no other process of node {}; this requires a majority of the nodes to be running, \
+         all on a version that supports it. If its data is elsewhere (an unmounted disk, a \
+         different node.data_dir), stop this node now and restart it with that directory",
         own.cluster, own.node
     )
 }
@@ -276,12 +285,12 @@ mod tests {
         }
     }
 
-    fn step(admitted: bool, answers: [Result<Introduction, NoAnswer>; 2]) -> Step {
-        let answers = (1..).zip(answers).map(|(peer, who)| {
+    fn step(admitted: bool, responses: [Result<Introduction, NoAnswer>; 2]) -> Step {
+        let responses = (1..).zip(responses).map(|(peer, who)| {
             let address = format!("host-{peer}:7400");
             (NodeId(peer), Answer { address, who })
         });
-        next_step(&introduction(3, admitted, &[]), &answers.collect())
+        next_step(&introduction(3, admitted, &[]), &responses.collect())
     }
 
     fn silent() -> Result<Introduction, NoAnswer> {
@@ -290,7 +299,7 @@ mod tests {
 
     fn waits_for(step: Step) -> String {
         match step {
-            Step::Wait(why) => why,
+            Step::Wait(reason) => reason,
             Step::Admit
             | Step::BeginAgain(_)
             | Step::TakePart
@@ -301,7 +310,7 @@ mod tests {
 
     fn stays_out(step: Step) -> String {
         match step {
-            Step::StayOut(why) => why,
+            Step::StayOut(reason) => reason,
             Step::Admit
             | Step::BeginAgain(_)
             | Step::TakePart
@@ -311,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn new_nodes_are_all_admitted_before_the_first_takes_part() {
+    fn new_nodes_are_all_admitted_before_the_first_participates() {
         let new = |node| Ok(introduction(node, false, &[]));
         let admitted = |node| Ok(introduction(node, true, &[]));
         assert_eq!(step(false, [new(1), new(2)]), Step::Admit);
@@ -324,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_lost_its_log_begins_another_one_whoever_else_answers() {
+    fn a_member_that_lost_its_log_starts_a_new_one_regardless_of_other_responses() {
         let member = || Ok(introduction(2, true, &[1, 2, 3]));
         for other in [
             silent(),
@@ -337,14 +346,14 @@ mod tests {
         }
     }
 
-    /// All start at the same moment, and one has lost its disk.
+    /// All nodes start simultaneously, and one has lost its disk.
     #[test]
-    fn no_cluster_is_founded_beside_a_node_that_is_about_to_say_whose_data_it_has() {
+    fn no_cluster_is_founded_while_a_node_with_data_is_starting() {
         for admitted in [false, true] {
             let [mut member, new] = [1, 2].map(|node| introduction(node, true, &[]));
             member.has_voted = true;
-            let why = waits_for(step(admitted, [Ok(member), Ok(new)]));
-            assert!(why.starts_with("node 1 at host-1:7400 has"), "{why}");
+            let reason = waits_for(step(admitted, [Ok(member), Ok(new)]));
+            assert!(reason.starts_with("node 1 at host-1:7400 has"), "{reason}");
         }
     }
 
@@ -357,7 +366,7 @@ mod tests {
             who
         };
         let adopted = |peers: [&Introduction; 2]| {
-            let answers = peers.map(|who| {
+            let responses = peers.map(|who| {
                 let (address, who_is) = (String::new(), Ok(who.clone()));
                 (
                     who.node,
@@ -367,7 +376,7 @@ mod tests {
                     },
                 )
             });
-            history_to_adopt(&proposing(3, &[]), &answers.into())
+            history_to_adopt(&proposing(3, &[]), &responses.into())
         };
         let (first, second, member) = (
             proposing(1, &[]),
@@ -388,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_another_node_is_not_believed() {
+    fn a_replica_id_of_another_node_is_ignored() {
         let of = |replica| {
             let reply = IdentifyReply {
                 node: 3,
@@ -419,8 +428,8 @@ mod tests {
                 &BTreeMap::from([(NodeId(1), Answer { address, who })]),
             )
         };
-        let why = waits_for(step(FIRST));
-        assert!(why.contains("its log is empty"), "{why}");
+        let reason = waits_for(step(FIRST));
+        assert!(reason.contains("its log is empty"), "{reason}");
         assert_eq!(step(later), Step::TakePart);
     }
 
@@ -428,32 +437,35 @@ mod tests {
     fn no_cluster_is_founded_beside_a_node_that_may_have_the_data() {
         for admitted in [false, true] {
             let new = || Ok(introduction(2, true, &[]));
-            let why = waits_for(step(admitted, [silent(), new()]));
+            let reason = waits_for(step(admitted, [silent(), new()]));
             assert!(
-                why.starts_with("node 1 does not answer at host-1:7400: Connection refused"),
-                "{why}"
+                reason.starts_with("node 1 is unreachable at host-1:7400: Connection refused"),
+                "{reason}"
             );
-            let why = waits_for(step(admitted, [Err(NoAnswer::FirstRelease), new()]));
-            assert!(why.contains("an older version"), "{why}");
+            let reason = waits_for(step(admitted, [Err(NoAnswer::FirstRelease), new()]));
+            assert!(reason.contains("an older version"), "{reason}");
         }
     }
 
     #[test]
-    fn whoever_else_is_at_a_peers_address_is_named() {
+    fn an_unexpected_node_at_a_peer_address_is_reported() {
         let stranger = NoAnswer::Stranger("this is node 1 of cluster other".to_owned());
         let new = || Ok(introduction(2, false, &[]));
-        let why = waits_for(step(false, [Err(stranger), new()]));
-        assert!(why.contains("node 1 of cluster other"), "{why}");
-        let why = waits_for(step(false, [new(), new()]));
-        assert!(why.contains("this is node 2"), "{why}");
+        let reason = waits_for(step(false, [Err(stranger), new()]));
+        assert!(reason.contains("node 1 of cluster other"), "{reason}");
+        let reason = waits_for(step(false, [new(), new()]));
+        assert!(reason.contains("this is node 2"), "{reason}");
         let mut other = introduction(1, true, &[]);
         other.shards = 8;
-        let why = waits_for(step(false, [Ok(other), new()]));
-        assert!(why.contains("cluster.shards = 8, this one 4"), "{why}");
+        let reason = waits_for(step(false, [Ok(other), new()]));
+        assert!(
+            reason.contains("cluster.shards = 8, but this node has 4"),
+            "{reason}"
+        );
     }
 
     #[test]
-    fn a_cluster_says_how_many_shards_it_has() {
+    fn a_different_shard_count_is_reported() {
         let mut member = introduction(1, true, &[1, 2, 3]);
         member.shards = 8;
         assert_eq!(step(false, [Ok(member), silent()]), Step::OtherShards(8));
@@ -461,7 +473,10 @@ mod tests {
 
     #[test]
     fn a_node_that_a_cluster_does_not_name_stays_out() {
-        let why = stays_out(step(false, [Ok(introduction(1, true, &[1])), silent()]));
-        assert!(why.contains("the members 1 and not node 3"), "{why}");
+        let reason = stays_out(step(false, [Ok(introduction(1, true, &[1])), silent()]));
+        assert!(
+            reason.contains("the members 1, which do not include node 3"),
+            "{reason}"
+        );
     }
 }

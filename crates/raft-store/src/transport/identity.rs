@@ -1,14 +1,14 @@
-//! Who calls whom: the metadata of every peer call, and its check by the receiver.
+//! The metadata that identifies both sides of every peer call, and its check by the receiver.
 //!
 //! | key | value |
 //! |---|---|
 //! | `holdfast-cluster` | the cluster name, then a space and the cluster id if there is one |
-//! | `holdfast-from` | the caller's log |
+//! | `holdfast-from` | the caller's replica id |
 //! | `holdfast-to-node` | the node that the caller expects |
 //! | `holdfast-directory` | the directory id of whichever side has no cluster id yet |
 //!
-//! Releases without cluster ids compare `holdfast-cluster` with their name, so they refuse the
-//! entries of a cluster that has one. Their own calls carry some of these keys, or none.
+//! Releases without cluster ids compare `holdfast-cluster` with their cluster name, so they reject
+//! the entries of a cluster that has an id. Their own calls carry some of these keys, or none.
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ const DIRECTORY_KEY: &str = "holdfast-directory";
 /// Why a call is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mismatch {
-    /// It is for a cluster of another name.
+    /// It is for a cluster with a different name.
     Cluster,
     /// It is for another node.
     Node,
@@ -46,7 +46,7 @@ impl Mismatch {
     }
 }
 
-/// Who this node is to its peers.
+/// The identity that this node presents to its peers.
 #[derive(Debug)]
 pub(crate) struct Identity {
     cluster: String,
@@ -146,7 +146,7 @@ impl Identity {
     }
 }
 
-/// The log of the node that made a call; `None` for some calls of earlier releases.
+/// Returns the replica id of the node that made a call; `None` for some calls of earlier releases.
 #[must_use]
 pub fn caller(metadata: &MetadataMap) -> Option<ReplicaId> {
     value(metadata, FROM_KEY).map(ReplicaId)
@@ -185,7 +185,7 @@ mod tests {
         {
             let first = Identity::new("test", ReplicaId(1), one.clone());
             let second = Identity::new("test", ReplicaId(2), other.clone());
-            let compatible = one.is_compatible(NodeId(1), (NodeId(2), other));
+            let compatible = one.is_compatible(NodeId(1), NodeId(2), other);
             let expected = compatible.then_some(()).ok_or(Mismatch::History);
             assert_eq!(call(&first, 2, &second), expected, "{one:?} {other:?}");
             assert_eq!(call(&second, 1, &first), expected, "{one:?} {other:?}");

@@ -20,11 +20,11 @@ use crate::storage::type_config::{Entry, LeaderId};
 use crate::transport::identify::Introduction;
 use crate::transport::identity::Identity;
 
-/// Refused leaders that are remembered, over all shards.
+/// Maximum number of refused leaders that are tracked, over all shards.
 const REFUSED_MAX: usize = 1024;
 /// How long after its last refused message a leader's node counts as diverged. Leaders send
 /// heartbeats far more often.
-const REFUSED_FOR: Duration = Duration::from_secs(5);
+const REFUSED_TTL: Duration = Duration::from_secs(5);
 
 /// How the data directory of a peer relates to this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,14 +35,14 @@ pub enum Relation {
     Same,
     /// It belongs to another cluster of the same name.
     OtherCluster,
-    /// The cluster ids do not differ, but the committed entries of a shard do, or are too far apart
-    /// to be compared.
+    /// The cluster ids match, but the committed entries of a shard differ, or are too far apart to
+    /// be compared.
     Diverged,
 }
 
-/// A message was refused because its sender has committed other entries than this node.
+/// A message was refused because its sender's committed entries differ from this node's.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the sender has another history of shard {0}")]
+#[error("the sender has a different history of shard {0}")]
 pub(crate) struct Diverged(ShardId);
 
 /// The history in this node's data directory.
@@ -51,8 +51,8 @@ pub struct LocalHistory {
     /// Weak, so that a lingering peer connection does not keep the database open.
     log: Weak<LogDb>,
     databases: [PathBuf; 2],
-    /// Per shard: what was known to be committed at startup. A replica reaches that only once a
-    /// leader has told it to replay its log.
+    /// Per shard, the entries known to be committed at startup. A replica reaches that point only
+    /// after a leader has triggered the replay of its log.
     at_start: Vec<StoredLog>,
     /// The members at startup.
     members: StoredMembers,
@@ -65,7 +65,8 @@ impl LocalHistory {
     /// Reads the part of each log that the state tables lack. Blocks.
     pub(crate) fn read(
         identity: Arc<Identity>,
-        (log, state): (&Arc<LogDb>, &StateDb),
+        log: &Arc<LogDb>,
+        state: &StateDb,
         shards: u16,
     ) -> Result<Self, StoreError> {
         let shards = (0..shards).map(|shard| read_shard(log, state, ShardId(shard)));
@@ -81,18 +82,18 @@ impl LocalHistory {
         })
     }
 
-    /// From now on the history grows with what these replicas apply.
+    /// Extends the history from now on with the entries that these replicas apply.
     pub(crate) fn follow<'a>(&self, replicas: impl Iterator<Item = &'a Arc<Replica>>) {
         self.replicas
             .get_or_init(|| replicas.map(Arc::downgrade).collect());
     }
 
-    /// The members at startup.
+    /// Returns the members at startup.
     pub(crate) fn members(&self) -> &StoredMembers {
         &self.members
     }
 
-    /// The history that the directory belongs to.
+    /// Returns the history that the directory belongs to.
     #[must_use]
     pub fn provenance(&self) -> Provenance {
         self.identity.provenance()
@@ -125,14 +126,14 @@ impl LocalHistory {
         (0..).map(ShardId).take(self.at_start.len())
     }
 
-    /// The last committed entry of each shard that has one.
+    /// Returns the last committed entry of each shard that has one.
     #[must_use]
     pub fn committed(&self) -> Vec<(ShardId, EntryId)> {
         let last = |shard| Some((shard, self.with_lineage(shard, Lineage::last)?));
         self.shards().filter_map(last).collect()
     }
 
-    /// Per shard: the index of the last committed entry, 0 without one.
+    /// Returns the index of each shard's last committed entry, or 0 if it has none.
     pub(crate) fn committed_indexes(&self) -> Vec<u64> {
         let last = |shard| self.with_lineage(shard, Lineage::last);
         self.shards()
@@ -140,7 +141,8 @@ impl LocalHistory {
             .collect()
     }
 
-    /// Per shard: the index of the last entry that was in the log at startup or is committed.
+    /// Returns, per shard, the index of the last entry that was in the log at startup or is
+    /// committed.
     #[must_use]
     pub fn last_indexes(&self) -> Vec<u64> {
         let ends = self.at_start.iter().zip(self.committed_indexes());
@@ -148,7 +150,7 @@ impl LocalHistory {
             .collect()
     }
 
-    /// Whether an entry that a peer has committed contradicts what this node has committed.
+    /// Returns whether an entry that a peer has committed contradicts what this node has committed.
     #[must_use]
     pub fn contradicts(&self, shard: ShardId, id: EntryId) -> bool {
         self.with_lineage(shard, |lineage| lineage.contradicts(id))
@@ -176,7 +178,7 @@ impl LocalHistory {
         report
     }
 
-    /// The id and the hash of a committed entry, if the log has it and it holds commands.
+    /// Returns the id and hash of a committed entry, if it is in the log and contains commands.
     fn sample(&self, shard: ShardId, index: u64) -> Option<(EntryId, u64)> {
         let entry = self.log.upgrade()?.first_entry(shard, index).ok()??;
         let id = EntryId::from(entry.log_id);
@@ -188,18 +190,18 @@ impl LocalHistory {
         }
     }
 
-    /// Compares the directory of a peer with this one, in which `voters` vote. Reads one entry per
-    /// shard from disk.
+    /// Compares the directory of a peer with this one, whose voters are `voters`. Reads one entry
+    /// per shard from disk.
     #[must_use]
     pub fn relation(&self, voters: &BTreeSet<NodeId>, peer: &Introduction) -> Relation {
         let (own, other) = (self.provenance(), &peer.history);
         if !peer.has_data() {
             return Relation::Empty;
         }
-        if !own.is_compatible(self.identity.node(), (peer.node, &other.provenance)) {
+        if !own.is_compatible(self.identity.node(), peer.node, &other.provenance) {
             return Relation::OtherCluster;
         }
-        // Standalone nodes of earlier releases have nothing else that tells them apart.
+        // Nothing else distinguishes standalone nodes of earlier releases.
         let is_alone = |voters: &BTreeSet<NodeId>, node| voters.iter().eq([&node]);
         if is_alone(voters, self.identity.node())
             && is_alone(&other.voters, peer.node)
@@ -224,22 +226,24 @@ impl LocalHistory {
         Relation::Same
     }
 
-    /// Whether this node has recently refused entries from `node`.
+    /// Returns whether this node has recently refused entries from `node`.
     #[must_use]
     pub fn refuses(&self, node: NodeId) -> bool {
         let refused = self.refused();
-        let mut leaders = refused.iter().filter(|(.., at)| at.elapsed() < REFUSED_FOR);
+        let mut leaders = refused.iter().filter(|(.., at)| at.elapsed() < REFUSED_TTL);
         leaders.any(|(_, leader, _)| ReplicaId(leader.node_id).node() == node)
     }
 
-    /// Checks a leader's message before openraft sees it. `committed`: what the leader has
-    /// committed. `previous` and `entries`: part of its log. After one contradiction every message of that leader
-    /// is refused, since its probes would truncate this node's log.
+    /// Checks a leader's message before openraft sees it. `committed` is what the leader has
+    /// committed; `previous` and `entries` are part of its log. After one contradiction, every
+    /// message of that leader is refused, because its probes would truncate this node's log.
     pub(crate) fn check_leader(
         &self,
-        (shard, leader): (ShardId, LeaderId),
+        shard: ShardId,
+        leader: LeaderId,
         committed: &Lineage,
-        (previous, entries): (Option<EntryId>, &[Entry]),
+        previous: Option<EntryId>,
+        entries: &[Entry],
     ) -> Result<(), Diverged> {
         // A deposed leader may have entries that were never committed; openraft rejects it.
         let vote = self.replica(shard).and_then(|replica| replica.log().vote());
@@ -282,7 +286,7 @@ impl LocalHistory {
     }
 }
 
-/// For display only: a file that disappears meanwhile counts as empty.
+/// Returns the size of a directory, for display only: a file deleted meanwhile counts as empty.
 fn directory_bytes(path: &Path) -> u64 {
     let files = fs::read_dir(path).into_iter().flatten().flatten();
     files

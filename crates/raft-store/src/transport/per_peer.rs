@@ -22,7 +22,7 @@ impl<T> fmt::Debug for PerPeer<T> {
 }
 
 impl<T: Clone> PerPeer<T> {
-    /// `make` is given a channel that connects when first used.
+    /// Creates an empty set of clients. `make` receives a channel that connects on first use.
     pub fn new(dialer: &Dialer, make: fn(NodeId, PeerChannel) -> T) -> Self {
         Self {
             dialer: dialer.clone(),
@@ -31,7 +31,7 @@ impl<T: Clone> PerPeer<T> {
         }
     }
 
-    /// The client for a peer.
+    /// Returns the client for a peer.
     pub fn get(&self, peer: NodeId) -> T {
         let mut made = self.made.lock();
         let make = || (self.make)(peer, self.dialer.channel(peer));

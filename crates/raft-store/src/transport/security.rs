@@ -1,12 +1,13 @@
-//! Peer authentication: none, by a shared secret, or by mutual TLS.
+//! Peer authentication: none, a shared secret, or mutual TLS.
 //!
-//! All of it happens once per connection, before its first call, on both sides: a stranger never
-//! gets as far as gRPC. The calls name cluster and node besides, and are refused by that
-//! ([`crate::Dialer::admit`]).
+//! Both sides authenticate once per connection, before the first call, so an unauthenticated client
+//! never reaches gRPC. Each call also names the cluster and node, and is refused if they do not
+//! match ([`crate::Dialer::admit`]).
 //!
 //! Invariants:
-//! - A handshake has [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] are under way.
-//! - Whoever is refused is counted, and logged once a minute.
+//! - A handshake is limited to [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] are in
+//!   progress.
+//! - Every refusal is counted; each refused peer is logged once a minute.
 
 mod refusals;
 mod secret;
@@ -28,22 +29,22 @@ pub use refusals::refuse_peer;
 pub use secret::PeerSecret;
 pub use tls::PeerTls;
 
-/// How long a peer may take to show who it is.
+/// How long a peer may take to authenticate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Handshakes under way at once; further connections wait to be accepted.
+/// Maximum concurrent handshakes; further connections wait to be accepted.
 const HANDSHAKES_MAX: usize = 64;
-/// Pause after the system refused a socket (out of file descriptors).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after `accept` fails, for example when file descriptors are exhausted.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// How nodes authenticate each other.
 #[derive(Clone, Debug, Default)]
 pub enum PeerSecurity {
-    /// Not at all: only for a network that nobody else reaches.
+    /// No authentication: only for an isolated, trusted network.
     #[default]
     Open,
-    /// Each node proves that it knows the secret. What follows is neither encrypted nor signed.
+    /// Each node proves that it knows the secret. Later traffic is neither encrypted nor signed.
     Secret(PeerSecret),
-    /// TLS, for which each node has a certificate of the cluster's authority.
+    /// Mutual TLS, with a certificate from the cluster's CA on each node.
     Tls(PeerTls),
 }
 
@@ -69,11 +70,11 @@ impl PeerSecurity {
         secured.inspect_err(|error| self.report(host, error))
     }
 
-    /// Counts and logs whoever failed to show who it is. One that went away has not: it may have
-    /// been stopped.
+    /// Counts and logs a failed authentication. A disconnect is not counted, because the peer may
+    /// have been stopped.
     fn report(&self, peer: &str, error: &io::Error) {
         if error.kind() != io::ErrorKind::InvalidData {
-            tracing::debug!(peer, %error, "a peer went away during the handshake");
+            tracing::debug!(peer, %error, "peer disconnected during the handshake");
             return;
         }
         let reason = match self {
@@ -85,8 +86,8 @@ impl PeerSecurity {
     }
 }
 
-/// The connections of a listening socket whose other side has shown who it is, for a server from
-/// [`crate::server_builder`]. Two servers may take turns at one socket.
+/// Returns the authenticated connections of a listening socket, for a server from
+/// [`crate::server_builder`]. Two servers may use one socket in turn.
 pub fn incoming(
     listener: impl Borrow<TcpListener> + Send + Sync,
     security: PeerSecurity,
@@ -101,8 +102,8 @@ pub fn incoming(
             match accepted {
                 Ok((socket, address)) => secured(&security, socket, address.ip()).await,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a peer");
-                    sleep(ACCEPT_PAUSE).await;
+                    tracing::warn!(%error, "failed to accept a peer connection");
+                    sleep(ACCEPT_RETRY_DELAY).await;
                     None
                 }
             }
@@ -118,10 +119,10 @@ async fn secured(
     socket: TcpStream,
     address: std::net::IpAddr,
 ) -> Option<PeerIo> {
-    // tonic sets no option on sockets that it did not open: without this, small messages wait up to
-    // 40 ms for the delayed acknowledgement of the ones before.
+    // tonic sets no options on sockets that it did not open. Without this, small messages wait up
+    // to 40 ms for the delayed ACK of earlier ones.
     if let Err(error) = socket.set_nodelay(true) {
-        tracing::debug!(%address, %error, "TCP_NODELAY");
+        tracing::debug!(%address, %error, "failed to set TCP_NODELAY");
     }
     match timeout(HANDSHAKE_TIMEOUT, security.accept(socket)).await {
         Ok(Ok(stream)) => Some(stream),
@@ -130,7 +131,7 @@ async fn secured(
             None
         }
         Err(_elapsed) => {
-            refuse_peer(&address.to_string(), "timeout", "no handshake in time");
+            refuse_peer(&address.to_string(), "timeout", "handshake timed out");
             None
         }
     }

@@ -1,38 +1,38 @@
-//! Reads a backup from front to back, and checks everything on the way.
+//! Reads a backup sequentially, verifying every part.
 
 use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message;
 
-use super::{BackupError, FORMAT, MANIFEST, Manifest};
+use super::{BackupDamage, BackupError, FORMAT, MANIFEST, Manifest};
 use crate::model::encoding::{BODIES_FROM, decode_body, decode_key, decode_record};
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
-use crate::replica::snapshot::incoming::{Arrived, SnapshotHead, head_from_wire};
+use crate::replica::snapshot::incoming::{ChunkVerifier, SnapshotHead, head_from_wire};
 
-/// The largest part: some rows, of which the last may be as long as a packet of MQTT.
+/// Maximum size of a part: a chunk whose last row may be as large as an MQTT packet.
 const PART_BYTES_MAX: u64 = 512 << 20;
 
-/// What is in a backup.
+/// A summary of the contents of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// Whose data it is.
+    /// The origin of the backup.
     pub manifest: Manifest,
     /// Persistent sessions in it.
     pub sessions: u64,
-    /// Messages that wait for a client or are on their way to one, once per client.
+    /// Queued and in-flight messages, counted once per client.
     pub deliveries: u64,
     /// Topics with a retained message.
     pub retained: u64,
 }
 
-/// Reads a whole backup and checks it, without keeping anything. Blocks.
+/// Reads and verifies a whole backup without storing it. Blocks.
 ///
 /// # Errors
-/// [`BackupError`]: it cannot be read, or is damaged.
+/// [`BackupError`]: the backup cannot be read, or is damaged.
 pub fn verify_backup(from: impl Read) -> Result<Contents, BackupError> {
     read(from, |_, _| Ok(()))
 }
@@ -47,29 +47,28 @@ pub fn read_backup_manifest(from: impl Read) -> Result<Manifest, BackupError> {
 }
 
 impl Contents {
-    /// Verifies a part and counts its rows. `arrived` is what preceded it in its shard.
-    fn check(&mut self, part: &Part, arrived: &mut Arrived) -> Result<(), BackupError> {
+    /// Verifies a part and counts its rows. `verifier` covers the preceding parts of its shard.
+    fn check(&mut self, part: &Part, verifier: &mut ChunkVerifier) -> Result<(), BackupError> {
         match part {
             Part::Head(head) => drop(read_head(head.clone())?),
             Part::Chunk(chunk) => {
-                for (key, value) in arrived.add(chunk)? {
-                    self.note(key, value)?;
+                for (key, value) in verifier.add(chunk)? {
+                    self.count_row(key, value)?;
                 }
             }
-            Part::End(end) => std::mem::take(arrived).finish(end)?,
+            Part::End(end) => std::mem::take(verifier).finish(end)?,
         }
         Ok(())
     }
 
-    fn note(&mut self, key: &[u8], value: &[u8]) -> Result<(), BackupError> {
-        let damaged = |error: &dyn std::error::Error| BackupError::Damaged(error.to_string());
+    fn count_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), BackupError> {
         let value = Bytes::copy_from_slice(value);
         if key.first() == BODIES_FROM.first() {
-            decode_body(0, value).map_err(|error| damaged(&error))?;
+            decode_body(0, value).map_err(BackupDamage::Row)?;
             return Ok(());
         }
-        let key = decode_key(key).map_err(|error| damaged(&error))?;
-        let record = decode_record(&key, value).map_err(|error| damaged(&error))?;
+        let key = decode_key(key).map_err(BackupDamage::Row)?;
+        let record = decode_record(&key, value).map_err(BackupDamage::Row)?;
         if matches!(
             record,
             StateRecord::Session {
@@ -87,12 +86,12 @@ impl Contents {
     }
 }
 
-/// What the parts of a shard stand for.
+/// Decodes the header of a shard.
 pub(crate) fn read_head(head: wire::SnapshotHead) -> Result<SnapshotHead, BackupError> {
-    head_from_wire(head).map_err(|error| BackupError::Damaged(error.to_string()))
+    head_from_wire(head).map_err(|error| BackupDamage::Head(error).into())
 }
 
-/// Reads a backup from front to back, and passes each part to `visit` once it is verified. Blocks.
+/// Reads a backup sequentially, and passes each part to `visit` once it is verified. Blocks.
 pub(crate) fn read(
     from: impl Read,
     mut visit: impl FnMut(ShardId, Part) -> Result<(), BackupError>,
@@ -107,33 +106,34 @@ pub(crate) fn read(
     };
     let shards = contents.manifest.shards;
     let mut order = Order::default();
-    let mut arrived = Arrived::default();
+    let mut verifier = ChunkVerifier::default();
     for entry in entries {
         let (name, content) = read_entry(entry?)?;
-        let part = wire::SnapshotPart::decode(Bytes::from(content));
-        let part = part.map_err(|error| BackupError::Damaged(format!("{name}: {error}")))?;
-        let part = part
-            .part
-            .ok_or_else(|| BackupError::Damaged(format!("{name}: empty")))?;
+        let part = match wire::SnapshotPart::decode(Bytes::from(content)) {
+            Ok(part) => part.part,
+            Err(source) => return Err(BackupDamage::PartInvalid { name, source }.into()),
+        };
+        let Some(part) = part else {
+            return Err(BackupDamage::PartEmpty { name }.into());
+        };
         let shard = order.next(&part, shards);
-        let shard =
-            shard.ok_or_else(|| BackupError::Damaged(format!("{name} is not what comes next")))?;
-        contents.check(&part, &mut arrived)?;
+        let shard = shard.ok_or(BackupDamage::PartOutOfOrder { name })?;
+        contents.check(&part, &mut verifier)?;
         visit(shard, part)?;
     }
-    // The checksum of the whole stands behind the last part.
+    // The checksum of the whole file follows the last part.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
-    if order.is_within || order.ended != shards {
-        return Err(BackupError::Damaged("its end is missing".to_owned()));
+    if order.is_in_shard || order.ended != shards {
+        return Err(BackupDamage::Truncated.into());
     }
     Ok(contents)
 }
 
-/// The name and the content of a file in the archive.
+/// Reads the name and content of a file in the archive.
 fn read_entry(mut entry: tar::Entry<'_, impl Read>) -> Result<(String, Vec<u8>), BackupError> {
     if entry.size() > PART_BYTES_MAX {
-        let reason = format!("a part has {} bytes", entry.size());
-        return Err(BackupError::Damaged(reason));
+        let bytes = entry.size();
+        return Err(BackupDamage::PartTooLarge { bytes }.into());
     }
     let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
     let mut content = Vec::new();
@@ -146,14 +146,12 @@ fn read_manifest(entries: &mut tar::Entries<'_, impl Read>) -> Result<Manifest, 
     struct Layout {
         format: u32,
     }
-    let damaged = |reason: String| BackupError::Damaged(reason);
-    let first = entries.next();
-    let first = first.ok_or_else(|| damaged("the archive is empty".to_owned()))?;
+    let first = entries.next().ok_or(BackupDamage::Empty)?;
     let (name, content) = read_entry(first?)?;
     if name != MANIFEST {
-        return Err(damaged(format!("it begins with {name}, not {MANIFEST}")));
+        return Err(BackupDamage::ManifestMissing { name }.into());
     }
-    let json = |error: serde_json::Error| damaged(format!("{MANIFEST}: {error}"));
+    let json = |error: serde_json::Error| BackupError::from(BackupDamage::Manifest(error));
     let layout: Layout = serde_json::from_slice(&content).map_err(json)?;
     if layout.format > FORMAT {
         return Err(BackupError::NewerFormat(layout.format));
@@ -161,27 +159,27 @@ fn read_manifest(entries: &mut tar::Entries<'_, impl Read>) -> Result<Manifest, 
     serde_json::from_slice(&content).map_err(json)
 }
 
-/// Which part must come next.
+/// Tracks which part must come next.
 #[derive(Default)]
 struct Order {
-    /// Shards that were read whole.
+    /// Number of shards that were read completely.
     ended: u16,
-    /// The next one has begun.
-    is_within: bool,
+    /// Whether the next shard has started.
+    is_in_shard: bool,
 }
 
 impl Order {
-    /// The shard of a part, if that is what comes next.
+    /// Returns the shard of a part, or `None` if the part is out of order.
     fn next(&mut self, part: &Part, shards: u16) -> Option<ShardId> {
         let shard = self.ended;
-        let fits = match part {
-            Part::Head(head) => !self.is_within && head.shard == u32::from(shard),
-            Part::Chunk(_) | Part::End(_) => self.is_within,
+        let is_next = match part {
+            Part::Head(head) => !self.is_in_shard && head.shard == u32::from(shard),
+            Part::Chunk(_) | Part::End(_) => self.is_in_shard,
         };
-        self.is_within = !matches!(part, Part::End(_));
-        if !self.is_within {
+        self.is_in_shard = !matches!(part, Part::End(_));
+        if !self.is_in_shard {
             self.ended = shard.saturating_add(1);
         }
-        (fits && shard < shards).then_some(ShardId(shard))
+        (is_next && shard < shards).then_some(ShardId(shard))
     }
 }

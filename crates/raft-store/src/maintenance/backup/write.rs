@@ -1,4 +1,4 @@
-//! Writes a backup while the node serves.
+//! Writes a backup while the node is serving clients.
 
 use std::io::{self, Write};
 use std::ops::ControlFlow;
@@ -13,26 +13,26 @@ use crate::model::ids::{NodeId, ShardId};
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::raft::shards::Shards;
 use crate::replica::Replica;
-use crate::replica::consistent_view::at_one_moment;
+use crate::replica::consistent_view::consistent_view;
 use crate::replica::snapshot::outgoing::read_parts;
-use crate::storage::db::Moment;
+use crate::storage::db::StateView;
 use crate::storage::type_config::{LeaderId, Vote};
 
-/// How long to look for a moment at which this node has all that the shards owe each other.
-const MOMENT_WITHIN: Duration = Duration::from_secs(10);
-/// Messages are compressed little by more effort, which clients would pay for.
+/// How long to keep trying to take a consistent view of all shards.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(10);
+/// The zstd level. Higher levels gain little on messages, and take CPU time from clients.
 const COMPRESSION: i32 = 1;
-/// Only the owner may read it: there are people's messages in it.
+/// Readable only by the owner: the files contain message payloads and password hashes.
 const MODE: u32 = 0o600;
 
 type Archive<W> = tar::Builder<zstd::Encoder<'static, W>>;
 
 impl Shards {
-    /// Writes all that this node has applied to `to`. `began` is called once the moment is fixed that
-    /// the backup shows. Blocks until all is written.
+    /// Writes everything that this node has applied to `to`. `began` is called once the backup's
+    /// point in time is fixed. Blocks until everything is written.
     ///
     /// # Errors
-    /// [`BackupError`]; what was written then is no backup.
+    /// [`BackupError`]; the partial output is not a valid backup.
     pub fn back_up(
         &self,
         members: impl IntoIterator<Item = (NodeId, String)>,
@@ -43,8 +43,7 @@ impl Shards {
             .iter()
             .map(|shard| Arc::clone(shard.replica()))
             .collect();
-        let moment = at_one_moment(self.state_db(), &replicas, MOMENT_WITHIN);
-        let moment = moment.map_err(BackupError::Late)?;
+        let view = consistent_view(self.state_db(), &replicas, VIEW_TIMEOUT)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let manifest = Manifest {
             format: FORMAT,
@@ -58,18 +57,18 @@ impl Shards {
                 .collect(),
         };
         began();
-        write(&manifest, &moment, to)
+        write(&manifest, &view, to)
     }
 }
 
-fn write(manifest: &Manifest, moment: &Moment<'_>, to: impl Write) -> Result<(), BackupError> {
+fn write(manifest: &Manifest, view: &StateView<'_>, to: impl Write) -> Result<(), BackupError> {
     let mut encoder = zstd::Encoder::new(to, COMPRESSION)?;
     encoder.include_checksum(true)?;
     let mut archive = tar::Builder::new(encoder);
-    let about = serde_json::to_vec_pretty(manifest).map_err(io::Error::other)?;
-    append(&mut archive, manifest, MANIFEST, &about)?;
+    let manifest_json = serde_json::to_vec_pretty(manifest).map_err(io::Error::other)?;
+    append(&mut archive, manifest, MANIFEST, &manifest_json)?;
     for shard in (0..manifest.shards).map(ShardId) {
-        write_shard(&mut archive, manifest, moment, shard)?;
+        write_shard(&mut archive, manifest, view, shard)?;
     }
     archive.into_inner()?.finish()?.flush()?;
     Ok(())
@@ -78,17 +77,17 @@ fn write(manifest: &Manifest, moment: &Moment<'_>, to: impl Write) -> Result<(),
 fn write_shard<W: Write>(
     archive: &mut Archive<W>,
     manifest: &Manifest,
-    moment: &Moment<'_>,
+    view: &StateView<'_>,
     shard: ShardId,
 ) -> Result<(), BackupError> {
-    // Nobody leads whoever reads it.
+    // Placeholder vote: a backup has no leader.
     let vote = Vote {
         leader_id: LeaderId::new(0, 0),
         committed: false,
     };
     let mut failure = None;
     let mut number = 0_u64;
-    let read = read_parts(moment, shard, &vote, |part| {
+    let read = read_parts(view, shard, &vote, |part| {
         let part = wire::SnapshotPart { part: Some(part) };
         let name = format!("shard-{shard}/{number:010}");
         number += 1;
@@ -103,8 +102,7 @@ fn write_shard<W: Write>(
     if let Some(failure) = failure {
         return Err(failure.into());
     }
-    read.map(drop)
-        .ok_or_else(|| BackupError::Late(format!("shard {shard} has no data yet")))
+    read.map(drop).ok_or(BackupError::NoData(shard))
 }
 
 fn append<W: Write>(

@@ -1,5 +1,5 @@
-//! Streams of entries from the leaders: taken into openraft in order, and no more than fits into
-//! memory while this node's disk is slow.
+//! Serves append streams from leaders: passes entries to openraft in order, with bounded memory
+//! while the local disk is slow.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,101 +11,104 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Status, Streaming};
 
-use super::{Answers, Append, append_answer, append_from_wire, check_append, malformed, stopped};
+use super::{
+    Append, AppendReplies, append_from_wire, append_response_to_wire, check_append, malformed,
+    stopped,
+};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
-use crate::raft::append_responses::{Answer, Unanswered, hold_back};
+use crate::raft::append_responses::{AppendReply, PendingAppends, hold_back};
 use crate::raft::shards::Shards;
 use crate::storage::entry::entry_memory_bytes;
 use crate::storage::history::Marks;
 use crate::transport::local_history::LocalHistory;
 
-/// Bytes of entries in memory that peers have sent and that are not in the log yet, over all
-/// shards: what a fast network brings within a slow fsync.
-const ARRIVING_BYTES_MAX: u32 = 64 << 20;
+/// Maximum bytes of received entries that are not in the log yet, over all shards: about what a
+/// fast network delivers during a slow fsync.
+const RECEIVE_BUDGET_BYTES: u32 = 64 << 20;
 
-/// Room for entries on their way from peers into the logs, over all shards. While the disk hangs,
-/// no more of them are taken from the streams, whoever sends them and however often.
+/// The memory budget for received entries that are not in the log yet, over all shards. While the
+/// disk is stalled, no more entries are read from any stream, however often they are resent.
 #[derive(Clone)]
-pub(super) struct Arriving(Arc<Semaphore>);
+pub(super) struct ReceiveBudget(Arc<Semaphore>);
 
-impl Arriving {
+impl ReceiveBudget {
     pub(super) fn new() -> Self {
-        let bytes = usize::try_from(ARRIVING_BYTES_MAX).unwrap_or(Semaphore::MAX_PERMITS);
+        let bytes = usize::try_from(RECEIVE_BUDGET_BYTES).unwrap_or(Semaphore::MAX_PERMITS);
         Self(Arc::new(Semaphore::new(bytes)))
     }
 
-    /// Waits for the room that an append needs; `None`: it has no entries. One that is larger than
-    /// all of the room still passes, alone.
-    async fn room(&self, append: &Append) -> Option<OwnedSemaphorePermit> {
+    /// Reserves memory for an append; `None` if it has no entries. An append larger than the whole
+    /// budget is admitted alone.
+    async fn reserve(&self, append: &Append) -> Option<OwnedSemaphorePermit> {
         if append.entries.is_empty() {
             return None;
         }
         let bytes = append.entries.iter().map(entry_memory_bytes).sum::<usize>();
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.0).acquire_many_owned(bytes.min(ARRIVING_BYTES_MAX));
-        // Never closed.
-        room.await.ok()
+        let permit = Arc::clone(&self.0).acquire_many_owned(bytes.min(RECEIVE_BUDGET_BYTES));
+        // The semaphore is never closed.
+        permit.await.ok()
     }
 }
 
-/// What openraft answers to the appends of one stream.
+/// openraft's responses to the appends of one stream.
 ///
-/// It goes on with what it has taken although the sender is gone. So the answers are taken to the
-/// end in any case: what they stand for keeps its room until then.
-struct CoreAnswers {
-    answers: Option<stream::BoxStream<'static, Answer>>,
-    unanswered: Arc<Unanswered>,
+/// openraft keeps processing accepted appends after the sender has disconnected. So the responses
+/// are always drained, and each append holds its memory permit until its response.
+struct CoreResponses {
+    responses: Option<stream::BoxStream<'static, AppendReply>>,
+    pending: Arc<PendingAppends>,
 }
 
-impl Stream for CoreAnswers {
-    type Item = Answer;
+impl Stream for CoreResponses {
+    type Item = AppendReply;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Answer>> {
-        let Some(answers) = &mut self.answers else {
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<AppendReply>> {
+        let Some(responses) = &mut self.responses else {
             return Poll::Ready(None);
         };
-        let answer = ready!(answers.poll_next_unpin(context));
-        if answer.is_none() {
-            self.answers = None;
+        let response = ready!(responses.poll_next_unpin(context));
+        if response.is_none() {
+            self.responses = None;
         }
-        Poll::Ready(answer)
+        Poll::Ready(response)
     }
 }
 
-impl Drop for CoreAnswers {
+impl Drop for CoreResponses {
     fn drop(&mut self) {
-        let (Some(rest), Ok(runtime)) = (self.answers.take(), Handle::try_current()) else {
+        let (Some(rest), Ok(runtime)) = (self.responses.take(), Handle::try_current()) else {
             return;
         };
-        let unanswered = Arc::clone(&self.unanswered);
-        // Ends with the stream's requests, which end with their sender, once all taken are
-        // answered.
+        let pending = Arc::clone(&self.pending);
+        // This task ends once the sender's request stream has ended and every accepted append has
+        // its response.
         runtime.spawn(rest.for_each(move |_| {
-            unanswered.answered();
+            pending.complete_next();
             std::future::ready(())
         }));
     }
 }
 
-/// The appends of one stream after the first, which named the shard. Ends at the first bad one:
-/// what was sent after it must not be applied without it.
+/// Returns the appends of a stream after the first, which named the shard. Ends at the first
+/// invalid one, because later appends must not be applied without it.
 fn later_appends(
     id: ShardId,
     requests: Streaming<wire::AppendRequest>,
-    unanswered: Arc<Unanswered>,
-    arriving: Arriving,
+    pending: Arc<PendingAppends>,
+    budget: ReceiveBudget,
     history: Arc<LocalHistory>,
 ) -> impl Stream<Item = Append> + Send + 'static {
     let shard = u32::from(id.0);
     stream::unfold(
-        (requests, unanswered, arriving, history),
-        move |(mut requests, unanswered, arriving, history)| async move {
+        (requests, pending, budget, history),
+        move |(mut requests, pending, budget, history)| async move {
             let request = match requests.message().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return None,
                 Err(status) => {
-                    tracing::debug!(shard, %status, "an append stream broke");
+                    tracing::debug!(shard, %status, "append stream failed");
                     return None;
                 }
             };
@@ -113,15 +116,15 @@ fn later_appends(
                 tracing::error!(
                     shard,
                     other = request.shard,
-                    "an append stream changed its shard"
+                    "append stream switched to a different shard"
                 );
                 return None;
             }
             match append_from_wire(request) {
                 Ok(append) => {
                     check_append(&history, id, &append, Marks::default()).ok()?;
-                    unanswered.add(arriving.room(&append).await);
-                    Some((append, (requests, unanswered, arriving, history)))
+                    pending.add(budget.reserve(&append).await);
+                    Some((append, (requests, pending, budget, history)))
                 }
                 Err(error) => {
                     tracing::error!(shard, %error, "refused an append");
@@ -132,13 +135,13 @@ fn later_appends(
     )
 }
 
-/// Waits for the first append, which names the shard, and serves the stream from there. The caller
-/// has answered already: the first append may come much later.
+/// Waits for the first append, which names the shard, and then serves the stream. The caller has
+/// already sent the response headers, because the first append may arrive much later.
 pub(super) async fn serve_appends(
     shards: Arc<Shards>,
     mut requests: Streaming<wire::AppendRequest>,
-    arriving: Arriving,
-) -> Answers {
+    budget: ReceiveBudget,
+) -> AppendReplies {
     let fail = |status| stream::once(std::future::ready(Err(status))).boxed();
     let first = match requests.message().await {
         Ok(Some(first)) => first,
@@ -150,7 +153,7 @@ pub(super) async fn serve_appends(
         .ok()
         .and_then(|id| shards.shard(ShardId(id)))
     else {
-        return fail(Status::not_found(format!("no shard {number} here")));
+        return fail(Status::not_found(format!("shard {number} not found")));
     };
     let marks = Marks::from_wire(&first.marks);
     let first = match append_from_wire(first) {
@@ -162,28 +165,22 @@ pub(super) async fn serve_appends(
         return fail(diverged.into());
     }
     let heard = shard.heard_from_leader();
-    let unanswered = Arc::new(Unanswered::default());
-    unanswered.add(arriving.room(&first).await);
-    let later = later_appends(
-        shard.id(),
-        requests,
-        Arc::clone(&unanswered),
-        arriving,
-        history,
-    );
+    let pending = Arc::new(PendingAppends::default());
+    pending.add(budget.reserve(&first).await);
+    let later = later_appends(shard.id(), requests, Arc::clone(&pending), budget, history);
     let appends = stream::once(std::future::ready(first)).chain(later);
-    let answers = shard.raft().stream_append(appends).map(move |answer| {
-        let result = answer.map_err(|error| stopped(&error))?;
+    let responses = shard.raft().stream_append(appends).map(move |response| {
+        let result = response.map_err(|error| stopped(&error))?;
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
             heard.now();
         }
-        Ok(append_answer(&result))
+        Ok(append_response_to_wire(&result))
     });
-    let answers = CoreAnswers {
-        answers: Some(answers.boxed()),
-        unanswered: Arc::clone(&unanswered),
+    let responses = CoreResponses {
+        responses: Some(responses.boxed()),
+        pending: Arc::clone(&pending),
     };
-    hold_back(answers, unanswered).boxed()
+    hold_back(responses, pending).boxed()
 }
 
 #[cfg(test)]
@@ -224,7 +221,7 @@ mod tests {
         }
     }
 
-    /// A leader that read its log while it was cut off sends what was left of it.
+    /// A leader that read its log during a purge sends only the remaining entries.
     #[test]
     fn entries_with_a_gap_before_or_between_them_are_refused() {
         for (previous, entries) in [(None, &[0, 1, 2][..]), (Some(4), &[5, 6]), (Some(4), &[])] {
@@ -242,30 +239,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_core_has_taken_keeps_its_room_although_the_sender_is_gone() {
-        let arriving = Arriving::new();
-        let all = arriving.0.available_permits();
+    async fn accepted_appends_keep_their_permits_after_the_sender_disconnects() {
+        let budget = ReceiveBudget::new();
+        let all = budget.0.available_permits();
         let append = append_from_wire(request(Some(4), &[5])).unwrap();
-        let unanswered = Arc::new(Unanswered::default());
+        let pending = Arc::new(PendingAppends::default());
         for _ in 0..2 {
-            unanswered.add(arriving.room(&append).await);
+            pending.add(budget.reserve(&append).await);
         }
-        let taken = all - arriving.0.available_permits();
+        let taken = all - budget.0.available_permits();
         assert!(taken > 0);
-        let (core, answers) = mpsc::channel::<Answer>(2);
-        let answers = stream::unfold(answers, |mut answers| async move {
-            Some((answers.recv().await?, answers))
+        let (core, responses) = mpsc::channel::<AppendReply>(2);
+        let responses = stream::unfold(responses, |mut responses| async move {
+            Some((responses.recv().await?, responses))
         });
-        drop(CoreAnswers {
-            answers: Some(answers.boxed()),
-            unanswered,
+        drop(CoreResponses {
+            responses: Some(responses.boxed()),
+            pending,
         });
-        assert_eq!(all - arriving.0.available_permits(), taken);
+        assert_eq!(all - budget.0.available_permits(), taken);
 
         core.send(Err(Status::unavailable("one"))).await.unwrap();
         core.send(Err(Status::unavailable("two"))).await.unwrap();
         drop(core);
         let whole = u32::try_from(all).unwrap();
-        drop(arriving.0.acquire_many(whole).await.unwrap());
+        drop(budget.0.acquire_many(whole).await.unwrap());
     }
 }

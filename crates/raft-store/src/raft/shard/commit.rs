@@ -1,4 +1,4 @@
-//! What waits at the leader becomes entries, one after the other.
+//! Commits the batches queued at the leader, one entry at a time.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use crate::storage::entry::{EncodedBatch, Proposal};
 use crate::storage::error::WriteError;
 use crate::storage::type_config::TypeConfig;
 
-/// An entry that openraft was given; ends with its answers, or when they are lost.
-type EntryUnderWay<'s> = BoxFuture<'s, Result<Arc<[Answers]>, WriteError>>;
+/// An entry submitted to openraft; completes with its responses, or when they are lost.
+type PendingEntry<'s> = BoxFuture<'s, Result<Arc<[Answers]>, WriteError>>;
 
 impl Shard {
-    /// Makes entries of the batches that wait, one entry after the other, until the node stops.
+    /// Commits the queued batches, one entry at a time, until the node stops.
     pub(crate) async fn commit_groups(&self, stop: CancellationToken) {
         let mut linger = Linger::default();
         let mut overdue = None;
@@ -34,38 +34,38 @@ impl Shard {
             let answers = self.commit(batches, &mut overdue).await;
             let took = began.elapsed();
             self.counters.duration.record(took);
-            linger.answered(load, took);
-            waiters.answer(answers);
+            linger.record(load, took);
+            waiters.respond(answers);
         }
         self.group_commit.close();
     }
 
-    /// What waits for the next entry. Openraft keeps what it was given although nobody waits for it
-    /// any more: while its disk hangs, or no quorum answers, it is given nothing else.
+    /// Returns the batches for the next entry. openraft keeps a submitted entry even if no caller
+    /// waits for it, so nothing more is submitted while the disk is stalled or no quorum responds.
     async fn next_group<'s>(
         &'s self,
         linger: &Linger,
-        overdue: &mut Option<EntryUnderWay<'s>>,
+        overdue: &mut Option<PendingEntry<'s>>,
     ) -> Option<Group> {
         if let Some(entry) = overdue {
-            // Whoever waited for it was told that its outcome is unknown.
+            // Its callers were already notified that the outcome is unknown.
             drop(entry.await);
         }
         *overdue = None;
         self.group_commit.next(linger).await
     }
 
-    /// One entry. It is `overdue` when it takes too long.
+    /// Commits one entry. If that times out, the pending write is left in `overdue`.
     async fn commit<'s>(
         &'s self,
         batches: Vec<EncodedBatch>,
-        overdue: &mut Option<EntryUnderWay<'s>>,
+        overdue: &mut Option<PendingEntry<'s>>,
     ) -> Result<Arc<[Answers]>, WriteError> {
         let own = self.leadership()?;
         let leader_time = self.replica.clock.leader_time(own);
         let proposal = Proposal::new(leader_time, batches);
-        let mut entry: EntryUnderWay<'s> = Box::pin(async move {
-            // What was proposed in a lost term is answered by the next leader, or by nobody.
+        let mut entry: PendingEntry<'s> = Box::pin(async move {
+            // An entry proposed in a lost term is completed by the next leader, or never.
             let mut server = self.server.clone();
             let lost =
                 async { while self.leadership() == Ok(own) && server.changed().await.is_ok() {} };
@@ -82,7 +82,7 @@ impl Shard {
     }
 }
 
-/// What became of an entry.
+/// Converts the result of an openraft write.
 fn committed(
     written: Result<
         ClientWriteResponse<TypeConfig>,

@@ -1,5 +1,5 @@
-//! What the shards of a node need now and then: time kept, state saved and made durable, logs cut
-//! off behind it, disk space freed, gauges, leaderships spread.
+//! Periodic maintenance of a node's shards: saving clocks and state, compacting logs, reclaiming
+//! disk space, updating gauges and balancing leadership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,80 +8,84 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::model::ids::ShardId;
-use crate::raft::leadership::Balance;
+use crate::raft::leadership::LeaderBalancer;
 use crate::raft::shard::Shard;
 use crate::raft::shards::Shards;
 use crate::replica::clock::kept::ClockFile;
 use crate::storage::retention::{LogPosition, Retention};
 
-/// How often all of it is looked after.
-const UPKEEP_EVERY: Duration = Duration::from_secs(1);
-/// How often the state tables are made durable. A restart replays what came after; a flush writes
-/// small files that have to be merged later.
-const FLUSH_EVERY: Duration = Duration::from_secs(30);
-/// Or after so many bytes of entries, of all shards: the replay at a start takes seconds at most.
+/// Interval between housekeeping runs.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the state tables are made durable. A restart replays the entries since the last flush;
+/// each flush writes small files that must be compacted later.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
+/// The tables are also flushed after this many bytes of entries, over all shards, so that the
+/// replay at startup takes seconds at most.
 const FLUSH_AFTER_BYTES: u64 = 64 << 20;
-/// How often the log database is merged out of turn, at most: that copies what is not purged.
-const RECLAIM_EVERY: Duration = Duration::from_secs(60);
-/// Files of the log database beyond twice what the logs hold: as much as waits to be merged anyway.
+/// Minimum interval between manual compactions of the log database, which copy all unpurged
+/// entries.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(60);
+/// Disk space that the log database may use beyond twice the size of the logs: about what normally
+/// awaits compaction.
 const RECLAIM_SLACK_BYTES: u64 = 128 << 20;
 
-/// Looks after the shards of a node until they stop.
-pub(super) struct Upkeep {
+/// Runs the periodic maintenance of a node's shards until they stop.
+pub(super) struct Housekeeping {
     shards: Arc<Shards>,
-    balance: Balance,
+    balancer: LeaderBalancer,
     retention: Retention,
     flushed_at: Instant,
     /// Bytes of the entries that were applied before the last flush.
     flushed_bytes: u64,
     clocks: ClockFile,
-    /// Frees disk space, if it is not at it.
-    space: Option<Space>,
-    freeing: Option<JoinHandle<Space>>,
+    /// The disk space reclaimer; `None` while it is running.
+    reclaimer: Option<Reclaimer>,
+    freeing: Option<JoinHandle<Reclaimer>>,
 }
 
-impl Upkeep {
+impl Housekeeping {
     pub(super) fn new(shards: Arc<Shards>) -> Self {
         let retention = Retention::new(shards.config.snapshot_after);
-        let space = Space {
+        let reclaimer = Reclaimer {
             shards: Arc::clone(&shards),
             reclaimed_at: Instant::now(),
             dropped: BTreeMap::new(),
         };
         let clocks = ClockFile::new(&shards.config.data_dir);
-        let balance = Balance::new(shards.config.heartbeat);
+        let balancer = LeaderBalancer::new(shards.config.heartbeat);
         Self {
             shards,
-            balance,
+            balancer,
             retention,
             flushed_at: Instant::now(),
             flushed_bytes: 0,
             clocks,
-            space: Some(space),
+            reclaimer: Some(reclaimer),
             freeing: None,
         }
     }
 
     pub(super) async fn run(mut self) {
         let shards = Arc::clone(&self.shards);
-        // Nodes look at different moments, so that two of them do not hand over at once.
+        // Nodes use different intervals, so that two of them do not transfer leadership
+        // simultaneously.
         let node = u64::from(shards.config.node.0 % 8);
-        let every = UPKEEP_EVERY + Duration::from_millis(node * 40);
+        let interval = HOUSEKEEPING_INTERVAL + Duration::from_millis(node * 40);
         loop {
             tokio::select! {
                 () = shards.stop.cancelled() => return,
-                () = tokio::time::sleep(every) => {}
+                () = tokio::time::sleep(interval) => {}
             }
             let blocking = spawn_blocking(move || {
-                self.keep_clocks();
+                self.save_clocks();
                 self.shards.dialer.save();
                 self.save();
                 self
             });
             self = match blocking.await {
-                Ok(upkeep) => upkeep,
+                Ok(housekeeping) => housekeeping,
                 Err(error) => {
-                    tracing::error!(%error, "the upkeep of the shards ended");
+                    tracing::error!(%error, "shard housekeeping task failed");
                     return;
                 }
             };
@@ -89,22 +93,22 @@ impl Upkeep {
             self.free_disk_space().await;
             for shard in shards.iter() {
                 shard.report();
-                self.balance.check(shard, &shards).await;
-                self.shorten_log(shard).await;
+                self.balancer.check(shard, &shards).await;
+                self.compact_log(shard).await;
             }
             self.report();
         }
     }
 
-    fn keep_clocks(&mut self) {
+    fn save_clocks(&mut self) {
         let clocks = self.shards.iter().filter_map(|shard| {
             let kept = shard.replica().clock.kept()?;
             Some((shard.id(), kept))
         });
         let clocks = clocks.collect();
         if let Err(error) = self.clocks.write(clocks) {
-            // A restart then counts less time; a disk that is broken fails the log as well.
-            tracing::warn!(%error, "cannot keep the time of the shards");
+            // A restart then counts less elapsed time. A failed disk also fails the log writer.
+            tracing::warn!(%error, "failed to save shard clocks");
         }
     }
 
@@ -117,7 +121,7 @@ impl Upkeep {
             .iter()
             .map(|shard| shard.replica().applied_bytes());
         let applied: u64 = applied.sum();
-        let due = self.flushed_at.elapsed() >= FLUSH_EVERY
+        let due = self.flushed_at.elapsed() >= FLUSH_INTERVAL
             || applied.saturating_sub(self.flushed_bytes) >= FLUSH_AFTER_BYTES;
         if !due {
             return;
@@ -126,14 +130,18 @@ impl Upkeep {
         self.flushed_bytes = applied;
         let state = &self.shards.state;
         if let Err(error) = state.flush() {
-            // The tables stay at an older state; a disk that is broken fails the log as well.
-            tracing::error!(path = %state.path().display(), %error, "cannot flush the state tables");
+            // The tables remain at an older state. A failed disk also fails the log writer.
+            tracing::error!(
+                path = %state.path().display(),
+                %error,
+                "failed to flush the state tables"
+            );
         }
     }
 
-    /// Makes the state durable when much was logged since the last time, and cuts the log off
-    /// behind what is durable.
-    async fn shorten_log(&self, shard: &Shard) {
+    /// Makes the state durable if enough was logged since the last time, and purges the log up to
+    /// the durable state.
+    async fn compact_log(&self, shard: &Shard) {
         let metrics = shard.metrics();
         let at = LogPosition {
             applied: shard.applied_index(),
@@ -147,12 +155,13 @@ impl Upkeep {
         let mut triggered = Ok(());
         if let Some(upto) = self.retention.purge_upto(at, &length) {
             triggered = trigger.purge_log(upto).await;
-            // openraft keeps what it streams; it looks again when a stream ends.
+            // openraft retains entries that it is streaming; it retries the purge when a stream
+            // ends.
             if self.retention.is_overlong(at, &length) {
                 self.interrupt_laggards(shard, upto);
             }
         }
-        // Under load that is due again by the time the last one can be used.
+        // Under load, the next snapshot is due by the time the last one can be used.
         if self.retention.is_snapshot_due(at, &length) {
             triggered = triggered.and(trigger.snapshot().await);
         }
@@ -161,33 +170,35 @@ impl Upkeep {
         }
     }
 
-    /// As the leader, ends the streams to followers that lack an entry which is to be cut off.
+    /// On the leader, interrupts the streams to followers that lack an entry that is about to be
+    /// purged.
     fn interrupt_laggards(&self, shard: &Shard, upto: u64) {
         let followers = shard.metrics().replication.unwrap_or_default();
         for (node, matched) in followers {
             let next = matched.map_or(0, |matched| matched.index.saturating_add(1));
             if next <= upto && node != shard.own().0 {
-                // As often as the log is cut off while it is away; what it gets is logged once.
+                // Debug level: this repeats with each purge while the peer is offline. The snapshot
+                // is logged once.
                 tracing::debug!(
                     shard = shard.id().0,
                     peer = node,
                     next,
-                    "the peer lags too far behind: it gets a snapshot"
+                    "follower is too far behind; sending a snapshot instead"
                 );
                 self.shards.connections.interrupt(node, shard.id());
             }
         }
     }
 
-    /// Nobody waits for it: merging a large database takes long.
+    /// Reclaims disk space in the background, because compacting a large database is slow.
     async fn free_disk_space(&mut self) {
         if let Some(freeing) = self.freeing.take_if(|freeing| freeing.is_finished()) {
-            self.space = freeing.await.ok();
+            self.reclaimer = freeing.await.ok();
         }
-        if let Some(mut space) = self.space.take() {
+        if let Some(mut reclaimer) = self.reclaimer.take() {
             self.freeing = Some(spawn_blocking(move || {
-                space.free();
-                space
+                reclaimer.free();
+                reclaimer
             }));
         }
     }
@@ -201,26 +212,26 @@ impl Upkeep {
             #[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
             metrics::gauge!("holdfast_rocksdb_pending_compaction_bytes", "database" => database)
                 .set(pressure.pending_compaction_bytes as f64);
-            for (state, is_so) in [
+            for (state, is_active) in [
                 ("delayed", pressure.is_delayed),
                 ("stopped", pressure.is_stopped),
             ] {
                 metrics::gauge!("holdfast_rocksdb_write_stall", "database" => database, "state" => state)
-                    .set(if is_so { 1.0 } else { 0.0 });
+                    .set(if is_active { 1.0 } else { 0.0 });
             }
         }
     }
 }
 
 /// Frees disk space that the logs and the state no longer need.
-struct Space {
+struct Reclaimer {
     shards: Arc<Shards>,
     reclaimed_at: Instant,
-    /// The last purged entry whose files are gone.
+    /// Per shard, the last purged entry whose files were deleted.
     dropped: BTreeMap<ShardId, u64>,
 }
 
-impl Space {
+impl Reclaimer {
     fn free(&mut self) {
         for shard in self.shards.iter() {
             shard.replica().reclaim();
@@ -232,7 +243,7 @@ impl Space {
                 continue;
             }
             if let Err(error) = log.drop_purged_files() {
-                tracing::warn!(shard = shard.id().0, %error, "cannot free the disk space of a log");
+                tracing::warn!(shard = shard.id().0, %error, "failed to delete purged log files");
             }
         }
         let logs = self
@@ -241,7 +252,8 @@ impl Space {
             .map(|shard| shard.replica().log().length().bytes());
         let logs: u64 = logs.sum();
         let wanted = logs.saturating_mul(2).saturating_add(RECLAIM_SLACK_BYTES);
-        if self.shards.log.disk_bytes() > wanted && self.reclaimed_at.elapsed() >= RECLAIM_EVERY {
+        if self.shards.log.disk_bytes() > wanted && self.reclaimed_at.elapsed() >= RECLAIM_INTERVAL
+        {
             for shard in self.shards.iter() {
                 shard.replica().log().reclaim();
             }

@@ -1,4 +1,4 @@
-//! What a node that takes part says to whoever asks who it is.
+//! What a participating node reports about itself and its cluster's members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use crate::storage::history::{Activity, History, HistoryReport, Provenance};
 use crate::transport::identify::{Confirmed, Introduction};
 
 impl Shards {
-    /// What this node says to another one that asks who it is; `asking`: that one's number.
+    /// Returns this node's response to an `Identify` request from the node `caller`.
     #[must_use]
-    pub fn introduction(&self, asking: NodeId) -> Introduction {
+    pub fn introduction(&self, caller: NodeId) -> Introduction {
         let members = self.iter().map(Shard::membership);
         let mut members: BTreeSet<NodeId> = members
             .flat_map(|members| members.voters.into_iter().flatten().chain(members.learners))
@@ -25,8 +25,8 @@ impl Shards {
         }
         let mut own = Introduction::of_newcomer(self.cluster_name(), self.own(), self.count());
         (own.admitted, own.has_voted) = (true, self.had_voted);
-        let (yours, since) = self.known_log(asking);
-        if members.contains(&asking) || yours.is_nobody() {
+        let (yours, since) = self.known_log(caller);
+        if members.contains(&caller) || yours.is_nobody() {
             (own.yours, own.yours_since) = (Some(yours), since);
             let confirmed = self.iter().filter_map(|shard| {
                 let (leader, index) = shard.confirmed_by(yours)?;
@@ -54,13 +54,14 @@ impl Shards {
         own
     }
 
-    /// Whether shard 0 has a leader that a majority has recently confirmed.
+    /// Returns whether shard 0 has a leader that a majority has recently confirmed.
     fn has_quorum(&self) -> bool {
         let zero = self.shard(ShardId::ZERO);
         zero.is_some_and(|zero| zero.has_leader_confirmed(2 * self.config.election_timeout.1))
     }
 
-    /// The sets of nodes of which a shard needs a majority: two while its voters change.
+    /// Returns the sets of nodes in which a shard needs a majority; there are two while its voters
+    /// change.
     #[must_use]
     pub fn voter_sets(&self, shard: ShardId) -> Vec<BTreeSet<NodeId>> {
         let voters = self.shard(shard).map(|shard| shard.membership().voters);
@@ -87,18 +88,18 @@ impl Shards {
                 tracing::info!(cluster_id = %id, "stored the cluster id");
             }
             Ok(Err(error)) => zero.replica().fail(error.to_string()),
-            Err(error) => tracing::debug!(%error, "the cluster id was not stored"),
+            Err(error) => tracing::debug!(%error, "failed to store the cluster id"),
         }
     }
 
-    /// Whether a log is the one that its node has, as shard 0 on this node knows it.
+    /// Returns whether a replica id is its node's current one, according to the local shard 0.
     #[must_use]
     pub fn is_current(&self, replica: ReplicaId) -> bool {
         self.replica_of(replica.node()) == replica
     }
 
-    /// The log that a node has, as shard 0 on this node knows it; and since when, in seconds of the
-    /// Unix epoch, if it is not its first one.
+    /// Returns a node's current replica id according to the local shard 0, and when it took effect,
+    /// in seconds since the Unix epoch (0 for its first log).
     #[must_use]
     pub fn known_log(&self, node: NodeId) -> (ReplicaId, u64) {
         let later = self
@@ -110,21 +111,22 @@ impl Shards {
         }
     }
 
-    /// The log that a node has, as shard 0 on this node knows it.
+    /// Returns a node's current replica id, according to the local shard 0.
     #[must_use]
     pub fn replica_of(&self, node: NodeId) -> ReplicaId {
         self.known_log(node).0
     }
 
-    /// Whether this node's log has a vote in each shard, as far as it knows: a new log gets them one
-    /// after the other.
+    /// Returns whether this node is a voter in every shard, as far as it knows. A new log becomes a
+    /// voter in one shard at a time.
     #[must_use]
     pub fn votes_everywhere(&self) -> bool {
         self.iter()
             .all(|shard| shard.membership().votes(self.own()))
     }
 
-    /// In how many shards the log of a node has a vote, as far as this one knows.
+    /// Returns the number of shards in which a node's current log is a voter, as far as this node
+    /// knows.
     #[must_use]
     pub fn voted_in(&self, node: NodeId) -> usize {
         let replica = self.replica_of(node);
@@ -134,7 +136,8 @@ impl Shards {
         voted_in.count()
     }
 
-    /// Whether some shard has a log of a node among its members, as far as this one knows.
+    /// Returns whether any shard has a log of this node among its members, as far as the local node
+    /// knows.
     #[must_use]
     pub fn has_logs_of(&self, node: NodeId) -> bool {
         self.iter().any(|shard| {
@@ -143,8 +146,8 @@ impl Shards {
         })
     }
 
-    /// The nodes that vote in shard 0 by this node's log, with the addresses that stand there; none as
-    /// long as that is empty.
+    /// Returns the voters of shard 0 with their addresses, according to the local log; empty while
+    /// the log is empty.
     pub async fn voters(&self) -> BTreeMap<NodeId, String> {
         let Some(zero) = self.shard(ShardId::ZERO) else {
             return BTreeMap::new();

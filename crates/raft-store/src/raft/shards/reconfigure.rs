@@ -1,10 +1,12 @@
-//! Gives the new log of a node that lost its data the place of the lost one.
+//! Changes the Raft membership of each shard to match shard 0, for example to replace the lost log
+//! of a node with its new one.
 //!
-//! The leader of each shard compares its members with the logs that the nodes have, as shard 0 knows
-//! them, and takes one step after another towards them; [`next_step`] says which. The next leader
-//! goes on where the last one stopped.
+//! The leader of each shard compares its members with the nodes' current logs, as recorded in shard
+//! 0, and converges on them one step at a time; [`next_step`] chooses the step. A new leader
+//! resumes where the previous one stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,49 +18,50 @@ use super::Shards;
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::member_table::Member;
 use crate::model::membership::{Members, Progress, Step, next_step};
-use crate::raft::leadership::{HEARD_WITHIN, LAG_MAX};
+use crate::raft::leadership::{HEARTBEAT_AGE_MAX, LAG_MAX};
 use crate::raft::shard::{Shard, members};
 use crate::storage::type_config::{PeerAddress, TypeConfig};
 
-/// How often a leader looks whether its members are as they should be.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often while they are not.
-const STEP_EVERY: Duration = Duration::from_millis(100);
-/// How long one step may take. Openraft goes on with it, and the next look sees what came of it.
+/// How often a leader checks its membership.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it checks while a change is in progress.
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to wait for one step. openraft continues with it, and the next check sees the result.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Looks after the members of one shard until the node stops.
+/// Reconciles the membership of one shard until the node stops.
 pub(super) async fn run(shards: &Shards, shard: &Shard) {
-    let mut pause = LOOK_EVERY;
-    while let Some(()) = shards.stop.run_until_cancelled(sleep(pause)).await {
+    let mut delay = POLL_INTERVAL;
+    while let Some(()) = shards.stop.run_until_cancelled(sleep(delay)).await {
         if shard.id() == ShardId::ZERO {
             let table = shard.with_machine(|machine| Arc::clone(machine.members()));
             shards.dialer.set_members(&table);
         }
-        let look = shards.stop.run_until_cancelled(look(shards, shard));
-        pause = look.await.unwrap_or_default();
+        let next_delay = shards.stop.run_until_cancelled(reconcile(shards, shard));
+        delay = next_delay.await.unwrap_or_default();
     }
 }
 
-/// Takes the next step, if there is one. Returns how long to wait before the next look.
-async fn look(shards: &Shards, shard: &Shard) -> Duration {
+/// Executes the next step, if there is one. Returns the delay before the next check.
+async fn reconcile(shards: &Shards, shard: &Shard) -> Duration {
     let metrics = shard.metrics();
     if metrics.state != ServerState::Leader {
-        return LOOK_EVERY;
+        return POLL_INTERVAL;
     }
     let members = members(metrics.membership_config.membership());
     let wanted = wanted(shards, &members);
     if is_as_wanted(&members, &wanted) {
-        return LOOK_EVERY;
+        return POLL_INTERVAL;
     }
     let progress = progress(shards, shard, &metrics, &wanted);
     if let Some(step) = next_step(shard.own(), &members, &wanted, &progress) {
-        carry_out(shards, shard, &metrics, step).await;
+        execute(shards, shard, &metrics, step).await;
     }
-    STEP_EVERY
+    STEP_INTERVAL
 }
 
-/// The log of each node that should be a member. A node that was added and has not come yet has none.
+/// Returns the log of each node that should be a member. A node that was added but has not joined
+/// yet has none.
 fn wanted(shards: &Shards, members: &Members) -> BTreeMap<NodeId, ReplicaId> {
     let nodes: BTreeSet<NodeId> = members.all().map(ReplicaId::node).collect();
     let Some(zero) = shards.shard(ShardId::ZERO) else {
@@ -70,8 +73,8 @@ fn wanted(shards: &Shards, members: &Members) -> BTreeMap<NodeId, ReplicaId> {
             let logs = nodes.iter().map(|node| (*node, machine.replica_of(*node)));
             return logs.collect();
         }
-        // A leaver needs its replicas until it serves no more. All leavers lose their votes in one
-        // change: on the way from three voters to one, two would tolerate no failure.
+        // A leaving node needs its replicas until it stops serving. All leaving nodes lose their
+        // votes in one change: going from three voters to one via two would tolerate no failure.
         let live = machine.incarnations().filter(|(.., down)| !down);
         let live: BTreeSet<NodeId> = live.map(|(node, ..)| node).collect();
         let serves = |(node, member): &(&NodeId, &Member)| member.counts || live.contains(node);
@@ -86,8 +89,8 @@ fn wanted(shards: &Shards, members: &Members) -> BTreeMap<NodeId, ReplicaId> {
         };
         let stay = table.members.iter();
         let stay = stay.filter(|(node, member)| !member.leaves || (keeps_leavers && votes(node)));
-        let has_come = |node: &NodeId| nodes.contains(node) || machine.has_log(*node);
-        let logs = stay.filter(|(node, _)| has_come(node));
+        let has_joined = |node: &NodeId| nodes.contains(node) || machine.has_log(*node);
+        let logs = stay.filter(|(node, _)| has_joined(node));
         logs.map(|(node, _)| (*node, machine.replica_of(*node)))
             .collect()
     })
@@ -98,17 +101,17 @@ fn is_as_wanted(members: &Members, wanted: &BTreeMap<NodeId, ReplicaId>) -> bool
     members.voters == [wanted] && members.learners.is_empty()
 }
 
-/// How the other logs do, as this leader knows.
+/// Returns the replication progress of the other logs, as known to this leader.
 fn progress(
     shards: &Shards,
     shard: &Shard,
     metrics: &RaftMetrics<TypeConfig>,
     wanted: &BTreeMap<NodeId, ReplicaId>,
 ) -> Progress {
-    let heard_within = HEARD_WITHIN.max(shards.config.heartbeat.saturating_mul(5));
+    let heartbeat_age_max = HEARTBEAT_AGE_MAX.max(shards.config.heartbeat.saturating_mul(5));
     let heartbeats = metrics.heartbeat.iter().flatten();
     let answering = heartbeats
-        .filter(|(_, at)| at.is_some_and(|at| at.elapsed() <= heard_within))
+        .filter(|(_, at)| at.is_some_and(|at| at.elapsed() <= heartbeat_age_max))
         .map(|(id, _)| ReplicaId(*id))
         .chain([shard.own()]);
     let last = metrics.last_log_index.unwrap_or(0);
@@ -119,8 +122,8 @@ fn progress(
         })
         .map(|(id, _)| ReplicaId(*id))
         .chain([shard.own()]);
-    // One shard after the other, so that the nodes that serve have little to do besides.
-    let has_lower_ones = |replica: &ReplicaId| {
+    // Fill one shard at a time, to limit the load on the serving nodes.
+    let votes_in_lower_shards = |replica: &ReplicaId| {
         let mut lower = shards.iter().take_while(|lower| lower.id() < shard.id());
         lower.all(|lower| lower.membership().votes(*replica))
     };
@@ -133,21 +136,21 @@ fn progress(
         awaited: awaited.count(),
         answering: answering.collect(),
         caught_up: caught_up.collect(),
-        may_be_filled: wanted.values().copied().filter(has_lower_ones).collect(),
+        may_be_filled: wanted
+            .values()
+            .copied()
+            .filter(votes_in_lower_shards)
+            .collect(),
     }
 }
 
-async fn carry_out(shards: &Shards, shard: &Shard, metrics: &RaftMetrics<TypeConfig>, step: Step) {
+async fn execute(shards: &Shards, shard: &Shard, metrics: &RaftMetrics<TypeConfig>, step: Step) {
     let ids =
         |replicas: BTreeSet<ReplicaId>| replicas.into_iter().map(|replica| replica.0).collect();
     let (name, change) = match step {
         Step::HandOver(to) => {
             let handed = shard.raft().trigger().transfer_leader(to.0).await;
-            return report(
-                shard,
-                "hand_over",
-                handed.map_err(|error| error.to_string()),
-            );
+            return report(shard, "hand_over", handed);
         }
         Step::Fill(replica) => {
             let address = PeerAddress(shards.dialer.address_of(replica.node()).unwrap_or_default());
@@ -163,15 +166,13 @@ async fn carry_out(shards: &Shards, shard: &Shard, metrics: &RaftMetrics<TypeCon
     let changed = shard
         .raft()
         .change_membership_if(change, false, [unchanged]);
-    let result = match timeout(STEP_TIMEOUT, changed).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("it takes long".to_owned()),
-    };
-    report(shard, name, result);
+    match timeout(STEP_TIMEOUT, changed).await {
+        Ok(result) => report(shard, name, result.map(drop)),
+        Err(elapsed) => report(shard, name, Err(elapsed)),
+    }
 }
 
-fn report(shard: &Shard, step: &'static str, result: Result<(), String>) {
+fn report(shard: &Shard, step: &'static str, result: Result<(), impl Display>) {
     let outcome = if result.is_ok() { "done" } else { "failed" };
     metrics::counter!("holdfast_membership_steps_total", "step" => step, "result" => outcome)
         .increment(1);
@@ -179,10 +180,10 @@ fn report(shard: &Shard, step: &'static str, result: Result<(), String>) {
         Ok(()) => tracing::info!(
             shard = shard.id().0,
             step,
-            "the members of the shard change"
+            "shard membership change in progress"
         ),
         Err(error) => {
-            tracing::debug!(shard = shard.id().0, step, %error, "the members of the shard did not change");
+            tracing::debug!(shard = shard.id().0, step, %error, "shard membership change failed");
         }
     }
 }

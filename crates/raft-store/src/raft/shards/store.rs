@@ -1,4 +1,4 @@
-//! The databases of a node while its shards do not run yet.
+//! The databases of a node before its shards are started.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,15 +27,14 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the databases of a node, making them at the first start.
+    /// Opens the databases of a node, creating them on first start.
     ///
     /// # Errors
-    /// See [`StoreError`]; in particular a folder of another node or cluster is refused.
+    /// See [`StoreError`]; in particular, a directory of another node or cluster is rejected.
     pub async fn open(config: StoreConfig) -> Result<Self, StoreError> {
         check(&config)?;
         raft_config(&config)?;
-        let opened = tokio::task::spawn_blocking(move || Self::open_databases(config)).await;
-        opened.map_err(|error| StoreError::Configuration(error.to_string()))?
+        tokio::task::spawn_blocking(move || Self::open_databases(config)).await?
     }
 
     /// Opens the log and state databases. Blocks.
@@ -55,7 +54,7 @@ impl Store {
         };
         let identity = Identity::new(&config.cluster_name, log.replica()?.0, provenance);
         let identity = Arc::new(identity);
-        let history = LocalHistory::read(Arc::clone(&identity), (&log, &state), config.shards)?;
+        let history = LocalHistory::read(Arc::clone(&identity), &log, &state, config.shards)?;
         let dialer = Dialer::new(
             &config.data_dir,
             &config.peers,
@@ -74,20 +73,20 @@ impl Store {
         })
     }
 
-    /// Opens connections to the peers.
+    /// Returns the dialer, which opens connections to the peers.
     #[must_use]
     pub fn dialer(&self) -> &Dialer {
         &self.dialer
     }
 
-    /// The history in the data directory.
+    /// Returns the history in the data directory.
     #[must_use]
     pub fn history(&self) -> &Arc<LocalHistory> {
         &self.history
     }
 
-    /// Asks the other configured nodes, and the members that the log names, who they are. Where the
-    /// configuration and the log have different addresses, it asks at both.
+    /// Identifies the other configured nodes and the members in the log. If the configuration and
+    /// the log have different addresses for a node, both are tried.
     pub async fn identify_peers(&self) -> BTreeMap<NodeId, Answer> {
         let stored = &self.history.members().addresses();
         let peers: BTreeSet<NodeId> = stored
@@ -117,15 +116,15 @@ impl Store {
                 },
             )
         };
-        let asked = peers
+        let requests = peers
             .into_iter()
             .filter(|peer| *peer != self.config.node)
             .map(identify);
-        join_all(asked).await.into_iter().collect()
+        join_all(requests).await.into_iter().collect()
     }
 
-    /// Whether the log has a vote. Every member has one in each shard from the moment on at which
-    /// it elected or followed a leader there: without any, the node is new, or has lost its log.
+    /// Returns whether the log has a vote. A member has one in each shard once it has elected or
+    /// followed a leader there, so a node without any is new or has lost its log.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -138,7 +137,7 @@ impl Store {
         Ok(false)
     }
 
-    /// Records that this node may participate, since all of its peers are as new as it is, and the
+    /// Records that this node may participate, because all of its peers are also new, and the
     /// history that it proposes for the new cluster. Blocks for two fsyncs.
     ///
     /// # Errors
@@ -148,8 +147,8 @@ impl Store {
         self.log.admit()
     }
 
-    /// Makes this empty log part of a history; `None`: of a cluster that has no id yet. Blocks for
-    /// one fsync.
+    /// Makes this empty log part of a history; `None` stands for a cluster that has no id yet.
+    /// Blocks for one fsync.
     ///
     /// # Errors
     /// The log cannot be read or written.
@@ -166,7 +165,7 @@ impl Store {
         Ok(())
     }
 
-    /// What a node that does not take part yet says to whoever asks who it is.
+    /// Returns the response to `Identify` of a node that is not participating yet.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -187,7 +186,7 @@ impl Store {
         })
     }
 
-    /// The log whose place this one takes, unless it is its node's first one.
+    /// Returns the log that this one replaces, unless this is the node's first log.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -195,8 +194,8 @@ impl Store {
         Ok(self.log.replica()?.1)
     }
 
-    /// Makes this empty log a new one of its node, which may take the place of `instead_of`. A state
-    /// that has outlived the lost log goes with it. Blocks for two fsyncs.
+    /// Gives this empty log a new replica id, so that it can replace `instead_of`. Deletes any
+    /// state left over from the lost log. Blocks for two fsyncs.
     ///
     /// # Errors
     /// The log cannot be read or written.
@@ -211,7 +210,8 @@ impl Store {
         Ok(())
     }
 
-    /// A shard in which the log lacks something that it once confirmed: it is an old copy.
+    /// Returns a shard in which the log lacks an entry that it once acknowledged, which shows that
+    /// the log is an old copy.
     ///
     /// # Errors
     /// The log or the state cannot be read.
@@ -228,7 +228,7 @@ impl Store {
             let has_it = match followed.cmp(&Some((*term, leader.0))) {
                 Ordering::Less => false,
                 Ordering::Equal => self.last_index(*shard)? >= *index,
-                // It has followed another leader since, which may have cut its log off.
+                // It has since followed another leader, which may have truncated its log.
                 Ordering::Greater => true,
             };
             if !has_it {
@@ -238,7 +238,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Up to where it has the entries of a shard, or their effects.
+    /// Returns the highest index of a shard that is in the log or covered by the state.
     fn last_index(&self, shard: ShardId) -> Result<u64, StoreError> {
         let logged = self.log.last_entry(shard)?.map(|entry| entry.log_id);
         let applied = self.state.applied(shard)?.map(|saved| saved.applied);
@@ -260,13 +260,13 @@ mod tests {
     use crate::Shards;
     use crate::transport::security::PeerSecurity;
 
-    fn config(folder: &std::path::Path) -> StoreConfig {
+    fn config(directory: &std::path::Path) -> StoreConfig {
         StoreConfig {
             node: NodeId(1),
             cluster_name: "test".to_owned(),
             peers: BTreeMap::from([(NodeId(1), "127.0.0.1:7400".to_owned())]),
             shards: 2,
-            data_dir: folder.to_owned(),
+            data_dir: directory.to_owned(),
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(500), Duration::from_secs(1)),
             block_cache_bytes: 1 << 20,
@@ -275,10 +275,10 @@ mod tests {
         }
     }
 
-    /// Opens the databases as soon as an earlier incarnation in this process has let go of them.
-    async fn open(folder: &std::path::Path) -> Store {
+    /// Opens the databases as soon as an earlier instance in this process has released them.
+    async fn open(directory: &std::path::Path) -> Store {
         loop {
-            match Store::open(config(folder)).await {
+            match Store::open(config(directory)).await {
                 Ok(store) => return store,
                 Err(StoreError::InUse { .. }) => tokio::task::yield_now().await,
                 Err(error) => panic!("{error}"),
@@ -287,13 +287,13 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_log_says_whether_its_node_was_admitted_and_whether_it_voted() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = open(folder.path()).await;
+    async fn a_log_records_whether_its_node_was_admitted_and_whether_it_voted() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open(directory.path()).await;
         assert!(!store.introduction().unwrap().admitted && !store.has_voted().unwrap());
         store.admit().unwrap();
         drop(store);
-        let store = open(folder.path()).await;
+        let store = open(directory.path()).await;
         assert!(store.introduction().unwrap().admitted && !store.has_voted().unwrap());
         let shards = Shards::start_in(store, Arc::new(|_, _, _| {}))
             .await
@@ -303,7 +303,7 @@ mod tests {
         }
         shards.shutdown().await.unwrap();
         drop(shards);
-        let store = open(folder.path()).await;
+        let store = open(directory.path()).await;
         assert!(store.has_voted().unwrap() && store.introduction().unwrap().has_voted);
 
         let confirmed = |term, index| {
@@ -326,8 +326,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_log_that_begins_again_keeps_its_new_id() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = open(folder.path()).await;
+        let directory = tempfile::tempdir().unwrap();
+        let store = open(directory.path()).await;
         let first = store.introduction().unwrap();
         assert!(first.replica.is_first() && !first.joins);
         store.begin_again(first.replica).unwrap();
@@ -335,7 +335,7 @@ mod tests {
         assert!(later.joins && later.admitted && later.replica != first.replica);
         assert_eq!(later.replica.node(), NodeId(1));
         drop(store);
-        let store = open(folder.path()).await;
+        let store = open(directory.path()).await;
         let reopened = store.introduction().unwrap();
         assert!(reopened.joins && reopened.admitted && reopened.replica == later.replica);
         assert_eq!(store.instead_of().unwrap(), Some(first.replica));

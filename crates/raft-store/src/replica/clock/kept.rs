@@ -1,14 +1,14 @@
-//! Shard time across a restart of this node: what its clocks said, in a file beside the databases.
+//! Preserves shard time across a restart of this node, in a file next to the databases.
 //!
-//! The entries in the log say how far shard time was when they were made, and not what passed
-//! since. The machine's time since boot goes on while no process of ours runs, so that a clock is
-//! kept as what shard time was at which time since boot, together with the name of that boot. After
-//! a power loss, or on another machine, the boot is another one and what was kept says nothing:
-//! then the time since the last entry is lost, rather late than early.
+//! A log entry records shard time when it was created, but not how much time has passed since. The
+//! host's time since boot advances while Holdfast is not running, so each clock is saved as a pair
+//! of shard time and time since boot, along with the boot id. After a reboot or on another host,
+//! the boot id differs and the file is ignored. The time since the last entry is then lost, so
+//! deadlines are late rather than early.
 //!
-//! `data_dir/clocks` is text: `clocks 1`, the boot's id, and a line `SHARD TIME_MS AT_MS TERM
-//! APPLIED_MS` per shard. It is replaced as a whole and never synced: it need not outlive the
-//! machine's memory. A file that can't be read is as good as none.
+//! `data_dir/clocks` is text: `clocks 1`, the boot id, and a line
+//! `SHARD TIME_MS AT_MS TERM APPLIED_MS` per shard. It is replaced atomically and never synced,
+//! because it need not survive a reboot. An unreadable file is treated as missing.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -26,24 +26,24 @@ use crate::storage::type_config::LeaderId;
 const FILE: &str = "clocks";
 const TEMPORARY: &str = "clocks.new";
 const HEAD: &str = "clocks 1";
-/// Linux names each boot.
+/// Linux assigns a random id to each boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// A shard's clock, as it is kept.
+/// The saved form of a shard's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptClock {
     /// Shard time at `at`.
     pub(crate) time: Timestamp,
     /// Time since the machine's boot at which shard time was `time`.
     pub(crate) at: Duration,
-    /// Whose time it is: the term of a leader.
+    /// The term of the leader that supplied the time.
     pub(crate) term: u64,
     /// The last time that was applied.
     pub(crate) applied: Timestamp,
 }
 
 impl KeptClock {
-    /// Whose time it is, or whoever led last in that term: the file names no node.
+    /// Returns the highest possible leader id of the saved term, because the file records no node.
     pub(crate) fn leader(&self) -> Option<LeaderId> {
         (self.term > 0).then(|| LeaderId::new(self.term, u64::MAX))
     }
@@ -55,8 +55,8 @@ pub(crate) type KeptClocks = BTreeMap<ShardId, KeptClock>;
 /// The file `data_dir/clocks`, which keeps the clocks of all shards across a restart.
 #[derive(Debug)]
 pub(crate) struct ClockFile {
-    folder: PathBuf,
-    /// `None`: this system does not tell; then nothing is kept.
+    directory: PathBuf,
+    /// `None` if the system provides no boot id; nothing is saved then.
     boot: Option<String>,
     written: KeptClocks,
 }
@@ -65,26 +65,26 @@ impl ClockFile {
     pub(crate) fn new(data_dir: &Path) -> Self {
         let boot = fs::read_to_string(BOOT_ID).ok();
         Self {
-            folder: data_dir.to_owned(),
+            directory: data_dir.to_owned(),
             boot: boot.map(|boot| boot.trim().to_owned()),
             written: KeptClocks::new(),
         }
     }
 
-    /// What an earlier process of this boot kept.
+    /// Returns the clocks saved by an earlier process since the last boot.
     pub(crate) fn read(&self) -> KeptClocks {
-        let text = fs::read_to_string(self.folder.join(FILE));
+        let text = fs::read_to_string(self.directory.join(FILE));
         let clocks = match (&text, &self.boot) {
             (Ok(text), Some(boot)) => parse(text, boot),
             (Ok(_) | Err(_), _) => None,
         };
         let clocks = clocks.unwrap_or_default();
-        tracing::info!(clocks = clocks.len(), "shard times of before the start");
+        tracing::info!(clocks = clocks.len(), "loaded saved shard clocks");
         clocks
     }
 
-    /// Keeps these, unless they are kept already: nothing is written while no shard is. Blocks for
-    /// a moment.
+    /// Saves the clocks unless they are unchanged, so that an idle node writes nothing. Blocks
+    /// briefly.
     pub(crate) fn write(&mut self, clocks: KeptClocks) -> io::Result<()> {
         let Some(boot) = &self.boot else {
             return Ok(());
@@ -92,9 +92,9 @@ impl ClockFile {
         if clocks == self.written {
             return Ok(());
         }
-        let temporary = self.folder.join(TEMPORARY);
+        let temporary = self.directory.join(TEMPORARY);
         fs::write(&temporary, render(&clocks, boot))?;
-        fs::rename(&temporary, self.folder.join(FILE))?;
+        fs::rename(&temporary, self.directory.join(FILE))?;
         self.written = clocks;
         Ok(())
     }
@@ -103,7 +103,7 @@ impl ClockFile {
 fn render(clocks: &KeptClocks, boot: &str) -> String {
     let mut text = format!("{HEAD}\n{boot}\n");
     for (shard, clock) in clocks {
-        // Rounded up: what has passed since is rather too little.
+        // Round up, so that the elapsed time is underestimated.
         let at_ms = clock.at.as_nanos().div_ceil(1_000_000);
         let (time_ms, applied_ms) = (clock.time.as_millis(), clock.applied.as_millis());
         let (shard, term) = (shard.0, clock.term);
@@ -113,9 +113,9 @@ fn render(clocks: &KeptClocks, boot: &str) -> String {
     text
 }
 
-/// `None`: it is of another boot, or damaged.
+/// Returns `None` if the file is from another boot, or is corrupt.
 fn parse(text: &str, boot: &str) -> Option<KeptClocks> {
-    // A file that was cut off ends within a line.
+    // A truncated file ends in the middle of a line.
     let mut lines = text.strip_suffix('\n')?.split('\n');
     if lines.next()? != HEAD || lines.next()? != boot {
         return None;
@@ -153,43 +153,43 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_read_by_the_next_process_of_the_same_boot() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut file = ClockFile::new(folder.path());
+    fn saved_clocks_are_read_by_the_next_process_of_the_same_boot() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = ClockFile::new(directory.path());
         assert_eq!(file.read(), KeptClocks::new());
         for clocks in [KeptClocks::new(), clocks()] {
             file.write(clocks.clone()).unwrap();
-            assert_eq!(ClockFile::new(folder.path()).read(), clocks);
+            assert_eq!(ClockFile::new(directory.path()).read(), clocks);
         }
-        assert!(!folder.path().join(TEMPORARY).exists());
+        assert!(!directory.path().join(TEMPORARY).exists());
         let after_a_boot = ClockFile {
             boot: Some("another".to_owned()),
-            ..ClockFile::new(folder.path())
+            ..ClockFile::new(directory.path())
         };
         assert_eq!(after_a_boot.read(), KeptClocks::new());
-        let untold = ClockFile {
+        let without_boot_id = ClockFile {
             boot: None,
-            ..ClockFile::new(folder.path())
+            ..ClockFile::new(directory.path())
         };
-        assert_eq!(untold.read(), KeptClocks::new());
+        assert_eq!(without_boot_id.read(), KeptClocks::new());
     }
 
     #[test]
     fn unchanged_clocks_are_not_written_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut file = ClockFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = ClockFile::new(directory.path());
         file.write(clocks()).unwrap();
-        fs::remove_file(folder.path().join(FILE)).unwrap();
+        fs::remove_file(directory.path().join(FILE)).unwrap();
         file.write(clocks()).unwrap();
-        assert!(!folder.path().join(FILE).exists());
+        assert!(!directory.path().join(FILE).exists());
     }
 
     #[test]
-    fn a_file_that_is_cut_off_or_damaged_says_nothing() {
+    fn a_truncated_or_corrupt_file_is_ignored() {
         let text = render(&clocks(), "boot");
         assert_eq!(parse(&text, "boot"), Some(clocks()));
         let cut = |length: usize| text.get(..length).unwrap();
-        // What ends with a line is a shorter file, and as good.
+        // A file truncated at the end of a line is a valid, shorter file.
         let partial = (0..text.len()).filter(|length| !cut(*length).ends_with('\n'));
         for length in partial {
             assert_eq!(parse(cut(length), "boot"), None, "{length}");

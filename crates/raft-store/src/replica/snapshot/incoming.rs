@@ -1,4 +1,4 @@
-//! A snapshot on its way in: checked chunk by chunk, written into the slot that is not live.
+//! Receives a snapshot: verifies it chunk by chunk, and writes it to the inactive slot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,35 +21,77 @@ use crate::storage::error::StoreError;
 use crate::storage::history::{Lineage, Marks};
 use crate::storage::type_config::{LogId, StoredMembership, Vote};
 
-/// The sender is silent for this long: given up, so that another leader's snapshot can come in.
-const SILENT_LIMIT: Duration = Duration::from_secs(10);
-/// Before each key and value: the length of both.
+/// A transfer is aborted after this long without data, so that another leader can send a snapshot.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Size of a row's header: the lengths of the key and the value.
 const ROW_HEADER_BYTES: usize = 8;
 
-/// Why a snapshot was not received. The sender starts again.
+/// The reason why a snapshot was not received. The sender restarts the transfer.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceptionError {
-    /// Another one of this shard is on its way in.
+    /// Another snapshot of this shard is being received.
     #[error("another snapshot of this shard is being received")]
     Busy,
     /// An earlier write of this shard's state failed.
-    #[error("the state of this shard is no longer written: restart the node on a sound disk")]
+    #[error("the storage of this shard has failed: check the disk, then restart the node")]
     Stopped,
-    /// Not what was sent.
-    #[error("the snapshot is damaged: {0}")]
-    Damaged(String),
-    /// A message makes no sense.
+    /// The received data failed verification.
+    #[error("the snapshot is corrupt: {0}")]
+    Damaged(#[from] SnapshotDamage),
+    /// A message cannot be decoded.
     #[error("{0}")]
     Malformed(#[from] EntryError),
-    /// The sender gave up, or went silent.
-    #[error("the snapshot ended early: {0}")]
-    Ended(String),
-    /// It cannot be stored. Final, like every failed write.
+    /// The sender aborted the transfer, or timed out.
+    #[error("the snapshot transfer was interrupted: {0}")]
+    Ended(#[from] Interruption),
+    /// The snapshot cannot be stored. Like every failed write, this is final.
     #[error("{0}")]
     Store(#[from] StoreError),
 }
 
-/// What a snapshot stands for, and whose it is.
+/// How a snapshot failed verification.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotDamage {
+    /// The rows of a chunk do not match its checksum.
+    #[error("chunk checksum mismatch")]
+    ChunkChecksum,
+    /// The chunks do not match the checksum of the whole snapshot.
+    #[error("snapshot checksum mismatch")]
+    SnapshotChecksum,
+    /// A chunk ends in the middle of a row.
+    #[error("truncated row")]
+    TruncatedRow,
+    /// The number of rows differs from the count at the end of the snapshot.
+    #[error("expected {expected} rows, found {found}")]
+    RowCount {
+        /// The number of rows that the sender counted.
+        expected: u64,
+        /// The number of rows that arrived.
+        found: u64,
+    },
+    /// The stream contains more than one header.
+    #[error("duplicate snapshot header")]
+    DuplicateHead,
+}
+
+/// The reason why a snapshot transfer ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum Interruption {
+    /// Nothing arrived within the receive timeout.
+    #[error("timed out waiting for the sender")]
+    Timeout,
+    /// The gRPC stream reported an error.
+    #[error("{}", .0.message())]
+    Stream(Status),
+    /// The sender closed the stream before the last part.
+    #[error("the stream closed before the end of the snapshot")]
+    Closed,
+    /// The task that stores the snapshot panicked or was canceled.
+    #[error("{0}")]
+    Task(tokio::task::JoinError),
+}
+
+/// The header of a snapshot: its sender and applied state.
 #[derive(Debug)]
 pub struct SnapshotHead {
     /// The leader that sends it.
@@ -62,10 +104,10 @@ pub struct SnapshotHead {
     pub lineage: Lineage,
 }
 
-/// Reads the head of a snapshot.
+/// Decodes the header of a snapshot.
 ///
 /// # Errors
-/// What is broken, or a format that only newer versions know.
+/// The header is malformed, or has the format of a newer version.
 pub fn head_from_wire(head: wire::SnapshotHead) -> Result<SnapshotHead, EntryError> {
     check_format(head.format)?;
     let membership = membership_from_wire(head.membership.unwrap_or_default())?;
@@ -79,18 +121,18 @@ pub fn head_from_wire(head: wire::SnapshotHead) -> Result<SnapshotHead, EntryErr
     })
 }
 
-/// The rows of a chunk: keys and values, checked against its checksum.
+/// Verifies a chunk's checksum, and returns its keys and values.
 ///
 /// # Errors
 /// [`ReceptionError::Damaged`].
 pub fn rows(chunk: &wire::SnapshotChunk) -> Result<Vec<Row<'_>>, ReceptionError> {
     if xxh3_64(&chunk.rows) != chunk.checksum {
-        return Err(damaged("a chunk's checksum is wrong"));
+        return Err(SnapshotDamage::ChunkChecksum.into());
     }
     let mut rest = chunk.rows.as_ref();
     let mut rows = Vec::new();
     while !rest.is_empty() {
-        let (row, after) = split_row(rest).ok_or_else(|| damaged("a row is cut"))?;
+        let (row, after) = split_row(rest).ok_or(SnapshotDamage::TruncatedRow)?;
         rows.push(row);
         rest = after;
     }
@@ -99,7 +141,7 @@ pub fn rows(chunk: &wire::SnapshotChunk) -> Result<Vec<Row<'_>>, ReceptionError>
 
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
-/// A row, and what follows it.
+/// A row and the remaining bytes.
 type Split<'a> = (Row<'a>, &'a [u8]);
 
 fn split_row(bytes: &[u8]) -> Option<Split<'_>> {
@@ -111,34 +153,31 @@ fn split_row(bytes: &[u8]) -> Option<Split<'_>> {
     Some(((key, value), rest))
 }
 
-fn damaged(what: &str) -> ReceptionError {
-    ReceptionError::Damaged(what.to_owned())
-}
-
-/// Takes the head of a snapshot from its stream.
+/// Reads the header of a snapshot from its stream.
 pub(crate) async fn first_part(
     parts: &mut Streaming<wire::SnapshotPart>,
 ) -> Result<wire::SnapshotHead, Status> {
     match next_part(parts).await {
         Ok(Part::Head(head)) => Ok(head),
-        Ok(Part::Chunk(_) | Part::End(_)) => Err(Status::invalid_argument("no head")),
+        Ok(Part::Chunk(_) | Part::End(_)) => {
+            Err(Status::invalid_argument("missing snapshot header"))
+        }
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
 }
 
 async fn next_part(parts: &mut Streaming<wire::SnapshotPart>) -> Result<Part, ReceptionError> {
-    let ended = |reason: &str| ReceptionError::Ended(reason.to_owned());
-    match tokio::time::timeout(SILENT_LIMIT, parts.message()).await {
-        Err(_) => Err(ended("the sender is silent")),
-        Ok(Err(status)) => Err(ended(status.message())),
-        Ok(Ok(None)) => Err(ended("no end was sent")),
+    match tokio::time::timeout(RECEIVE_TIMEOUT, parts.message()).await {
+        Err(_) => Err(Interruption::Timeout.into()),
+        Ok(Err(status)) => Err(Interruption::Stream(status).into()),
+        Ok(Ok(None)) => Err(Interruption::Closed.into()),
         Ok(Ok(Some(part))) => part
             .part
             .ok_or(ReceptionError::Malformed(EntryError::Missing("part"))),
     }
 }
 
-/// Takes the rest of a snapshot from its stream into the slot that is not live.
+/// Reads the rest of a snapshot from its stream into the inactive slot.
 pub(crate) async fn receive(
     replica: &Arc<Replica>,
     head: SnapshotHead,
@@ -156,7 +195,7 @@ pub(crate) async fn receive(
                 .await?;
             }
             Part::End(end) => return blocking(move || reception.finish(&end)).await,
-            Part::Head(_) => return Err(damaged("a second head")),
+            Part::Head(_) => return Err(SnapshotDamage::DuplicateHead.into()),
         }
     }
 }
@@ -165,25 +204,26 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ReceptionError> + Send + 'static,
 ) -> Result<T, ReceptionError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| Err(ReceptionError::Ended(error.to_string())))
+    done.unwrap_or_else(|error| Err(Interruption::Task(error).into()))
 }
 
-/// A snapshot on its way in: the slot that is not live fills. Dropping it empties the slot.
+/// A snapshot being received into the inactive slot. Dropping it clears the slot.
 pub(crate) struct Reception {
     slot: FillingSlot,
     head: SnapshotHead,
-    arrived: Arrived,
+    arrived: ChunkVerifier,
 }
 
-/// What has come of a snapshot, to be compared with its end.
+/// The row count and checksum of the chunks received so far, to be compared with the snapshot's
+/// end.
 #[derive(Default)]
-pub(crate) struct Arrived {
+pub(crate) struct ChunkVerifier {
     pub(crate) rows: u64,
     checksums: Xxh3,
 }
 
-impl Arrived {
-    /// The rows of the next chunk.
+impl ChunkVerifier {
+    /// Verifies and counts the next chunk, and returns its rows.
     pub(crate) fn add<'a>(
         &mut self,
         chunk: &'a wire::SnapshotChunk,
@@ -194,20 +234,20 @@ impl Arrived {
         Ok(rows)
     }
 
-    /// Checks that all has come.
+    /// Verifies that every chunk has arrived.
     pub(crate) fn finish(&self, end: &wire::SnapshotEnd) -> Result<(), ReceptionError> {
         if end.rows != self.rows {
-            let reason = format!("{} rows were sent, {} came", end.rows, self.rows);
-            return Err(ReceptionError::Damaged(reason));
+            let (expected, found) = (end.rows, self.rows);
+            return Err(SnapshotDamage::RowCount { expected, found }.into());
         }
         if end.checksum != self.checksums.digest() {
-            return Err(damaged("the checksum of all chunks is wrong"));
+            return Err(SnapshotDamage::SnapshotChecksum.into());
         }
         Ok(())
     }
 }
 
-/// A complete and checked snapshot in the slot that is not live. Dropping it empties the slot.
+/// A complete, verified snapshot in the inactive slot. Dropping it clears the slot.
 pub(crate) struct ReceivedTables {
     slot: FillingSlot,
     pub(crate) state: AppliedState,
@@ -215,13 +255,13 @@ pub(crate) struct ReceivedTables {
     pub(crate) rows: u64,
 }
 
-/// The right to fill the slot that is not live.
+/// The exclusive right to fill the inactive slot.
 struct FillingSlot {
     db: Arc<StateDb>,
     shard: ShardId,
     slot: Slot,
     live: bool,
-    _only_one: OwnedMutexGuard<()>,
+    _exclusive: OwnedMutexGuard<()>,
 }
 
 impl Drop for FillingSlot {
@@ -231,17 +271,17 @@ impl Drop for FillingSlot {
         }
         if let Err(error) = self.db.clear(self.shard, self.slot) {
             // The next reception, or the next start, tries again.
-            tracing::error!(shard = self.shard.0, %error, "cannot delete a snapshot that is not needed");
+            tracing::error!(shard = self.shard.0, %error, "failed to delete an unused snapshot");
         }
     }
 }
 
 impl Reception {
-    /// Empties the slot that is not live, to be filled. Blocks.
+    /// Clears the inactive slot to receive a snapshot. Blocks.
     pub(crate) fn begin(replica: &Replica, head: SnapshotHead) -> Result<Self, ReceptionError> {
-        let only_one = replica.only_reception().ok_or(ReceptionError::Busy)?;
+        let exclusive = replica.try_lock_reception().ok_or(ReceptionError::Busy)?;
         // The other slot may be the live one on disk: a failed installation can become durable
-        // later, when a full disk has space again.
+        // later, when a full disk has free space again.
         if replica.failure().is_some() {
             return Err(ReceptionError::Stopped);
         }
@@ -250,14 +290,14 @@ impl Reception {
             shard: replica.shard(),
             slot: replica.live_slot().other(),
             live: false,
-            _only_one: only_one,
+            _exclusive: exclusive,
         };
         let cleared = slot.db.clear(slot.shard, slot.slot);
         cleared.map_err(|error| slot.write_error(error))?;
         Ok(Self {
             slot,
             head,
-            arrived: Arrived::default(),
+            arrived: ChunkVerifier::default(),
         })
     }
 
@@ -273,7 +313,8 @@ impl Reception {
         filled.map_err(|error| self.slot.write_error(error))
     }
 
-    /// Checks that all is there, and that it is a state. Blocks; O(size of the state).
+    /// Verifies that the snapshot is complete and loads it as a state. Blocks; O(size of the
+    /// state).
     pub(crate) fn finish(self, end: &wire::SnapshotEnd) -> Result<ReceivedTables, ReceptionError> {
         self.arrived.finish(end)?;
         let FillingSlot {
@@ -310,8 +351,8 @@ impl FillingSlot {
 }
 
 impl ReceivedTables {
-    /// The slot is the live one now: it stays. Returns the state that it holds, and the right to
-    /// use the other slot, to be held until that one is empty.
+    /// Keeps the slot, which is now live. Returns its state, and a guard for the other slot that
+    /// must be held until that slot is cleared.
     pub(crate) fn keep(mut self) -> (AppliedState, Machine, impl Send) {
         self.slot.live = true;
         (self.state, self.machine, self.slot)
@@ -340,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_byte_or_a_cut_row_is_noticed() {
+    fn a_changed_byte_or_a_truncated_row_is_detected() {
         let (chunks, _) = chunks(3);
         let chunk = &chunks[0];
         let mut changed = chunk.rows.to_vec();

@@ -1,5 +1,5 @@
-//! A snapshot on its way out: the live tables are read on a thread of their own, all as of one
-//! moment, and sent chunk by chunk on a connection of their own.
+//! Reads a snapshot for sending: a dedicated thread reads a point-in-time view of the live tables
+//! and splits it into chunks, which are sent on a dedicated connection.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -15,37 +15,38 @@ use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
 use crate::replica::Replica;
-use crate::storage::db::{Live, Moment};
+use crate::storage::db::{Live, StateView};
 use crate::storage::entry::{
     AppliedState, FORMAT, log_id_to_wire, membership_to_wire, vote_to_wire,
 };
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{LogId, Vote};
 
-/// Rows of one chunk, at most this and one row. Large enough that a chunk costs little besides its
-/// bytes, small enough that a few of them are no memory.
+/// Target size of a chunk, exceeded by at most one row. Large enough that the overhead per chunk is
+/// small, and small enough that a few chunks use little memory.
 const CHUNK_BYTES: usize = 256 << 10;
-/// What is sent in a second, at most: whoever serves clients meanwhile has little to do besides. Twice
-/// as much makes acknowledgements wait noticeably longer (`tests/process/cluster/disk_replacement.rs`).
+/// Rate limit for sending, so that nodes that serve clients are barely affected. Twice this rate
+/// noticeably delays acknowledgments (`tests/process/cluster/disk_replacement.rs`).
 const BYTES_PER_SECOND: u64 = 32 << 20;
-/// Chunks that wait for the connection.
+/// Chunks that may be queued for the connection.
 const CHUNKS_WAITING: usize = 4;
 
-/// A snapshot on its way out.
+/// A snapshot that is being sent.
 pub(crate) struct Outgoing {
-    /// What to send, in order. Ends early if the reading thread failed.
+    /// The parts to send, in order. Ends early if the reading thread failed.
     pub(crate) parts: mpsc::Receiver<wire::SnapshotPart>,
-    /// The reading thread's result: the last entry in it; `None` when nobody took all parts.
+    /// The reading thread's result: the snapshot's last entry, or `None` if not all parts were
+    /// consumed.
     pub(crate) read: JoinHandle<Result<Option<LogId>, StoreError>>,
-    /// Grows with each part that was handed over: it tells a slow receiver from a stuck one.
-    pub(crate) handed_over: Arc<AtomicU64>,
+    /// Incremented for each part queued, to distinguish a slow receiver from a stalled one.
+    pub(crate) parts_queued: Arc<AtomicU64>,
 }
 
-/// Starts to read the live tables of a replica, on a thread of its own, for the leader of `vote`.
+/// Starts a thread that reads the live tables of a replica, on behalf of the leader of `vote`.
 pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
     let (sender, parts) = mpsc::channel(CHUNKS_WAITING);
-    let handed_over = Arc::new(AtomicU64::new(0));
-    let handed = Arc::clone(&handed_over);
+    let parts_queued = Arc::new(AtomicU64::new(0));
+    let handed = Arc::clone(&parts_queued);
     let send = move |part| {
         if let Part::Chunk(chunk) = &part {
             metrics::counter!("holdfast_raft_snapshot_bytes_total", "direction" => "sent")
@@ -61,19 +62,19 @@ pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
     };
     let read = spawn_blocking(move || {
         let (db, shard) = (replica.db(), replica.shard());
-        read_parts(&db.moment(), shard, &vote, send)
+        read_parts(&db.view(), shard, &vote, send)
     });
     Outgoing {
         parts,
         read,
-        handed_over,
+        parts_queued,
     }
 }
 
-/// Makes parts of the live tables of a shard and hands them to `send`, until that breaks off. Returns the
-/// last entry in them; `None` when not all were taken, or there are no tables. Blocks.
+/// Splits the live tables of a shard into parts and passes them to `send`, until it breaks. Returns
+/// their last entry; `None` if `send` broke or there are no tables. Blocks.
 pub(crate) fn read_parts(
-    tables: &Moment<'_>,
+    tables: &StateView<'_>,
     shard: ShardId,
     vote: &Vote,
     send: impl FnMut(Part) -> ControlFlow<()>,
@@ -94,14 +95,14 @@ pub(crate) fn read_parts(
     Ok(applied.filter(|_| complete && reader.finish().is_continue()))
 }
 
-/// Makes chunks of the rows that it is given, and hands them over one by one.
+/// Groups rows into chunks and sends each one.
 struct Reader<S> {
     send: S,
     chunks: Chunks,
     pace: Pace,
 }
 
-/// Keeps what is sent below [`BYTES_PER_SECOND`].
+/// Limits the send rate to [`BYTES_PER_SECOND`].
 #[derive(Default)]
 struct Pace {
     sent_bytes: u64,
@@ -109,13 +110,13 @@ struct Pace {
 }
 
 impl Pace {
-    /// How long to wait before so many more bytes are sent.
+    /// Returns how long to wait before sending `bytes` more.
     fn before(&mut self, bytes: usize) -> Duration {
         let began = *self.began.get_or_insert_with(Instant::now);
         self.due(bytes).saturating_sub(began.elapsed())
     }
 
-    /// When so many more bytes may be sent, from the first ones on.
+    /// Returns when `bytes` more may be sent, relative to the start of the transfer.
     fn due(&mut self, bytes: usize) -> Duration {
         let due_ms = self.sent_bytes.saturating_mul(1_000) / BYTES_PER_SECOND;
         let more = u64::try_from(bytes).unwrap_or(u64::MAX);
@@ -157,7 +158,7 @@ fn head_to_wire(shard: ShardId, vote: &Vote, state: &AppliedState) -> wire::Snap
     }
 }
 
-/// Rows gathered into chunks.
+/// Accumulates rows into chunks.
 #[derive(Default)]
 struct Chunks {
     rows: Vec<u8>,
@@ -169,7 +170,7 @@ impl Chunks {
     /// Adds a row; returns a chunk when it is full.
     fn push(&mut self, key: &[u8], value: &[u8]) -> Option<wire::SnapshotChunk> {
         for part in [key, value] {
-            // Neither is longer than the largest packet of MQTT.
+            // Neither is longer than the largest MQTT packet.
             let length = u32::try_from(part.len()).unwrap_or(u32::MAX);
             self.rows.extend(length.to_le_bytes());
         }
@@ -201,7 +202,7 @@ impl Chunks {
 pub(super) mod tests {
     use super::*;
 
-    /// Rows that are numbered in their keys, 1,000 bytes each, in chunks.
+    /// Returns chunks of 1,000-byte rows whose keys are their numbers.
     pub(crate) fn chunks(rows: u32) -> (Vec<wire::SnapshotChunk>, wire::SnapshotEnd) {
         let mut chunks = Chunks::default();
         let mut cut = Vec::new();
@@ -214,7 +215,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_second_holds_no_more_than_it_may() {
+    fn the_send_rate_is_limited() {
         let (mut pace, chunk) = (
             Pace::default(),
             usize::try_from(BYTES_PER_SECOND / 4).unwrap(),

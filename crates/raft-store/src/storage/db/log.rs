@@ -10,7 +10,7 @@ use rocksdb::{
 };
 
 use super::{
-    Budget, Item, Owner, WritePressure, make_folder, open_error, size_property, write_pressure,
+    Budget, Item, Owner, WritePressure, create_directory, open_error, size_property, write_pressure,
 };
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
@@ -27,21 +27,20 @@ const VOTE: u8 = 1;
 const PURGED: u8 = 2;
 const ENTRY: u8 = 3;
 
-/// Flushed files beyond which writes are slowed down, and stopped: more than there ever are, also while
-/// a log is kept for a follower.
+/// Numbers of level-0 files at which writes are slowed down and stopped. They are never reached,
+/// even while a log is retained for a follower.
 const FILES_MAX: (i32, i32) = (128, 192);
-/// Bytes of flushed files that alone are no reason to merge them.
+/// Total size of flushed files below which size alone does not trigger a compaction.
 const UNMERGED_BYTES: u64 = 4 << 30;
-/// Write buffers that may be full: what the log grows by in a moment faster than it is flushed.
+/// Maximum number of write buffers; they absorb bursts that outpace flushing.
 const WRITE_BUFFERS_MAX: i32 = 5;
-/// What flushes may write in a second: more than the log grows by under any load that we have seen.
-/// Without a limit a flush takes the whole disk, and what the log syncs meanwhile waits for a tenth of a
-/// second. Not RocksDB's limiter that tunes itself: it falls to its lowest rate with each pause, and then
-/// writes stop for seconds.
+/// Rate limit for flushes, above the log's growth under any load observed. Without a limit, a flush
+/// saturates the disk and delays log fsyncs by 100 ms. RocksDB's auto-tuned limiter is unsuitable:
+/// it drops to its lowest rate after each pause, and writes then stall for seconds.
 const FLUSHED_BYTES_PER_S: i64 = 128 << 20;
-/// The disk gets a part of that so often.
-const FLUSHED_PART_US: i64 = 5_000;
-/// RocksDB's default: one of so many merges goes before the flushes.
+/// Refill period of the rate limiter.
+const FLUSH_REFILL_PERIOD_US: i64 = 5_000;
+/// RocksDB's default: compactions take priority over flushes once in this many requests.
 const FLUSH_FAIRNESS: i32 = 10;
 
 /// The key of a record in the log database.
@@ -53,13 +52,14 @@ fn log_key(shard: ShardId, kind: u8, index: u64) -> [u8; 11] {
         .into_iter()
         .chain([kind])
         .chain(index.to_be_bytes());
-    for (place, byte) in key.iter_mut().zip(parts) {
-        *place = byte;
+    for (target, byte) in key.iter_mut().zip(parts) {
+        *target = byte;
     }
     key
 }
 
-/// Asks RocksDB what the manifest says, without changing a file or replaying the write-ahead log.
+/// Reads from the manifest what has been flushed, without changing a file or replaying the
+/// write-ahead log.
 fn flushed(path: &Path, options: &Options) -> Result<wal::Flushed, StoreError> {
     if !path.join("CURRENT").exists() {
         return Ok(wal::Flushed::default());
@@ -100,32 +100,32 @@ impl LogDb {
         budget: Budget,
         owner: &Owner,
     ) -> Result<Self, StoreError> {
-        make_folder(&path)?;
-        let folder_error = |source| StoreError::Directory {
+        create_directory(&path)?;
+        let directory_error = |source| StoreError::Directory {
             path: path.clone(),
             source,
         };
         let flushed = flushed(&path, options)?;
-        if let Some(damage) = wal::find_corruption(&path, flushed).map_err(folder_error)? {
+        if let Some(damage) = wal::find_corruption(&path, flushed).map_err(directory_error)? {
             return Err(StoreError::CorruptLog {
                 path,
                 damage,
                 node: owner.node,
             });
         }
-        wal::note_opening(&path).map_err(folder_error)?;
+        wal::record_opening(&path).map_err(directory_error)?;
         let mut options = options.clone();
-        // A file that was written before is synced three times as fast as one that grows.
+        // Syncing a recycled file is three times as fast as syncing one that grows.
         options.set_recycle_log_file_num(4);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         options.set_level_zero_file_num_compaction_trigger(budget.log_files_before_merge);
         options.set_level_zero_slowdown_writes_trigger(FILES_MAX.0);
         options.set_level_zero_stop_writes_trigger(FILES_MAX.1);
         options.set_max_bytes_for_level_base(UNMERGED_BYTES);
-        options.set_ratelimiter(FLUSHED_BYTES_PER_S, FLUSHED_PART_US, FLUSH_FAIRNESS);
+        options.set_ratelimiter(FLUSHED_BYTES_PER_S, FLUSH_REFILL_PERIOD_US, FLUSH_FAIRNESS);
         options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
         let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
-        wal::note_opened(&path).map_err(folder_error)?;
+        wal::record_opened(&path).map_err(directory_error)?;
         let tail_bytes_max = budget.log_tail_bytes / usize::from(owner.shards.max(1));
         let db = Self {
             db,
@@ -136,7 +136,7 @@ impl LogDb {
         Ok(db)
     }
 
-    /// Writes and syncs before the log writer has anything to write.
+    /// Writes and syncs a batch directly, before the log writer has anything to write.
     pub(crate) fn write_at_start(&self, batch: LogBatch) -> Result<(), StoreError> {
         let written = self.write_synced(batch);
         written.map_err(|source| StoreError::Write {
@@ -145,14 +145,13 @@ impl LogDb {
         })
     }
 
-    /// Folder that holds the log database.
+    /// Returns the directory of the log database.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Writes and syncs. Blocks for as long as the disk takes; must not be called again after an
-    /// error.
+    /// Writes and syncs a batch. Blocks on the disk. Must not be called again after an error.
     pub(crate) fn write_synced(&self, batch: LogBatch) -> Result<(), rocksdb::Error> {
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
@@ -186,13 +185,13 @@ impl LogDb {
         self.db.iterator_opt(from_end, options).next()
     }
 
-    /// The last entry of a shard's log.
+    /// Returns the last entry of a shard's log.
     pub(crate) fn last_entry(&self, shard: ShardId) -> Result<Option<Entry>, StoreError> {
         let item = self.last_item(shard);
         item.map(|item| self.entry_of(shard, item)).transpose()
     }
 
-    /// The highest index that was known to be committed when the last entry was written.
+    /// Returns the highest index that was known to be committed when the last entry was written.
     pub(crate) fn committed(&self, shard: ShardId) -> Result<Option<u64>, StoreError> {
         let Some(item) = self.last_item(shard) else {
             return Ok(None);
@@ -203,7 +202,7 @@ impl LogDb {
         Ok(entry.committed)
     }
 
-    /// The first entry of a shard's log at or after `start`.
+    /// Returns the first entry of a shard's log at or after `start`.
     pub(crate) fn first_entry(
         &self,
         shard: ShardId,
@@ -221,8 +220,8 @@ impl LogDb {
             .transpose()
     }
 
-    /// Entries from `start`, without a gap, up to before `end`, but no more once they take
-    /// `bytes_max`. Stops at the first missing entry. O(entries read); blocks while it reads.
+    /// Reads the entries in `start..end`, stopping at the first missing entry or once they reach
+    /// `bytes_max`. Blocks; O(entries read).
     pub(crate) fn entries(
         &self,
         shard: ShardId,
@@ -253,21 +252,21 @@ impl LogDb {
         Ok(entries)
     }
 
-    /// About how many bytes the entries of a shard take on disk, without those of the last minutes.
+    /// Returns the approximate size of a shard's entries on disk, excluding those not yet flushed.
     pub(crate) fn flushed_bytes(&self, shard: ShardId) -> u64 {
         let (start, end) = (log_key(shard, ENTRY, 0), log_key(shard, ENTRY + 1, 0));
         let sizes = self.db.get_approximate_sizes(&[Range::new(&start, &end)]);
         sizes.first().copied().unwrap_or(0)
     }
 
-    /// Removes the files that hold nothing but entries up to `upto`, inclusive. To be called once
-    /// their purge is durable. Blocks a little.
+    /// Deletes the files that contain only entries up to and including `upto`. Call this once their
+    /// purge is durable. Blocks briefly.
     ///
-    /// RocksDB counts the end of this range as part of it, unlike that of `delete_range`: a file
-    /// whose last key is the first entry that stays must not lie within it.
+    /// Unlike in `delete_range`, the end of this range is inclusive, so the range must not cover a
+    /// file whose last key is the first retained entry.
     ///
-    /// It may bring back what a removed file had deleted from an older one; all that is purged,
-    /// too, and never read.
+    /// Deleting a file's tombstones may resurrect entries in older files; those are also purged,
+    /// and are never read.
     pub(crate) fn drop_purged_files(
         &self,
         shard: ShardId,
@@ -277,7 +276,7 @@ impl LogDb {
             .delete_file_in_range(log_key(shard, ENTRY, 0), log_key(shard, ENTRY, upto))
     }
 
-    /// Merges the purged part of a shard's log away. Blocks for as long as that takes.
+    /// Compacts the purged part of a shard's log. Blocks until the compaction finishes.
     pub(crate) fn reclaim(&self, shard: ShardId, upto: u64) {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
@@ -288,29 +287,29 @@ impl LogDb {
         );
     }
 
-    /// Bytes of its table files.
+    /// Returns the total size of the table files.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         size_property(&self.db)
     }
 
-    /// Copies its files as a kill at this moment would leave them.
+    /// Copies the files as killing the process now would leave them.
     #[cfg(test)]
     pub(crate) fn copy_files(&self, to: &Path) {
         super::copy_files(&self.db, &self.path, to);
     }
 
-    /// How it copes with what is written.
+    /// Returns the compaction backlog and write stall state.
     pub(crate) fn pressure(&self) -> WritePressure {
         write_pressure(&self.db)
     }
 
-    /// Stops merging files. Nothing can be written afterwards.
+    /// Stops background compaction. No writes are possible afterward.
     pub(crate) fn cancel_background_work(&self) {
         self.db.cancel_all_background_work(false);
     }
 
-    /// Memory for the tail of one shard's log.
+    /// Returns the memory limit for the tail of one shard's log.
     pub(crate) fn tail_bytes_max(&self) -> usize {
         self.tail_bytes_max
     }
@@ -349,7 +348,7 @@ impl LogDb {
     }
 }
 
-/// Changes of any shards' logs that become durable together.
+/// Changes to the logs of any shards that become durable atomically.
 #[derive(Default)]
 pub(crate) struct LogBatch(WriteBatch);
 
@@ -417,10 +416,10 @@ mod tests {
         }
     }
 
-    /// Merged files end at any entry, also at the first one that stays.
+    /// A compacted file can end at any entry, including the first retained one.
     #[test]
     fn the_first_entry_that_stays_outlives_the_files_of_those_before_it() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let owner = Owner {
             cluster: "test".to_owned(),
             node: NodeId(1),
@@ -432,7 +431,7 @@ mod tests {
             log_files_before_merge: 4,
             ..Budget::new(1 << 20)
         };
-        let (log, _state) = crate::storage::db::open(folder.path(), budget, &owner).unwrap();
+        let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
         for index in 0..100 {
             let mut batch = LogBatch::default();
             batch.put_entry(SHARD, index, &encode_entry(&entry(index, 10_000)));

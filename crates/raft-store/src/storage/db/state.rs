@@ -8,7 +8,7 @@ use rocksdb::{
     IteratorMode, Options, ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 
-use super::{Item, WritePressure, make_folder, open_error, size_property, write_pressure};
+use super::{Item, WritePressure, create_directory, open_error, size_property, write_pressure};
 use crate::model::ids::ShardId;
 use crate::storage::entry::{AppliedState, Slot, decode_applied, encode_applied};
 use crate::storage::error::StoreError;
@@ -17,19 +17,19 @@ const APPLIED: u8 = 0;
 const SLOT_A: u8 = 1;
 const SLOT_B: u8 = 2;
 
-/// Of this many rows in a file, in order, half deleted ones make the file worth a merge.
+/// A file is marked for compaction if half of this many consecutive rows are tombstones.
 const DELETIONS_WINDOW: usize = 4096;
-/// Read ahead while a whole table is read.
+/// Read-ahead size for full table scans.
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
-/// Changed keys with their values; without one it is gone.
+/// Changed keys with their new values; `None` deletes the key.
 pub(crate) type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// What live tables consist of.
+/// One item of a scan of the live tables.
 pub(crate) enum Live<'a> {
-    /// First: what they stand for.
+    /// The applied state, which comes first.
     State(&'a AppliedState),
-    /// Then each key with its value, in key order.
+    /// A key and its value; rows follow in key order.
     Row(&'a [u8], &'a [u8]),
 }
 
@@ -41,11 +41,11 @@ pub struct StateDb {
 
 impl StateDb {
     pub(super) fn open(path: PathBuf, options: &Options) -> Result<Self, StoreError> {
-        make_folder(&path)?;
+        create_directory(&path)?;
         let mut options = options.clone();
         options.set_compression_type(DBCompressionType::Lz4);
-        // A drained queue leaves nothing but deletions: without this they stay, and what they
-        // delete, until enough else is written.
+        // A drained queue leaves only tombstones. Without this, they and the rows that they delete
+        // remain until enough other data is written.
         options.add_compact_on_deletion_collector_factory(
             DELETIONS_WINDOW,
             DELETIONS_WINDOW / 2,
@@ -55,16 +55,16 @@ impl StateDb {
         Ok(Self { db, path })
     }
 
-    /// Folder that holds the state database.
+    /// Returns the directory of the state database.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// How far the tables of a shard have come, and where they are; `None` before the first save.
+    /// Returns the applied state of a shard, or `None` before the first save.
     ///
     /// # Errors
-    /// When that cannot be read or makes no sense.
+    /// The record cannot be read or decoded.
     pub fn applied(&self, shard: ShardId) -> Result<Option<AppliedState>, StoreError> {
         let bytes = self.db.get(state_key(shard, APPLIED, &[]));
         let bytes = bytes.map_err(|source| self.read_error(shard, source))?;
@@ -82,8 +82,8 @@ impl StateDb {
         })
     }
 
-    /// Hands the tables in a slot to `load`, keys without our prefix, in key order, up to before
-    /// `end` if it is given.
+    /// Passes the rows of a slot to `load` in key order, without the key prefix. Stops before `end`
+    /// if it is given.
     pub(crate) fn load<T>(
         &self,
         shard: ShardId,
@@ -114,7 +114,7 @@ impl StateDb {
         }
     }
 
-    /// One value of the tables in a slot, for who reads it once: the block cache is left alone.
+    /// Reads one value from a slot without filling the block cache.
     pub(crate) fn get(
         &self,
         shard: ShardId,
@@ -128,26 +128,25 @@ impl StateDb {
             .map_err(|source| self.read_error(shard, source))
     }
 
-    /// Hands the live tables of a shard to `visit`, all as of one moment, until that breaks off.
-    /// Tells whether everything was visited. Blocks; O(size of the state).
+    /// Passes a consistent view of a shard's live tables to `visit`, until it breaks. Returns
+    /// whether every row was visited. Blocks; O(size of the state).
     pub(crate) fn visit_live(
         &self,
         shard: ShardId,
         visit: impl FnMut(Live<'_>) -> ControlFlow<()>,
     ) -> Result<bool, StoreError> {
-        self.moment().visit_live(shard, visit)
+        self.view().visit_live(shard, visit)
     }
 
-    /// The tables of all shards as they are now, also while others write on.
-    pub(crate) fn moment(&self) -> Moment<'_> {
-        Moment {
+    /// Returns a point-in-time view of the tables of all shards, unaffected by later writes.
+    pub(crate) fn view(&self) -> StateView<'_> {
+        StateView {
             db: self,
             snapshot: self.db.snapshot(),
         }
     }
 
-    /// Writes changed keys of the live tables together with how far they reach. Does not wait for
-    /// the disk.
+    /// Writes changed keys to the live tables, atomically with the applied state. Does not sync.
     pub(crate) fn save(
         &self,
         shard: ShardId,
@@ -166,7 +165,7 @@ impl StateDb {
         self.write(batch)
     }
 
-    /// Writes rows into the slot that is not live. Does not wait for the disk.
+    /// Writes rows to the inactive slot. Does not sync.
     pub(crate) fn fill<'a>(
         &self,
         shard: ShardId,
@@ -180,7 +179,7 @@ impl StateDb {
         self.write(batch)
     }
 
-    /// Makes a filled slot the live one; durable when it returns.
+    /// Makes a filled slot the live one. Durable on return.
     pub(crate) fn switch(
         &self,
         shard: ShardId,
@@ -190,14 +189,14 @@ impl StateDb {
         self.flush()
     }
 
-    /// Deletes everything in a slot. Does not wait for the disk; [`Self::reclaim`] frees the space.
+    /// Deletes everything in a slot. Does not sync; [`Self::reclaim`] frees the space.
     pub(crate) fn clear(&self, shard: ShardId, slot: Slot) -> Result<(), rocksdb::Error> {
         let mut batch = WriteBatch::default();
         batch.delete_range(slot_prefix(shard, slot), slot_end(shard, slot));
         self.write(batch)
     }
 
-    /// Deletes the tables of all shards; durable when it returns.
+    /// Deletes the tables of all shards. Durable on return.
     pub(crate) fn clear_all(&self) -> Result<(), rocksdb::Error> {
         let mut batch = WriteBatch::default();
         batch.delete_range(Vec::new(), state_key(ShardId(u16::MAX), u8::MAX, &[]));
@@ -205,12 +204,12 @@ impl StateDb {
         self.flush()
     }
 
-    /// Whether a slot holds nothing.
+    /// Returns whether a slot is empty.
     pub(crate) fn is_clear(&self, shard: ShardId, slot: Slot) -> Result<bool, StoreError> {
         self.load(shard, slot, None, |items| items.next().is_none())
     }
 
-    /// Frees the disk space of what was deleted from a slot. Blocks for as long as that takes.
+    /// Frees the disk space of rows deleted from a slot. Blocks until the compaction finishes.
     pub(crate) fn reclaim(&self, shard: ShardId, slot: Slot) {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
@@ -222,34 +221,34 @@ impl StateDb {
         );
     }
 
-    /// Makes all that was saved durable. Blocks for as long as the disk takes.
+    /// Makes all saved state durable. Blocks on the disk.
     ///
     /// # Errors
-    /// What RocksDB said.
+    /// RocksDB failed to flush.
     pub fn flush(&self) -> Result<(), rocksdb::Error> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         self.db.flush_opt(&options)
     }
 
-    /// Bytes of its table files.
+    /// Returns the total size of the table files.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         size_property(&self.db)
     }
 
-    /// Copies its files as a kill at this moment would leave them.
+    /// Copies the files as killing the process now would leave them.
     #[cfg(test)]
     pub(crate) fn copy_files(&self, to: &Path) {
         super::copy_files(&self.db, &self.path, to);
     }
 
-    /// How it copes with what is written.
+    /// Returns the compaction backlog and write stall state.
     pub(crate) fn pressure(&self) -> WritePressure {
         write_pressure(&self.db)
     }
 
-    /// Stops merging files. Nothing can be written afterwards.
+    /// Stops background compaction. No writes are possible afterward.
     pub(crate) fn cancel_background_work(&self) {
         self.db.cancel_all_background_work(false);
     }
@@ -272,15 +271,15 @@ impl StateDb {
     }
 }
 
-/// The tables of all shards as of one moment. As long as it lives, what is deleted keeps its place on
-/// the disk.
-pub(crate) struct Moment<'a> {
+/// A point-in-time view of the tables of all shards. While it exists, rows deleted later still
+/// occupy disk space.
+pub(crate) struct StateView<'a> {
     db: &'a StateDb,
     snapshot: Snapshot<'a>,
 }
 
-impl Moment<'_> {
-    /// Hands the live tables of a shard to `visit` until that breaks off. Tells whether everything was
+impl StateView<'_> {
+    /// Passes the live tables of a shard to `visit`, until it breaks. Returns whether every row was
     /// visited. Blocks; O(size of the state).
     pub(crate) fn visit_live(
         &self,
@@ -315,7 +314,7 @@ impl Moment<'_> {
     }
 }
 
-/// A scan of whole tables leaves the block cache alone.
+/// Returns read options for a full scan, which does not fill the block cache.
 fn scan_options() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.fill_cache(false);
@@ -334,7 +333,7 @@ fn slot_prefix(shard: ShardId, slot: Slot) -> Vec<u8> {
     state_key(shard, slot_kind(slot), &[])
 }
 
-/// The first key after a slot.
+/// Returns the first key after a slot.
 fn slot_end(shard: ShardId, slot: Slot) -> Vec<u8> {
     state_key(shard, slot_kind(slot) + 1, &[])
 }

@@ -1,8 +1,8 @@
-//! Which leader wrote each committed entry of a shard, also after the log was compacted.
+//! Records which leader wrote each committed entry of a shard, even after log compaction.
 //!
-//! Raft assumes that all logs agree below the commit index. That fails when a majority forgets what
-//! it acknowledged, for example because a disk was reverted to a snapshot. The two sides then have
-//! entries of different leaders at one index, or different [`Marks`].
+//! Raft assumes that all logs agree below the commit index. That fails when a majority loses
+//! entries that it acknowledged, for example because a disk was reverted to a snapshot. The two
+//! sides then have entries of different leaders at one index, or different [`Marks`].
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::proto::holdfast::raft::v1 as wire;
 use crate::storage::entry::Proposal;
 use crate::storage::type_config::{Entry, LogId};
 
-/// Leaders that a lineage keeps; older ones are dropped.
+/// Maximum number of leaders in a lineage; older ones are dropped.
 pub(super) const LEADERS_MAX: usize = 256;
 
 /// The id of a log entry.
@@ -21,7 +21,7 @@ pub(super) const LEADERS_MAX: usize = 256;
 pub struct EntryId {
     /// The term in which it was written.
     pub term: u64,
-    /// The log of the leader that wrote it.
+    /// The replica id of the leader that wrote it.
     pub leader: u64,
     /// Its position in the log.
     pub index: u64,
@@ -93,8 +93,8 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The lineage up to `last`. If `leaders` does not lead there (earlier releases record none),
-    /// only the leader of `last` is known.
+    /// Creates the lineage up to `last`. If `leaders` is inconsistent with `last` (earlier releases
+    /// record none), only the leader of `last` is known.
     #[must_use]
     pub fn new(mut leaders: Vec<EntryId>, marks: Marks, last: EntryId) -> Self {
         let ascends = leaders.is_sorted_by(|a, b| a.index < b.index && a.writer() < b.writer());
@@ -111,7 +111,7 @@ impl Lineage {
         }
     }
 
-    /// The next entry is committed.
+    /// Records the next committed entry.
     pub(crate) fn push(&mut self, entry: &Entry) {
         let hash = content(entry).map(|proposal| || proposal.hash());
         self.push_id(entry.log_id.into(), hash);
@@ -125,12 +125,12 @@ impl Lineage {
             self.leaders.push(id);
         }
         if let Some((first, hash)) = self.leaders.last().zip(hash) {
-            self.marks.note((first.index, id.index), hash);
+            self.marks.record(first.index, id.index, hash);
         }
         self.last = Some(id);
     }
 
-    /// The last committed entry.
+    /// Returns the last committed entry.
     #[must_use]
     pub fn last(&self) -> Option<EntryId> {
         self.last
@@ -144,7 +144,8 @@ impl Lineage {
         &self.marks
     }
 
-    /// Whether an entry has the id of a committed one, and is known to have other content.
+    /// Returns whether an entry has the id of a committed one, but is known to have different
+    /// content.
     pub(crate) fn is_altered(&self, entry: &Entry) -> bool {
         let id = EntryId::from(entry.log_id);
         self.admits(id)
@@ -152,7 +153,7 @@ impl Lineage {
                 .is_some_and(|proposal| self.marks.contradicts(id.index, || proposal.hash()))
     }
 
-    /// Whether no log can hold both `id` and these committed entries.
+    /// Returns whether no log can contain both `id` and these committed entries.
     #[must_use]
     pub fn contradicts(&self, id: EntryId) -> bool {
         let (Some(first), Some(last)) = (self.leaders.first(), self.last) else {
@@ -167,26 +168,26 @@ impl Lineage {
         }
     }
 
-    /// Whether `id` can be one of these committed entries.
+    /// Returns whether `id` can be one of these committed entries.
     pub(crate) fn admits(&self, id: EntryId) -> bool {
         self.last.is_some_and(|last| id.index <= last.index) && !self.contradicts(id)
     }
 
-    /// The index of the last entry before the newest half of the leaders that a lineage can keep.
+    /// Returns the index of the last entry that precedes the newest `LEADERS_MAX / 2` leaders.
     pub(crate) fn outdated(&self) -> Option<u64> {
         let older = self.leaders.len().checked_sub(LEADERS_MAX / 2)?;
         self.leaders.get(older)?.index.checked_sub(1)
     }
 
-    /// Whether `other` ends before the oldest leader that this lineage still has, so that nothing
-    /// shows whether this one continues it.
+    /// Returns whether `other` ends before the oldest leader in this lineage, so that it is
+    /// impossible to verify that this one continues it.
     pub(crate) fn has_outlived(&self, other: &Self) -> bool {
         let ends = self.leaders.first().zip(other.last);
         self.leaders.len() >= LEADERS_MAX
             && ends.is_some_and(|(oldest, last)| last.index < oldest.index)
     }
 
-    /// Whether neither lineage is a continuation of the other.
+    /// Returns whether neither lineage is a continuation of the other.
     #[must_use]
     pub fn diverges_from(&self, other: &Self) -> bool {
         self.last.is_some_and(|last| other.contradicts(last))
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn two_leaderships_with_one_term_diverge_however_long_one_goes_on() {
+    fn two_leaderships_with_one_term_diverge_however_long_one_lasts() {
         let short = [vec![1; 10], vec![2; 2]].concat();
         let long = [vec![1; 10], vec![2; 1000], vec![3; 1000]].concat();
         let other = with_content(&long, |index| u64::from(index >= 10));

@@ -1,8 +1,8 @@
-//! Hashes of a few committed entries of each leader, kept after the log is compacted.
+//! Hashes of a few committed entries of each leader, retained after log compaction.
 //!
 //! A node whose disk was reverted can win the same term twice. Its two leaderships then write
-//! entries with equal ids, and only the content tells them apart. Leadership never outlasts a
-//! process, so they differ from their first entries on.
+//! entries with equal ids, which differ only in content. Leadership never outlasts a process, so
+//! they differ from their first entries on.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::proto::holdfast::raft::v1 as wire;
 /// The marked entries of a leader, counted from its first one. There are several because only
 /// entries with commands have a hash, and because the first commands can repeat exactly.
 const OFFSETS: [u64; 4] = [1, 4, 16, 64];
-/// Marks that are kept: those of every leader in a lineage.
+/// Maximum number of marks: enough for every leader in a lineage.
 const MARKS_MAX: usize = LEADERS_MAX * OFFSETS.len();
 
 /// Hashes of committed entries, by index.
@@ -20,8 +20,9 @@ const MARKS_MAX: usize = LEADERS_MAX * OFFSETS.len();
 pub struct Marks(BTreeMap<u64, u64>);
 
 impl Marks {
-    /// Records the entry at `index` if it is one to mark. Its leader began at `first`.
-    pub(super) fn note(&mut self, (first, index): (u64, u64), hash: impl FnOnce() -> u64) {
+    /// Records the entry at `index` if it is at a marked offset from `first`, its leader's first
+    /// entry.
+    pub(super) fn record(&mut self, first: u64, index: u64, hash: impl FnOnce() -> u64) {
         if OFFSETS.contains(&index.saturating_sub(first)) {
             self.0.insert(index, hash());
             if self.0.len() > MARKS_MAX {
@@ -30,12 +31,12 @@ impl Marks {
         }
     }
 
-    /// Whether the entry at `index` is marked with another hash.
+    /// Returns whether the entry at `index` is marked with a different hash.
     pub(super) fn contradicts(&self, index: u64, hash: impl FnOnce() -> u64) -> bool {
         self.0.get(&index).is_some_and(|own| *own != hash())
     }
 
-    /// Whether both have marked an entry, with different hashes.
+    /// Returns whether both sides have marked the same entry with different hashes.
     pub(super) fn diverges_from(&self, other: &Self) -> bool {
         let mut marks = other.0.iter();
         marks.any(|(index, hash)| self.contradicts(*index, || *hash))

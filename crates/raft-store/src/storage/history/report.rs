@@ -7,28 +7,28 @@ use crate::model::ids::NodeId;
 use crate::proto::holdfast::membership::v1 as wire;
 use crate::proto::holdfast::membership::v1::history_report::Provenance as WireProvenance;
 
-/// What a node does with its data directory.
+/// Whether a node is running Raft on its data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Activity {
-    /// It does not run Raft yet.
+    /// It is not running Raft yet.
     #[default]
     Starting,
     /// It runs Raft, without a quorum.
     Running,
     /// It runs Raft, and its cluster has a quorum.
     Serving,
-    /// It stays out because it has seen another history serve.
+    /// It does not participate, because it has seen another history serve clients.
     Deferring,
 }
 
-/// What a data directory holds.
+/// A summary of the contents of a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryReport {
     /// The history that it belongs to.
     pub provenance: Provenance,
     /// The nodes that vote in shard 0.
     pub voters: BTreeSet<NodeId>,
-    /// What its node does with it.
+    /// Whether its node is running Raft.
     pub activity: Activity,
     /// Size of its databases; 0 if not reported.
     pub bytes: u64,
@@ -47,7 +47,7 @@ pub(crate) struct ShardReport {
 }
 
 impl HistoryReport {
-    /// A report without the contents of the shards.
+    /// Creates a report without the contents of the shards.
     #[must_use]
     pub fn new(provenance: Provenance, voters: BTreeSet<NodeId>, activity: Activity) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! What a data directory says about its history and members before any entry is applied.
+//! Reads the history and members from a data directory before any entry is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::storage::entry::Proposal;
 use crate::storage::error::StoreError;
 use crate::storage::type_config::Membership;
 
-/// Bytes of entries that are read at once.
+/// Bytes of entries per read.
 const READ_BYTES: usize = 16 << 20;
 
 /// The members of a shard, as of the end of its log.
@@ -33,7 +33,8 @@ impl StoredMembers {
         voters.map(|id| ReplicaId(id).node()).collect()
     }
 
-    /// Where each member is. Raft's membership has the address with which it joined.
+    /// Returns the address of each member. Raft's membership only has the address with which it
+    /// joined.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let joined = self
             .membership
@@ -71,7 +72,7 @@ pub(crate) struct StoredLog {
     pub(crate) last_index: u64,
 }
 
-/// The entries and the members of a shard. Reads the entries that the state tables lack; blocks.
+/// Reads the lineage and members of a shard, including entries not yet in the state tables. Blocks.
 pub(crate) fn read_shard(
     log: &LogDb,
     state: &StateDb,
@@ -85,7 +86,7 @@ pub(crate) fn read_shard(
     let mut next = 0_u64;
     if let Some(saved) = state.applied(shard)? {
         let row = state.get(shard, saved.slot, &encode_key(&StateKey::Members))?;
-        // A damaged row is reported when the state is loaded.
+        // A corrupt row is reported when the state is loaded.
         if let Some(Ok(StateRecord::Members(table))) =
             row.map(|row| decode_record(&StateKey::Members, row.into()))
         {

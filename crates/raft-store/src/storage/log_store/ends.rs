@@ -1,8 +1,9 @@
-//! Where one shard's log begins and ends, as a start finds it on disk.
+//! The bounds of one shard's log, as found on disk at startup.
 //!
-//! An earlier version could delete the first entry that had to stay, together with a table file of
-//! cut off ones. Such a log has a hole at its beginning. **It is accepted only where the saved
-//! state holds every missing entry**: then the log counts as cut off there, and nothing is lost.
+//! An earlier version could delete the first retained entry together with a table file of purged
+//! entries, which leaves a gap at the start of the log. **Such a log is accepted only if the saved
+//! state covers every missing entry.** The missing entries then count as purged, and nothing is
+//! lost.
 
 use super::tail::later;
 use crate::model::ids::ShardId;
@@ -10,20 +11,20 @@ use crate::storage::db::LogDb;
 use crate::storage::error::StoreError;
 use crate::storage::type_config::LogId;
 
-/// The ends of a shard's log.
+/// The bounds of a shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ends {
-    /// The last entry that was cut off.
+    /// The last purged entry.
     pub(crate) purged: Option<LogId>,
-    /// The last entry; without entries, the last one that was cut off.
+    /// The last entry, or the last purged entry if the log is empty.
     pub(crate) last: Option<LogId>,
 }
 
 impl Ends {
-    /// Reads them for a shard whose saved state reaches up to `applied`.
+    /// Reads the bounds for a shard whose saved state ends at `applied`.
     ///
     /// # Errors
-    /// [`StoreError::LostEntry`] when the log begins later than it must.
+    /// [`StoreError::LostEntry`] if the log starts later than it must.
     pub(crate) fn read(
         db: &LogDb,
         shard: ShardId,
@@ -41,36 +42,36 @@ impl Ends {
             if found.is_some_and(|found| found.index == first) {
                 break;
             }
-            let cut = found
+            let purged_upto = found
                 .zip(applied)
-                .and_then(|(found, applied)| cut_behind_hole(found, applied));
-            if cut.is_none() {
+                .and_then(|(found, applied)| purge_point_after_gap(found, applied));
+            if purged_upto.is_none() {
                 return Err(StoreError::LostEntry {
                     path: db.path().to_owned(),
                     shard,
                     index: first,
                 });
             }
-            ends.purged = cut;
+            ends.purged = purged_upto;
         }
         Ok(ends)
     }
 
-    /// Index of the first entry; of the next one when there is none.
+    /// Returns the index of the first entry, or of the next entry if the log is empty.
     pub(crate) fn first(&self) -> u64 {
         self.purged
             .map_or(0, |purged| purged.index.saturating_add(1))
     }
 }
 
-/// The entry up to which a log counts as cut off that has nothing before `found`; `None` if the
-/// state, which reaches up to `applied`, lacks something of that.
-fn cut_behind_hole(found: LogId, applied: LogId) -> Option<LogId> {
+/// Returns the entry up to which a log that starts at `found` counts as purged, or `None` if the
+/// state, which ends at `applied`, does not cover the gap.
+fn purge_point_after_gap(found: LogId, applied: LogId) -> Option<LogId> {
     if applied.index >= found.index {
-        // Its own entry tells the term: that of a missing one is not known.
+        // Use the id of this entry: the term of a missing one is unknown.
         return Some(found);
     }
-    // Older terms behind it are what an installed snapshot has made void.
+    // Following entries with an older term were superseded by an installed snapshot.
     let follows = found.index == applied.index.saturating_add(1)
         && found.leader_id.term >= applied.leader_id.term;
     follows.then_some(applied)
@@ -96,16 +97,16 @@ mod tests {
         }
     }
 
-    /// The ends of a log that was cut off up to entry 4 and has only these entries of term 2.
-    /// `Err`: the entry that is missed.
+    /// Returns the bounds of a log that was purged up to entry 4 and has only these entries of term
+    /// 2. `Err` holds the missing entry.
     fn ends(entries: &[u64], applied: Option<LogId>) -> Result<(u64, u64), u64> {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let owner = Owner {
             cluster: "test".to_owned(),
             node: NodeId(1),
             shards: 3,
         };
-        let (db, _) = db::open(folder.path(), Budget::new(1 << 20), &owner).unwrap();
+        let (db, _) = db::open(directory.path(), Budget::new(1 << 20), &owner).unwrap();
         let mut batch = LogBatch::default();
         batch.purge(SHARD, &id(1, 4));
         let mut put = |shard, index| {
@@ -113,7 +114,7 @@ mod tests {
             batch.put_entry(shard, index, &encode_entry(&Entry { log_id, payload }));
         };
         entries.iter().for_each(|index| put(SHARD, *index));
-        // The neighbours have them all.
+        // The neighboring shards have every entry.
         for index in 0..9 {
             put(ShardId(0), index);
             put(ShardId(2), index);

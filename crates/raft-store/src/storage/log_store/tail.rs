@@ -1,4 +1,4 @@
-//! The ends of one shard's log, and its newest entries in memory.
+//! The bounds of one shard's log, and its newest entries in memory.
 
 use std::collections::VecDeque;
 
@@ -8,10 +8,10 @@ use crate::storage::type_config::{Entry, LogId, Vote};
 
 pub(super) struct Tail {
     pub(super) vote: Option<Vote>,
-    /// In memory only: openraft wants it back within one incarnation, not across.
+    /// In memory only: openraft reads it back within one process, but not after a restart.
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
-    /// Index of the first entry; without entries, of the next one.
+    /// Index of the first entry, or of the next entry if the log is empty.
     pub(super) first: u64,
     pub(super) last: Option<LogId>,
     pub(super) recent: VecDeque<Recent>,
@@ -21,7 +21,7 @@ pub(super) struct Tail {
     pub(super) writes: u64,
     /// The newest purge, and the write that makes it durable.
     pub(super) purge: Option<(LogId, u64)>,
-    /// Grows with each truncation: a reader that saw it change reads again.
+    /// Incremented by each truncation; a reader retries if it changed during a read.
     pub(super) truncations: u64,
 }
 
@@ -83,7 +83,7 @@ impl Tail {
         entries
     }
 
-    /// Numbers a new write.
+    /// Returns the number for a new write.
     pub(super) fn next_write(&mut self) -> u64 {
         self.writes += 1;
         self.writes
@@ -103,7 +103,7 @@ impl Tail {
         });
     }
 
-    /// Drops the oldest entries that are written, while the tail is too large.
+    /// Evicts the oldest written entries while the tail is too large.
     pub(super) fn shrink(&mut self, written: u64, bytes_max: usize) {
         while self.recent_bytes > bytes_max
             && let Some(recent) = self.recent.pop_front_if(|recent| recent.write <= written)
@@ -124,7 +124,7 @@ impl Tail {
         self.truncations += 1;
     }
 
-    /// Returns the number of the write that it is.
+    /// Purges entries up to `upto`, and returns the number of the write that makes this durable.
     pub(super) fn purge(&mut self, upto: LogId) -> u64 {
         while let Some(recent) = self
             .recent
@@ -142,8 +142,8 @@ impl Tail {
     }
 }
 
-/// The one further along the log; `second` if both are at one place. Entries that were never
-/// committed may have a higher term than a later one of a snapshot.
+/// Returns the id with the higher index, or `second` if the indexes are equal. Uncommitted entries
+/// may have a higher term than a later entry of a snapshot.
 pub(super) fn later(first: Option<LogId>, second: Option<LogId>) -> Option<LogId> {
     let index = |log_id: Option<LogId>| log_id.map(|log_id| log_id.index);
     if index(first) > index(second) {

@@ -1,4 +1,4 @@
-//! What a shard of the node must have on its disk, written down as plainly as can be.
+//! A simple reference model of what a shard must have on disk.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const LIMITS: RetainedLimits = RetainedLimits {
     bytes_max: u64::MAX,
 };
 
-/// From what an entry is made, always in the same way.
+/// The inputs from which an entry is generated deterministically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Recipe {
     pub(super) term: u64,
@@ -31,18 +31,18 @@ pub(super) struct Recipe {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct NaiveShard {
-    /// The log from entry 0 on, also what was cut off.
+    /// The log from entry 0 on, including purged entries.
     pub(super) log: Vec<Recipe>,
-    /// How many entries were cut off.
+    /// Number of purged entries.
     pub(super) purged: u64,
     pub(super) vote: Option<Vote>,
-    /// Of new entries: a new one after each truncation, as a leader has it.
+    /// The term of new entries; incremented after each truncation, as by a new leader.
     pub(super) term: u64,
     /// How many entries were applied. They are never truncated.
     pub(super) applied: u64,
-    /// Digest of the state after so many entries.
+    /// Digest of the state after each number of entries.
     pub(super) digests: BTreeMap<u64, u64>,
-    /// The state on disk has at least so many entries.
+    /// Minimum number of entries in the state on disk.
     pub(super) durable: u64,
 }
 
@@ -51,7 +51,7 @@ impl NaiveShard {
         u64::try_from(self.log.len()).unwrap()
     }
 
-    /// Of the entry that is the `count`th.
+    /// Returns the id of entry number `count`.
     pub(super) fn log_id(&self, count: u64) -> Option<LogId> {
         let index = count.checked_sub(1)?;
         Some(log_id(self.recipe(index).term, index))
@@ -79,7 +79,7 @@ fn log_id(term: u64, index: u64) -> LogId {
     }
 }
 
-/// A retained message of so many bytes; each seventh clears its topic.
+/// Returns a retained message of the given size; every seventh clears its topic.
 fn make_entry(recipe: Recipe, index: u64) -> Entry {
     let Recipe {
         term,

@@ -19,10 +19,10 @@ use crate::storage::log_store::LogStore;
 use crate::storage::wal;
 
 pub(super) const SHARDS: u16 = 3;
-/// What a disk writes as a whole.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// Memory that is soon full, and small files, so that a short run has what a node has in months.
+/// Small buffers and files, so that a short run exercises what a node does in months.
 const BUDGET: Budget = Budget {
     block_cache_bytes: 1 << 20,
     write_buffer_bytes: 64 << 10,
@@ -42,29 +42,29 @@ fn owner() -> Owner {
 /// A node whose storage is open.
 pub(super) struct Node {
     /// `None` for both once it is closed.
-    folder: Option<TempDir>,
+    directory: Option<TempDir>,
     opened: Option<Opened>,
 }
 
 impl Drop for Node {
-    /// A thread that still runs when the process ends would use a RocksDB that is half gone.
+    /// Stops the thread, which would otherwise use RocksDB while it is torn down at process exit.
     fn drop(&mut self) {
         self.end();
     }
 }
 
 impl Node {
-    pub(super) async fn open(folder: TempDir) -> Result<Self, StoreError> {
+    pub(super) async fn open(directory: TempDir) -> Result<Self, StoreError> {
         let on_applied: OnApplied = Arc::new(|_, _, _| {});
-        let databases = db::open(folder.path(), BUDGET, &owner())?;
+        let databases = db::open(directory.path(), BUDGET, &owner())?;
         let opened = shards::load(
-            folder.path(),
+            directory.path(),
             SHARDS,
             (Arc::new(databases.0), Arc::new(databases.1)),
             &on_applied,
         )?;
         let node = Self {
-            folder: Some(folder),
+            directory: Some(directory),
             opened: Some(opened),
         };
         for (_, replica) in &node.opened().replicas {
@@ -74,7 +74,7 @@ impl Node {
     }
 
     fn path(&self) -> &Path {
-        self.folder.as_ref().unwrap().path()
+        self.directory.as_ref().unwrap().path()
     }
 
     fn opened(&self) -> &Opened {
@@ -124,10 +124,10 @@ impl Node {
         self.opened().log.drop_purged_files(shard, upto).unwrap();
     }
 
-    /// Ends it as a stop does, besides the last save.
+    /// Closes the storage as a clean stop does, except for the last save.
     pub(super) fn close(mut self) -> TempDir {
         self.end();
-        self.folder.take().unwrap()
+        self.directory.take().unwrap()
     }
 
     fn end(&mut self) {
@@ -142,7 +142,7 @@ impl Node {
         opened.state.cancel_background_work();
     }
 
-    /// What a kill at this moment leaves.
+    /// Returns a copy of the files as killing the process now would leave them.
     pub(super) fn copy(&self) -> TempDir {
         let copy = tempfile::tempdir().unwrap();
         self.opened().log.copy_files(&copy.path().join("log"));
@@ -163,8 +163,8 @@ impl Node {
     }
 }
 
-/// Takes sectors back that were written since `before`, as a disk without power does with what was
-/// not synced: any of them, in any order.
+/// Reverts a random subset of the sectors written since `before`, as a power failure does with
+/// unsynced data.
 pub(super) fn tear(copy: &Path, before: &BTreeMap<OsString, Vec<u8>>, random: &mut Random) {
     for (_, path) in wal::log_files(&copy.join("log")).unwrap() {
         let mut bytes = fs::read(&path).unwrap();
@@ -195,15 +195,15 @@ pub(super) fn tear(copy: &Path, before: &BTreeMap<OsString, Vec<u8>>, random: &m
     }
 }
 
-/// Opens a copy of a folder's databases, and leaves what a crash on the way would: RocksDB first
-/// makes new tables and a new log file, then names them, then deletes the old ones; then we note
-/// it.
-pub(super) fn crash_while_opening(folder: &TempDir, random: &mut Random) {
+/// Opens a copy of the databases, and leaves what a crash during the open would. RocksDB first
+/// creates new tables and a new log file, then lists them in the manifest, then deletes the old
+/// ones; Holdfast then records the open.
+pub(super) fn crash_while_opening(directory: &TempDir, random: &mut Random) {
     let whole = tempfile::tempdir().unwrap();
     for database in ["log", "state"] {
         let to = whole.path().join(database);
         fs::create_dir(&to).unwrap();
-        copy_files(&folder.path().join(database), &to, |_| true);
+        copy_files(&directory.path().join(database), &to, |_| true);
     }
     let (log, state) = db::open(whole.path(), BUDGET, &owner()).unwrap();
     let opened = tempfile::tempdir().unwrap();
@@ -211,7 +211,10 @@ pub(super) fn crash_while_opening(folder: &TempDir, random: &mut Random) {
     state.copy_files(&opened.path().join("state"));
     drop((log, state));
     for database in ["log", "state"] {
-        let (from, to) = (opened.path().join(database), folder.path().join(database));
+        let (from, to) = (
+            opened.path().join(database),
+            directory.path().join(database),
+        );
         let is_new = |name: &str| name.ends_with(".log") || name.ends_with(".sst");
         copy_files(&from, &to, is_new);
         if random.below(2) == 0 {

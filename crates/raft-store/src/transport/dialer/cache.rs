@@ -1,7 +1,7 @@
-//! `data_dir/peer-addresses.json`: where the peers were last reached.
+//! `data_dir/peer-addresses.json`: the addresses at which the peers were last reached.
 //!
 //! During a rolling restart on Kubernetes, DNS may still return the former address of every peer.
-//! The file only provides candidates, so it is not synced, and a damaged one is ignored.
+//! The file only provides candidates, so it is not synced, and a corrupt one is ignored.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Where one peer is, and where else it may be.
+//! The current and candidate addresses of one peer.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +15,7 @@ use crate::transport::identify::Inquiry;
 /// Unverified addresses that are kept per peer; the oldest is dropped.
 const HINTS_MAX: usize = 4;
 
-/// The way to one peer.
+/// The addresses and connection state of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Route {
     /// `host:port`, from the table of members or the configuration.
@@ -24,20 +24,22 @@ pub(super) struct Route {
     named_port: Option<u16>,
     /// An address in the table of members, and the configured one where the peer responds instead.
     moved: Option<(String, String)>,
-    /// Where the right node responded; used instead of DNS until a connection attempt fails.
+    /// The address where the expected node responded; used instead of DNS until a connection
+    /// attempt fails.
     pub(super) pinned: Option<SocketAddr>,
     /// Where the last connection was opened.
     pub(super) last: Option<SocketAddr>,
-    /// Where the connections that `reset` closes were opened; it matters only whether there are two.
+    /// The addresses of the connections that `reset` closes. At most two are kept, which is enough
+    /// to detect a difference.
     opened: Vec<SocketAddr>,
-    /// Kept between calls, so that a peer that is asked often is not dialed each time.
+    /// Reused between calls, so that a frequently queried peer is not dialed each time.
     inquiry: Option<Inquiry>,
     hints: VecDeque<IpAddr>,
     failing_since: Option<Instant>,
     /// Closes the connections that were opened to an earlier location.
     pub(super) reset: CancellationToken,
     pub(super) hinted: Arc<Notify>,
-    /// The peer has committed other entries than this node.
+    /// The peer's committed entries differ from this node's.
     pub(super) is_diverged: bool,
 }
 
@@ -52,7 +54,8 @@ impl Route {
         self.address.clone()
     }
 
-    /// Open connections stay: nodes may be configured with different addresses for one peer.
+    /// Sets the address. Open connections are kept, because nodes may be configured with different
+    /// addresses for one peer.
     pub(super) fn set_address(&mut self, address: &str) {
         if self.address == address {
             return;
@@ -90,14 +93,16 @@ impl Route {
         }
     }
 
-    /// The first way to ask who the peer is. While connections fail, only a new one proves anything.
+    /// Returns the inquiry to try first. While connections are failing, only a new connection
+    /// proves anything.
     pub(super) fn inquiry(&mut self, dialer: &Dialer) -> Inquiry {
         self.inquiry.take_if(|_| self.failing_since.is_some());
         let new = || Inquiry::at(dialer, &self.address, self.pinned);
         self.inquiry.get_or_insert_with(new).clone()
     }
 
-    /// Where else a peer that is listed by name may be; `None` is where that name resolves to now.
+    /// Returns the other possible addresses of a peer that is listed by name; `None` stands for the
+    /// current DNS result.
     pub(super) fn candidates(&self) -> Vec<Option<SocketAddr>> {
         let Some(port) = self.named_port else {
             return Vec::new();
@@ -119,7 +124,7 @@ impl Route {
         (self.last, self.failing_since) = (Some(at), None);
     }
 
-    /// An attempt to connect to `tried` has failed; `None` is where the name resolves to.
+    /// Records a failed attempt to connect to `tried`; `None` stands for the DNS result.
     pub(super) fn failed(&mut self, tried: Option<SocketAddr>) {
         // An attempt at a stale DNS address can outlast the discovery of the right one.
         if self.pinned.is_some() && self.pinned != tried {
@@ -133,7 +138,7 @@ impl Route {
         self.failing_since.map(|since| since.elapsed())
     }
 
-    /// The right node has responded to an inquiry for `address`.
+    /// Records that the expected node responded to an inquiry for `address`.
     pub(super) fn found(&mut self, address: &str, inquiry: Inquiry) {
         if let Some(at) = inquiry.reached().filter(|_| self.address == address) {
             self.inquiry = Some(inquiry);

@@ -19,11 +19,12 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::transport::security::{PeerIo, PeerSecurity};
 
-/// For the name lookup, the TCP connection and the handshake together.
+/// Timeout for the name lookup, the TCP connection and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between the attempts for the addresses of one name.
+/// Delay between the connection attempts to the addresses of one name.
 const STAGGER: Duration = Duration::from_millis(100);
-/// A peer that responds to no ping (stopped, partitioned) loses its connection after twice this.
+/// The connection to a peer that does not respond to pings (stopped, partitioned) is closed after
+/// twice this interval.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Unread response bytes that a peer may have in flight, per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
@@ -39,7 +40,8 @@ pub(crate) struct HostPort {
 
 impl HostPort {
     pub(crate) fn parse(address: &str) -> io::Result<Self> {
-        let invalid = || io::Error::other(format!("{address:?} is not host:port"));
+        let invalid =
+            || io::Error::other(format!("invalid address {address:?}: expected HOST:PORT"));
         let authority: Authority = address.parse().map_err(|_syntax| invalid())?;
         Ok(Self {
             host: authority.host().trim_matches(['[', ']']).to_owned(),
@@ -52,7 +54,7 @@ impl HostPort {
     }
 }
 
-/// Connects `at` a location, or to the first address of the host that accepts.
+/// Connects to `at` if given, or else to the first address of the host that accepts.
 async fn connect(address: &HostPort, at: Option<SocketAddr>) -> io::Result<TcpStream> {
     if let Some(at) = at {
         return TcpStream::connect(at).await;
@@ -68,13 +70,13 @@ async fn connect(address: &HostPort, at: Option<SocketAddr>) -> io::Result<TcpSt
     };
     let attempts: Vec<_> = (0..).zip(resolved).map(attempt).collect();
     if attempts.is_empty() {
-        return Err(io::Error::other("the host name has no address"));
+        return Err(io::Error::other("the host name resolves to no address"));
     }
     Ok(select_ok(attempts).await?.0)
 }
 
-/// Opens an authenticated connection and returns where it leads. A certificate must name the host
-/// of `address`, also when the connection goes to `at`.
+/// Opens an authenticated connection, and returns it with the peer's address. A certificate must
+/// name the host of `address`, even if the connection goes to `at`.
 pub(crate) async fn dial(
     security: &PeerSecurity,
     address: &HostPort,
@@ -97,7 +99,7 @@ pub(super) async fn is_refused(address: &str, at: Option<SocketAddr>) -> bool {
     connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// A channel that calls `dial` when it is first used, and again after each failure.
+/// Creates a channel that calls `dial` on first use, and again after each failure.
 pub(crate) fn channel<F, Io>(dial: impl FnMut() -> F + Send + 'static) -> Channel
 where
     F: Future<Output = io::Result<Io>> + Send + 'static,

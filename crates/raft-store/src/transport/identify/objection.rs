@@ -1,13 +1,14 @@
-//! Why a node whose log has votes must not take part with it.
+//! Detects when a node must not participate with its existing log.
 
 use super::{Answer, Introduction};
 use crate::model::ids::{ReplicaId, ShardId};
 
-/// What speaks against taking part with a log that has votes; the answers are those of all listed
-/// nodes, the one at this node's own address included. `None`: nothing that they know.
+/// Returns the reason why a node must not participate with a log that has votes, or `None` if its
+/// peers know of none. `answers` are the responses of all listed nodes, including the one at this
+/// node's own address.
 ///
-/// `instead_of`: the log whose place this one took. `lacks`: a shard in which it lacks what it once
-/// confirmed. `date` writes seconds of the Unix epoch for people.
+/// `instead_of` is the log that this one replaced. `lacks` is a shard in which the log is missing
+/// entries that it once acknowledged. `date` formats seconds since the Unix epoch.
 #[must_use]
 pub fn objection(
     own: &Introduction,
@@ -23,24 +24,26 @@ pub fn objection(
     for (who, address) in answers {
         if who.node == own.node && who.process != own.process {
             return Some(format!(
-                "node {} of cluster {:?} runs already at {address}. This one has a copy of its data folder, and must \
-                 not take part beside it: give this node an id and an empty folder of its own, or stop it",
+                "node {} of cluster {:?} is already running at {address}. This process has a copy \
+                 of its data directory and must not join the cluster: give it its own node.id and \
+                 an empty data directory, or stop it",
                 own.node, own.cluster
             ));
         }
-        // At its start this process has yet to apply the end of its own log.
+        // At startup, this process has not yet applied the end of its own log.
         if who.node != own.node {
             newest = newest.max(who.yours.map(|yours| (who.yours_since, yours)));
         }
     }
-    // Who has not heard of this log yet still names an earlier one.
+    // A peer that has not learned of this log yet still reports an earlier one.
     let is_other =
         |yours: ReplicaId| yours != own.replica && !yours.is_first() && Some(yours) != instead_of;
     let newest = newest.filter(|(_, yours)| is_other(*yours));
     if let Some((since, _)) = newest.filter(|(_, yours)| yours.is_nobody()) {
         return Some(format!(
-            "node {} was removed from cluster {:?} at {}. To bring it back, run `holdfast members add {}@HOST:PORT` \
-             against one of the others, and start this node with an empty folder",
+            "node {} was removed from cluster {:?} at {}. To add it again, run `holdfast members \
+             add {}@HOST:PORT` against a current member, and start this node with an empty data \
+             directory",
             own.node,
             own.cluster,
             date(since),
@@ -49,18 +52,20 @@ pub fn objection(
     }
     if let Some((since, _)) = newest {
         return Some(format!(
-            "the log in its data folder was replaced: since {} node {} has another one. What the cluster acknowledged \
-             since is not in here: stop this node, and start it with the newer folder, or with an empty one: it gets \
-             its data from the others",
+            "the log in its data directory was replaced: since {}, node {} has had a newer log. \
+             This directory lacks everything that the cluster has acknowledged since then: stop \
+             this node, and start it with the newer directory, or with an empty one to resync from \
+             its peers",
             date(since),
             own.node
         ));
     }
     lacks.map(|shard| {
         format!(
-            "its data folder is an old copy, which lacks entries that node {} has confirmed since (shard {shard}). \
-             With it acknowledged messages could be lost: stop this node, and start it with the newest folder, or \
-             with an empty one: it gets its data from the others",
+            "its data directory is an old copy that lacks entries that node {} has since \
+             acknowledged (shard {shard}). Using it could lose acknowledged messages: stop this \
+             node, and start it with the newest directory, or with an empty one to resync from its \
+             peers",
             own.node
         )
     })
@@ -80,7 +85,7 @@ mod tests {
         }
     }
 
-    fn says(own: ReplicaId, instead_of: Option<ReplicaId>, yours: ReplicaId) -> Option<String> {
+    fn check(own: ReplicaId, instead_of: Option<ReplicaId>, yours: ReplicaId) -> Option<String> {
         let own = Introduction::of_newcomer("test", own, 4);
         let mut member = Introduction::of_newcomer("test", ReplicaId(1), 4);
         (member.yours, member.yours_since) = (Some(yours), 7);
@@ -90,21 +95,24 @@ mod tests {
     }
 
     #[test]
-    fn a_log_whose_place_another_one_took_stays_out() {
+    fn a_replaced_log_does_not_participate() {
         let later = ReplicaId::later(NodeId(3), 5);
-        assert_eq!(says(FIRST, None, FIRST), None);
-        assert_eq!(says(later, Some(FIRST), later), None);
-        // Not told yet.
-        assert_eq!(says(later, Some(FIRST), FIRST), None);
-        let why = says(FIRST, None, ReplicaId::nobody(NodeId(3), 1)).unwrap();
-        assert!(why.starts_with("node 3 was removed from cluster"), "{why}");
-        let why = says(FIRST, None, later).unwrap();
-        assert!(why.contains("was replaced: since day 7"), "{why}");
+        assert_eq!(check(FIRST, None, FIRST), None);
+        assert_eq!(check(later, Some(FIRST), later), None);
+        // The peer has not learned of the new log yet.
+        assert_eq!(check(later, Some(FIRST), FIRST), None);
+        let reason = check(FIRST, None, ReplicaId::nobody(NodeId(3), 1)).unwrap();
+        assert!(
+            reason.starts_with("node 3 was removed from cluster"),
+            "{reason}"
+        );
+        let reason = check(FIRST, None, later).unwrap();
+        assert!(reason.contains("was replaced: since day 7"), "{reason}");
     }
 
-    /// A disk may be emptied again and again, and who was away knows one of the logs in between.
+    /// A disk may be wiped repeatedly, and a peer that was offline knows an intermediate log.
     #[test]
-    fn who_lags_behind_does_not_keep_the_newest_log_out() {
+    fn a_lagging_peer_does_not_block_the_newest_log() {
         let [first, second, newest] = [5, 6, 7].map(|random| ReplicaId::later(NodeId(3), random));
         let own = Introduction::of_newcomer("test", newest, 4);
         let mut itself = own.clone();
@@ -113,14 +121,14 @@ mod tests {
         (member.yours, member.yours_since) = (Some(newest), 7);
         let mut lagging = Introduction::of_newcomer("test", ReplicaId(2), 4);
         (lagging.yours, lagging.yours_since) = (Some(first), 5);
-        let says =
+        let check =
             |answers: &[Answer]| objection(&own, Some(second), answers, None, |_| String::new());
-        assert_eq!(says(&[answer(itself)]), None);
-        assert_eq!(says(&[answer(lagging), answer(member)]), None);
+        assert_eq!(check(&[answer(itself)]), None);
+        assert_eq!(check(&[answer(lagging), answer(member)]), None);
     }
 
     #[test]
-    fn another_process_of_the_same_node_and_an_old_copy_are_told_apart() {
+    fn a_duplicate_process_and_an_old_copy_are_distinguished() {
         let own = Introduction::of_newcomer("test", FIRST, 4);
         let date = |_| String::new();
         assert_eq!(
@@ -129,12 +137,15 @@ mod tests {
         );
         let mut twin = own.clone();
         twin.process = own.process.wrapping_add(1);
-        let why = objection(&own, None, &[answer(twin)], Some(ShardId(2)), date).unwrap();
-        assert!(why.contains("runs already at host:7400"), "{why}");
-        let why = objection(&own, None, &[], Some(ShardId(2)), date).unwrap();
+        let reason = objection(&own, None, &[answer(twin)], Some(ShardId(2)), date).unwrap();
         assert!(
-            why.contains("is an old copy") && why.contains("shard 2"),
-            "{why}"
+            reason.contains("is already running at host:7400"),
+            "{reason}"
+        );
+        let reason = objection(&own, None, &[], Some(ShardId(2)), date).unwrap();
+        assert!(
+            reason.contains("is an old copy") && reason.contains("shard 2"),
+            "{reason}"
         );
     }
 }

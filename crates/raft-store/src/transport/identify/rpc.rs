@@ -28,7 +28,7 @@ use crate::transport::security::refuse_peer;
 /// How long a node may take to identify itself.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Identifies this node to any peer that asks, whichever history that belongs to.
+/// Identifies this node to any peer that requests it, regardless of the peer's history.
 pub struct IdentifyService<F> {
     dialer: Dialer,
     history: Arc<LocalHistory>,
@@ -36,8 +36,8 @@ pub struct IdentifyService<F> {
 }
 
 impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> IdentifyService<F> {
-    /// The tonic service to mount on the cluster port. `introduction` is given the calling node, and
-    /// must not block.
+    /// Returns the tonic service to mount on the cluster port. `introduction` is called with the
+    /// calling node, and must not block.
     #[must_use]
     pub fn server(
         dialer: &Dialer,
@@ -67,7 +67,7 @@ impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> Membership for Ident
         let caller = NodeId(id(node));
         let mut own = (self.introduction)(caller);
         if cluster != own.cluster {
-            let detail = format!("it looks for cluster {cluster:?}");
+            let detail = format!("the peer expects cluster {cluster:?}");
             refuse_peer(&format!("node {node}"), "cluster", &detail);
             return Err(Status::failed_precondition(format!(
                 "this is node {} of cluster {:?}",
@@ -89,12 +89,13 @@ impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> Membership for Ident
     }
 }
 
-/// Asks who is at an address. Clones share one connection, which is opened when first needed.
+/// A client that identifies the node at an address. Clones share one connection, which is opened on
+/// first use.
 #[derive(Clone, Debug)]
 pub struct Inquiry {
     identity: Arc<Identity>,
     channel: Channel,
-    /// Where the connection leads.
+    /// The remote address of the connection.
     reached: Arc<Mutex<Option<SocketAddr>>>,
 }
 
@@ -105,7 +106,7 @@ impl Inquiry {
         Self::at(dialer, address, None)
     }
 
-    /// Connects `at` a location, if given, instead of resolving the host.
+    /// Prepares a call that connects to `at`, if given, instead of resolving the host.
     pub(crate) fn at(dialer: &Dialer, address: &str, at: Option<SocketAddr>) -> Self {
         let reached = Arc::<Mutex<_>>::default();
         let shared = (
@@ -128,12 +129,12 @@ impl Inquiry {
         }
     }
 
-    /// Where its last connection was opened.
+    /// Returns the remote address of the last connection.
     pub(crate) fn reached(&self) -> Option<SocketAddr> {
         *self.reached.lock()
     }
 
-    /// Asks once. Takes a second at most.
+    /// Sends one `Identify` request, with a timeout of one second.
     ///
     /// # Errors
     /// [`NoAnswer`].
@@ -152,7 +153,7 @@ impl Inquiry {
                 Err(NoAnswer::Stranger(status.message().to_owned()))
             }
             Ok(Err(status)) => Err(NoAnswer::Silent(root_cause(&status))),
-            Err(_) => Err(NoAnswer::Silent("no answer in time".to_owned())),
+            Err(_) => Err(NoAnswer::Silent("request timed out".to_owned())),
         }
     }
 }
@@ -216,7 +217,7 @@ impl From<IdentifyReply> for Introduction {
             admitted: reply.admitted,
             idle: reply.idle,
             process: reply.process,
-            // A number that is no log of that node must not get into the members.
+            // A replica id that does not belong to that node must not enter the membership.
             replica: known(reply.replica)
                 .filter(|replica| replica.node() == node)
                 .unwrap_or_else(|| ReplicaId::first(node)),
@@ -254,7 +255,7 @@ impl Confirmed {
     }
 }
 
-/// "Connection refused" instead of "transport error".
+/// Returns the innermost error message, such as "Connection refused" instead of "transport error".
 fn root_cause(status: &Status) -> String {
     let mut cause: &dyn Error = status;
     while let Some(deeper) = cause.source() {

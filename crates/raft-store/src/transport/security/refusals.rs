@@ -1,4 +1,4 @@
-//! Peers that are refused: counted, and logged once a minute each.
+//! Counts refused peers, and logs each at most once a minute.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,26 +7,26 @@ use metrics::counter;
 use parking_lot::Mutex;
 
 /// How often one peer's refusal for one reason is logged.
-const LOG_EVERY: Duration = Duration::from_mins(1);
-/// Peers that are remembered; a stranger cannot fill memory with names. Beyond it nothing is logged
-/// until one is a minute old.
-const REMEMBERED_MAX: usize = 256;
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
+/// Maximum number of tracked peers, so that an attacker cannot exhaust memory. Beyond it, nothing
+/// is logged until an entry expires.
+const TRACKED_MAX: usize = 256;
 
 static LOGGED: Mutex<BTreeMap<(String, &'static str), Instant>> = Mutex::new(BTreeMap::new());
 
-/// A peer is refused: counts it by `reason`, and logs it unless that was done within a minute.
+/// Counts a refused peer by `reason`, and logs it unless it was logged within the last minute.
 pub fn refuse_peer(peer: &str, reason: &'static str, detail: &str) {
     counter!("holdfast_peer_refused_total", "reason" => reason).increment(1);
-    if is_news(peer, reason, Instant::now()) {
+    if should_log(peer, reason, Instant::now()) {
         tracing::error!(peer, reason, detail, "refused a peer");
     }
 }
 
-fn is_news(peer: &str, reason: &'static str, now: Instant) -> bool {
+fn should_log(peer: &str, reason: &'static str, now: Instant) -> bool {
     let mut logged = LOGGED.lock();
-    logged.retain(|_, at| now.saturating_duration_since(*at) < LOG_EVERY);
+    logged.retain(|_, at| now.saturating_duration_since(*at) < LOG_INTERVAL);
     let key = (peer.to_owned(), reason);
-    if logged.len() >= REMEMBERED_MAX || logged.contains_key(&key) {
+    if logged.len() >= TRACKED_MAX || logged.contains_key(&key) {
         return false;
     }
     logged.insert(key, now);
@@ -40,10 +40,10 @@ mod tests {
     #[test]
     fn a_peer_is_logged_once_a_minute_for_each_reason() {
         let start = Instant::now();
-        assert!(is_news("192.0.2.1", "tls", start));
-        assert!(is_news("192.0.2.1", "secret", start));
-        assert!(is_news("192.0.2.2", "tls", start));
-        assert!(!is_news("192.0.2.1", "tls", start + LOG_EVERY / 2));
-        assert!(is_news("192.0.2.1", "tls", start + LOG_EVERY));
+        assert!(should_log("192.0.2.1", "tls", start));
+        assert!(should_log("192.0.2.1", "secret", start));
+        assert!(should_log("192.0.2.2", "tls", start));
+        assert!(!should_log("192.0.2.1", "tls", start + LOG_INTERVAL / 2));
+        assert!(should_log("192.0.2.1", "tls", start + LOG_INTERVAL));
     }
 }

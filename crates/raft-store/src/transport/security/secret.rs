@@ -1,4 +1,4 @@
-//! A shared secret, shown by both sides of a connection without being sent.
+//! Mutual authentication with a shared secret, which is never sent.
 //!
 //! ```text
 //! client                             server
@@ -8,11 +8,12 @@
 //!                              <---  HMAC("server", A, B)
 //! ```
 //!
-//! HMAC-SHA-256 with the secret as its key. Nonces are random and used once, so that a recorded
-//! handshake opens nothing; the two roles differ, so that an answer cannot be sent back as a proof.
-//! The server proves itself last: a stranger learns nothing to try secrets against.
+//! The proof is HMAC-SHA-256 keyed with the secret. Nonces are random and used once, so a recorded
+//! handshake cannot be replayed. The two roles differ, so a proof cannot be reflected. The server
+//! sends its proof last, so an unauthenticated client gets nothing to brute-force the secret with.
 //!
-//! A new secret does not reach all nodes at once, so the previous one stays valid for [`OVERLAP`].
+//! A new secret does not reach all nodes simultaneously, so the previous one remains valid for
+//! [`OVERLAP`].
 
 use std::fmt;
 use std::io;
@@ -26,18 +27,18 @@ use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// What a connection starts with.
+/// The first bytes of a connection.
 const GREETING: &[u8; 16] = b"HOLDFAST-PEER/1\n";
 const NONCE_BYTES: usize = 32;
 const PROOF_BYTES: usize = 32;
-/// Fewer can be tried out by who has watched a handshake.
+/// A shorter secret could be brute-forced from an observed handshake.
 const SECRET_BYTES_MIN: usize = 16;
 /// The kubelet takes up to about two minutes to deliver a changed Secret to a pod.
 const OVERLAP: Duration = Duration::from_mins(5);
 
 type Nonce = [u8; NONCE_BYTES];
 
-/// What all nodes of a cluster know, and nobody else. Clones share the secret.
+/// The secret shared by all nodes of a cluster. Clones refer to the same secret.
 #[derive(Clone)]
 pub struct PeerSecret(Arc<RwLock<Keys>>);
 
@@ -64,7 +65,7 @@ enum Role {
 }
 
 impl PeerSecret {
-    /// A secret of at least 16 bytes; `None` for a shorter one.
+    /// Creates a secret; returns `None` if it is shorter than 16 bytes.
     #[must_use]
     pub fn new(secret: &[u8]) -> Option<Self> {
         let keys = Keys {
@@ -90,19 +91,20 @@ impl PeerSecret {
         differs
     }
 
-    /// The current key, and the previous one while it is valid.
+    /// Returns the current key, and the previous one while it is valid.
     fn keys(&self) -> (Key, Option<Key>) {
         let keys = self.0.read().clone();
         let previous = keys.previous.filter(|(_, until)| Instant::now() < *until);
         (keys.current, previous.map(|(key, _)| key))
     }
 
-    /// The side that opened the connection. After a rotation it tries the previous key first, which
-    /// only a peer that has restarted since lacks, and then the current one on a new connection.
+    /// Performs the client side of the handshake. After a rotation, it first tries the previous
+    /// key, which every peer has unless it has restarted since, and then the current key on a new
+    /// connection.
     ///
     /// # Errors
-    /// `InvalidData`: the server does not know the secret. Any other: the connection broke, which
-    /// is also what happens to a client that does not know it.
+    /// `InvalidData` if the server does not know the secret. Any other kind means that the
+    /// connection failed, which is also what a client with an invalid secret sees.
     pub(super) async fn connect(&self, mut socket: TcpStream) -> io::Result<TcpStream> {
         let (current, previous) = self.keys();
         if let Some(previous) = previous {
@@ -116,11 +118,11 @@ impl PeerSecret {
         current.connect(socket).await
     }
 
-    /// The side that accepted it.
+    /// Performs the server side of the handshake.
     ///
     /// # Errors
-    /// `InvalidData`: the client does not know the secret, or does not try to show it. Any other:
-    /// the connection broke.
+    /// `InvalidData` if the client does not know the secret, or does not attempt the handshake. Any
+    /// other kind means that the connection failed.
     pub(super) async fn accept<S>(&self, mut stream: S) -> io::Result<S>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -128,7 +130,9 @@ impl PeerSecret {
         let mut greeting = [0; GREETING.len()];
         stream.read_exact(&mut greeting).await?;
         if greeting != *GREETING {
-            return Err(refused("it does not show a secret"));
+            return Err(refused(
+                "the peer did not authenticate with a shared secret",
+            ));
         }
         let mut other = [0; NONCE_BYTES];
         stream.read_exact(&mut other).await?;
@@ -137,7 +141,7 @@ impl PeerSecret {
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;
         let (current, previous) = self.keys();
-        let check = |key: &Key| key.check(Role::Client, (&other, &own), &proof);
+        let check = |key: &Key| key.check(Role::Client, &other, &own, &proof);
         let key = previous.filter(|key| check(key).is_ok()).unwrap_or(current);
         check(&key)?;
         let proof = key.mac(Role::Server, &other, &own)?.finalize();
@@ -160,20 +164,15 @@ impl Key {
         stream.write_all(&proof.into_bytes()).await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;
-        self.check(Role::Server, (&own, &other), &proof)?;
+        self.check(Role::Server, &own, &other, &proof)?;
         Ok(stream)
     }
 
     /// Compares in constant time.
-    fn check(
-        &self,
-        role: Role,
-        (client, server): (&Nonce, &Nonce),
-        proof: &[u8],
-    ) -> io::Result<()> {
+    fn check(&self, role: Role, client: &Nonce, server: &Nonce, proof: &[u8]) -> io::Result<()> {
         self.mac(role, client, server)?
             .verify_slice(proof)
-            .map_err(|_wrong| refused("its secret is another one"))
+            .map_err(|_mismatch| refused("the peer uses a different shared secret"))
     }
 
     fn mac(&self, role: Role, client: &Nonce, server: &Nonce) -> io::Result<Hmac<Sha256>> {
@@ -194,8 +193,8 @@ fn nonce() -> Nonce {
     nonce
 }
 
-fn refused(why: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn refused(reason: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 #[cfg(test)]
@@ -220,7 +219,7 @@ mod tests {
         rotated
     }
 
-    async fn meet(client: &[u8], server: &PeerSecret) -> (io::Result<()>, io::Result<()>) {
+    async fn handshake(client: &[u8], server: &PeerSecret) -> (io::Result<()>, io::Result<()>) {
         let (near, far) = duplex(256);
         let client = Key(client.into());
         let (connected, accepted) = tokio::join!(client.connect(near), server.accept(far));
@@ -228,14 +227,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_knows_the_secret_is_let_in() {
-        let (connected, accepted) = meet(SECRET, &secret(SECRET)).await;
+    async fn a_client_with_the_secret_is_authenticated() {
+        let (connected, accepted) = handshake(SECRET, &secret(SECRET)).await;
         assert!(connected.is_ok() && accepted.is_ok());
     }
 
     #[tokio::test]
     async fn another_secret_is_refused() {
-        let (connected, accepted) = meet(b"another secret, as long", &secret(SECRET)).await;
+        let (connected, accepted) = handshake(b"another secret, as long", &secret(SECRET)).await;
         assert_eq!(accepted.unwrap_err().kind(), io::ErrorKind::InvalidData);
         assert!(connected.is_err());
     }
@@ -243,7 +242,7 @@ mod tests {
     #[tokio::test]
     async fn the_previous_secret_is_accepted_until_the_overlap_ends() {
         let server = rotated();
-        let accepts = async |client| meet(client, &server).await.0.is_ok();
+        let accepts = async |client| handshake(client, &server).await.0.is_ok();
         assert!(accepts(SECRET).await && accepts(NEW).await);
         server.0.write().previous.as_mut().unwrap().1 = Instant::now();
         assert!(!accepts(SECRET).await && accepts(NEW).await);
@@ -265,7 +264,7 @@ mod tests {
         }
     }
 
-    /// A server that sends the client's proof back to it knows nothing.
+    /// A server that reflects the client's proof is not authenticated.
     #[tokio::test]
     async fn a_proof_sent_back_proves_nothing() {
         let (near, mut far) = duplex(256);
@@ -283,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_speaks_http_is_refused() {
+    async fn a_plain_http_client_is_refused() {
         let (mut near, far) = duplex(256);
         near.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
             .await

@@ -1,4 +1,4 @@
-//! Mutual TLS between nodes, with certificates that can be replaced while it runs.
+//! Mutual TLS between nodes, with certificates that can be replaced at runtime.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// A node's certificate and whom it trusts, for connections to come.
+/// A node's certificate and trusted CAs, used for new connections.
 #[derive(Clone, Debug)]
 pub struct PeerTls(Arc<RwLock<Current>>);
 
@@ -20,13 +20,14 @@ struct Current {
 }
 
 impl PeerTls {
-    /// `server` must demand a certificate of the client, and `client` must have one.
+    /// Creates the TLS settings. `server` must require a client certificate, and `client` must have
+    /// one.
     #[must_use]
     pub fn new(server: Arc<ServerConfig>, client: Arc<ClientConfig>) -> Self {
         Self(Arc::new(RwLock::new(Current { server, client })))
     }
 
-    /// Connections from now on use these; open ones stay as they are.
+    /// Replaces the settings for new connections; open connections are unaffected.
     pub fn replace(&self, server: Arc<ServerConfig>, client: Arc<ClientConfig>) {
         let mut current = self.0.write();
         *current = Current { server, client };
@@ -37,16 +38,21 @@ impl PeerTls {
         current.clone()
     }
 
+    /// Performs the server side of the handshake.
+    ///
     /// # Errors
-    /// `InvalidData`: the client's certificate is not accepted. Any other: the connection broke.
+    /// `InvalidData` if the client's certificate is rejected. Any other kind means that the
+    /// connection failed.
     pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let acceptor = TlsAcceptor::from(self.current().server);
         Ok(acceptor.accept(socket).await?.into())
     }
 
+    /// Performs the client side of the handshake.
+    ///
     /// # Errors
-    /// `InvalidData`: the certificate of the server at `host` is not accepted. Any other: the
-    /// connection broke.
+    /// `InvalidData` if the certificate of the server at `host` is rejected. Any other kind means
+    /// that the connection failed.
     pub(super) async fn connect(
         &self,
         host: &str,

@@ -12,10 +12,10 @@ use crate::storage::history::{DirectoryId, History, Provenance};
 
 const NODE_SPACE: u16 = u16::MAX;
 const IDENTITY: u8 = 0;
-/// Format of the identity of a log that is not its node's first one. The first release refuses it:
-/// it would participate under the id of the first one.
+/// Identity format of a log that is not its node's first. The first release rejects it, because it
+/// would participate under the id of the first log.
 const FORMAT_OF_LATER_LOG: u32 = 2;
-/// Format of an identity with a cluster id. Releases that would not check the id refuse it.
+/// Identity format with a cluster id. Releases that would not check the id reject it.
 const FORMAT_WITH_HISTORY: u32 = 3;
 
 impl LogDb {
@@ -60,13 +60,13 @@ impl LogDb {
         Ok(())
     }
 
-    /// Whether the node may take part with this log; see [`Self::admit`].
+    /// Returns whether the node may participate with this log; see [`Self::admit`].
     pub(crate) fn is_admitted(&self) -> Result<bool, StoreError> {
         Ok(self.identity()?.is_some_and(|identity| identity.admitted))
     }
 
-    /// From now on the log has all that the node confirms. To be called before its first vote, and
-    /// before anything else writes. Blocks for one fsync.
+    /// Records that from now on the log contains everything that the node acknowledges. Call this
+    /// before the first vote and before any other write. Blocks for one fsync.
     pub(crate) fn admit(&self) -> Result<(), StoreError> {
         match self.identity()? {
             Some(identity) if !identity.admitted => self.write_identity(wire::Identity {
@@ -77,7 +77,8 @@ impl LogDb {
         }
     }
 
-    /// Which log of its node this is, and, unless it is the first one, whose place it takes.
+    /// Returns the replica id of this log and, unless it is the node's first, the id that it
+    /// replaces.
     pub(crate) fn replica(&self) -> Result<(ReplicaId, Option<ReplicaId>), StoreError> {
         let identity = self.identity()?.unwrap_or_default();
         if identity.replica != 0 {
@@ -88,8 +89,8 @@ impl LogDb {
         Ok((ReplicaId::first(NodeId(node)), None))
     }
 
-    /// Makes this empty log a new one of its node, which may take the place of an earlier one. To
-    /// be called like [`Self::admit`].
+    /// Gives this empty log a new replica id, so that it can replace an earlier log of its node.
+    /// Call this under the same conditions as [`Self::admit`].
     pub(crate) fn begin_again(
         &self,
         replica: ReplicaId,
@@ -100,7 +101,7 @@ impl LogDb {
         self.write_at_start(batch)
     }
 
-    /// Puts a new log id into a batch, for a log that continues under it, optionally as a new history.
+    /// Adds to a batch a new replica id for this log, and optionally a new history.
     pub(crate) fn put_replica(
         &self,
         batch: &mut LogBatch,
@@ -124,7 +125,8 @@ impl LogDb {
         Ok(())
     }
 
-    /// The history that the log belongs to; `Unknown` if only earlier releases have used it.
+    /// Returns the history that the log belongs to; `Unknown` if only earlier releases have used
+    /// it.
     pub(crate) fn provenance(&self) -> Result<Provenance, StoreError> {
         let identity = self.identity()?.unwrap_or_default();
         let invalid = |source| self.record_error("identity", ShardId(NODE_SPACE), source);
