@@ -105,7 +105,7 @@ pub use propose::proposer_core::ProposerCore;
 
 #[cfg(feature = "raft")]
 pub use maintenance::backup::{
-    BackupError, Contents, Manifest, read_backup_manifest, verify_backup,
+    BackupDamage, BackupError, Contents, Manifest, read_backup_manifest, verify_backup,
 };
 #[cfg(feature = "raft")]
 pub use maintenance::restore::{Recovered, recover, restore};
@@ -125,6 +125,8 @@ pub use raft::shard::Shard;
 pub use raft::shards::{Shards, StorageHealth, Store, StoreConfig};
 #[cfg(feature = "raft")]
 pub use raft::timeouts::Timeouts;
+#[cfg(feature = "raft")]
+pub use replica::consistent_view::ViewError;
 #[cfg(feature = "raft")]
 pub use replica::{OnApplied, TableHash};
 #[cfg(feature = "raft")]

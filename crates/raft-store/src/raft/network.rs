@@ -622,7 +622,7 @@ mod tests {
         assert!(log.is_closed());
         // The next stream is not blocked by the previous one.
         let (log, source) = mpsc::channel(8);
-        let _answers = network.open_append_stream(appends(source)).await;
+        let _responses = network.open_append_stream(appends(source)).await;
         log.send(append()).await.unwrap();
         assert_eq!(seen.recv().await, Some(3));
     }

@@ -56,11 +56,12 @@ impl Drop for Node {
 impl Node {
     pub(super) async fn open(directory: TempDir) -> Result<Self, StoreError> {
         let on_applied: OnApplied = Arc::new(|_, _, _| {});
-        let databases = db::open(directory.path(), BUDGET, &owner())?;
+        let (log, state) = db::open(directory.path(), BUDGET, &owner())?;
         let opened = shards::load(
             directory.path(),
             SHARDS,
-            (Arc::new(databases.0), Arc::new(databases.1)),
+            Arc::new(log),
+            Arc::new(state),
             &on_applied,
         )?;
         let node = Self {
