@@ -1,11 +1,12 @@
-//! One connection: one task, one select loop over socket, mailbox, lease and keep alive.
+//! A client connection: one task that selects over its socket, mailbox, lease and timers.
 //!
 //! Invariants:
-//! - Nothing is read while the client does not read what it is sent, or while what it sent before
-//!   waits for a slow shard or peer: TCP pushes back (G9).
-//! - Without its node's lease a connection processes nothing but PINGREQ and DISCONNECT, and sends
-//!   no acknowledgement and no QoS 1 or 2 message (G8).
-//! - A connection is recorded closed only when everything that it sent has been answered.
+//! - The socket is not read while the client is not reading its output, or while its earlier
+//!   packets wait for a slow shard or peer. This applies TCP backpressure (G9).
+//! - While the node has no lease, a connection processes only PINGREQ and DISCONNECT, and sends no
+//!   acknowledgement and no QoS 1 or 2 message (G8).
+//! - A connection is recorded as closed only after all of its commands and messages have received a
+//!   response.
 
 mod ack_delay;
 mod admission;
@@ -84,17 +85,17 @@ use lifecycle::Unanswered;
 
 pub(crate) use connect::accept;
 
-/// Bytes waiting for the socket beyond which the connection takes neither mail nor packets.
+/// Size of the output buffer at which the connection stops processing mail and packets.
 const OUT_BYTES_HIGH: usize = 256 * 1024;
-/// As [`OUT_BYTES_HIGH`], while the node's memory for such buffers is short.
+/// Replaces [`OUT_BYTES_HIGH`] while the node's buffer budget is nearly exhausted.
 const OUT_BYTES_HIGH_TIGHT: usize = 16 * 1024;
-/// Bytes of a packet that a connection reads although that memory is used up.
+/// Bytes of a packet that a connection may read even when the buffer budget is exhausted.
 const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
 /// Bytes read ahead while the node has no lease.
 const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
-/// How often a connection looks at memory that is used up.
+/// How often a connection polls an exhausted buffer budget.
 const MEMORY_LOOK: Duration = Duration::from_millis(50);
-/// How often a connection looks at a lost lease, and at earlier messages that it waits for.
+/// How often a connection polls a lost lease, or earlier messages that it is waiting for.
 const LEASE_LOOK: Duration = Duration::from_millis(50);
 
 /// One client's open connection.
@@ -103,80 +104,81 @@ pub(crate) struct Connection {
     broker: Arc<Broker>,
     local: Arc<LocalIncarnation>,
     wire: Wire,
-    /// Who it is, and what it asked for.
+    /// The client's identity and negotiated parameters.
     client: Client,
-    /// What others hand to it.
+    /// Receives mail from other tasks.
     mailbox: Arc<Mailbox>,
-    /// Where its session lives.
+    /// The session, either in its shard or in local memory.
     place: SessionPlace,
-    /// Its PUBLISHes that are not acknowledged yet.
+    /// Inbound PUBLISHes that are not yet acknowledged.
     publishes: PendingPublishes,
-    /// Its SUBSCRIBEs and UNSUBSCRIBEs that are not acknowledged yet.
+    /// SUBSCRIBEs and UNSUBSCRIBEs that are not yet acknowledged.
     subscriptions: PendingSubscriptions,
-    /// Retained PUBLISHes that are being stored, in order; nothing else is taken from the client
-    /// meanwhile.
+    /// Retained PUBLISHes that are being stored, in order. Other packets from the client wait until
+    /// they are done.
     parked: ParkedPublishes,
-    /// Wills of the client's earlier connections that are not out: it publishes nothing before
-    /// them.
+    /// Pending wills of the client's earlier connections. This connection publishes nothing until
+    /// they have been delivered.
     former_wills: Option<FormerWillsOut>,
-    /// What its first QoS 2 PUBLISH must not overtake.
+    /// Messages that the connection's first QoS 2 PUBLISH must not overtake.
     earlier_messages: EarlierMessages,
-    /// Retained messages that it reads for new subscriptions.
+    /// Retained messages being read for new subscriptions.
     retained: RetainedReads,
-    /// Messages for shared subscriptions that its session has not settled.
+    /// Shared subscription messages that the session has not yet settled.
     handed: Handed,
-    /// Its own name for the next thing that it waits for.
+    /// The next tag to allocate. A tag matches a response to its request.
     next_tag: u64,
-    /// Answers and receipts that are still to come.
+    /// Number of responses and receipts still expected.
     outstanding: u64,
-    /// What it has sent to other nodes without one.
+    /// The last message sent to each peer without requesting a receipt.
     unanswered: Unanswered,
-    /// Topic Aliases that the client has defined; at most our Topic Alias Maximum.
+    /// Topic Aliases defined by the client, up to the broker's Topic Alias Maximum.
     inbound_aliases: InboundAliases,
-    /// Topic Aliases that the broker has defined; at most the client's Topic Alias Maximum, and
-    /// ours.
+    /// Topic Aliases defined by the broker, up to the lower of the client's and the broker's Topic
+    /// Alias Maximum.
     outbound_aliases: OutboundAliases,
     /// The shard or peer whose queue was full when this connection last added to it.
     waits_for: Option<Destination>,
-    /// What the client owes for those that it was sent.
+    /// The acknowledgement expected from the client for each outbound message.
     owed: OwedAcks,
-    /// Deliveries too large for the client, to be completed as if acknowledged.
+    /// Deliveries that were not sent (too large or denied), to be completed as if acknowledged.
     discarded: VecDeque<Acknowledgement>,
-    /// Of what it subscribed to, something may not be delivered to it.
+    /// Whether ACL rules may deny some messages that match the client's subscriptions.
     holds_back: bool,
-    /// An authentication that the client has begun again.
+    /// The re-authentication in progress, if any.
     reauthentication: Option<Box<Reauthentication>>,
     had_capacity: bool,
-    /// How far it is on its way to another node.
+    /// The connection's progress in a node drain.
     leaving: Leaving,
-    /// What the client may send in a second; `None`: as much as it likes.
+    /// Per-client rate limits; `None` if unlimited.
     rates: Option<Box<ClientRates>>,
     last_packet: Instant,
-    /// When the client last sent anything, whole or not.
+    /// When bytes last arrived from the client, even if they did not complete a packet.
     last_bytes: Instant,
-    /// The packet that comes next is not whole.
+    /// Whether the next packet in the input buffer is incomplete.
     lacks_bytes: bool,
-    /// Until what came with CONNECT is taken.
+    /// Makes later CONNECTs of this client wait until the packets that arrived with this CONNECT
+    /// have been processed.
     turn: Option<Turn>,
-    /// Taken from the mailbox while there was no room for what follows from it.
+    /// Mail taken from the mailbox but not processed because the output buffer was full.
     mail: VecDeque<Mail>,
-    /// Live messages among that, and in the session's queue.
+    /// Unsent live messages in `mail` and in the session's queue.
     unsent: Unsent,
-    /// What its session says is to be done; empty between two inputs.
+    /// Reusable buffer for the session's outputs; empty between inputs.
     outputs: Vec<Output>,
-    /// PUBLISHes that the metrics do not know of.
+    /// Counts not yet flushed to the metrics.
     tally: Tally,
-    /// Time of the pass under way, by this node's clock.
+    /// Start of the current loop iteration, by this node's clock.
     now: Timestamp,
-    /// When the PUBLISH that is handed on came.
+    /// When the PUBLISH that is being forwarded arrived.
     arrived: Instant,
-    /// When the message came that is being sent, if it came to this node and did not wait for the
-    /// client's window.
+    /// When the message being sent was received, if this node received it and it did not wait for
+    /// the client's window.
     sends_since: Option<Instant>,
 }
 
 impl Connection {
-    /// A connection whose session is open.
+    /// Creates a connection for a session that is already open.
     fn new(
         (broker, local): (Arc<Broker>, Arc<LocalIncarnation>),
         wire: Wire,
@@ -228,19 +230,19 @@ impl Connection {
         }
     }
 
-    /// A name for the next thing that this connection waits for.
+    /// Allocates a tag that identifies a request of this connection.
     fn tag(&mut self) -> u64 {
         let tag = self.next_tag;
         self.next_tag = tag.wrapping_add(1);
         tag
     }
 
-    /// Proposes a command under a name of this connection; the answer comes by mail.
+    /// Proposes a command under `tag`. The response arrives by mail.
     fn command(&mut self, shard: ShardId, tag: u64, command: &Command) {
         self.command_within(Duration::ZERO, shard, tag, command);
     }
 
-    /// Proposes a command whose answer nobody misses as long as `patience`: it may ride with others.
+    /// Proposes a command that may be delayed by up to `max_delay` to share a batch with others.
     fn command_within(&mut self, patience: Duration, shard: ShardId, tag: u64, command: &Command) {
         let hands_on = matches!(
             command,
@@ -256,8 +258,8 @@ impl Connection {
         self.wait_if_full(Destination::Shard(shard));
     }
 
-    /// Stops reading while the queue to a shard or peer is full: TCP pushes back (G9). Connections
-    /// that send elsewhere go on.
+    /// Stops reading while the queue to a shard or peer is full, which applies TCP backpressure
+    /// (G9). Connections that send to other destinations are unaffected.
     fn wait_if_full(&mut self, destination: Destination) {
         if self.local.is_full(destination) {
             self.waits_for = Some(destination);
@@ -267,7 +269,7 @@ impl Connection {
     async fn run(&mut self) -> End {
         let mut lease = self.broker.lease.watch();
         let mut stage = self.broker.drain.watch();
-        // It may have begun before this connection did.
+        // A drain may have started before this connection was opened.
         stage.mark_changed();
         let mut access = self.broker.dispatch.access.subscribe();
         self.see_access(&mut access);
@@ -281,12 +283,12 @@ impl Connection {
                 return end;
             }
             if self.drop_unread() {
-                // There may be much for a client that is gone: others have their turn.
+                // The backlog of a disconnected client may be large, so let other tasks run.
                 tokio::task::yield_now().await;
                 continue;
             }
             if self.wire.input.is_empty() {
-                // What it borrows from may be large, and the client may be silent from now on.
+                // Release the backing buffer: it may be large, and the client may now go idle.
                 self.wire.input = BytesMut::new();
             }
             let held = self.broker.lease.is_held();
@@ -309,7 +311,7 @@ impl Connection {
                     if self.wire.has_output() => self.has_written(written, reads),
                 read = wire::read(&mut self.wire.reader, &mut self.wire.input, read_bytes_max),
                     if reads => self.has_read(read),
-                // Until now it was this node that did not read.
+                // The node paused reading, so the pause does not count against the keep alive.
                 () = wait_until(paused_until), if paused_until.is_some() => self.last_packet = Instant::now(),
                 () = self.mailbox.arrived(), if wants_mail => {}
                 () = self.mailbox.closing(), if !wants_mail => {}
@@ -319,7 +321,7 @@ impl Connection {
                 () = self.broker.capacity(&self.local, self.waits_for),
                     if wants_packets && !has_capacity => {}
                 () = async { sleep(MEMORY_LOOK).await }, if !is_input_affordable => {}
-                // A lease that ran out and was renewed at once shows no change.
+                // A lease that expired and was renewed immediately sends no notification.
                 () = async { sleep(LEASE_LOOK).await }, if !held || self.waits_for_earlier_messages() => {}
                 // The senders live as long as the broker.
                 _ = lease.changed() => {}
@@ -327,7 +329,7 @@ impl Connection {
                 _ = access.changed() => access.mark_changed(),
                 () = &mut deadline => {
                     if !reads && self.has_room_for_output() {
-                        // The client may have sent: it is this node that does not read.
+                        // The client may have sent packets that this node is not reading.
                         self.last_packet = Instant::now();
                     }
                     if let Err(end) = self.check_deadlines() {
@@ -339,7 +341,7 @@ impl Connection {
         }
     }
 
-    /// Everything that can be done without waiting.
+    /// Does all the work that is possible without waiting.
     fn work(
         &mut self,
         lease: &mut watch::Receiver<LeaseState>,
@@ -353,7 +355,7 @@ impl Connection {
         }
         self.now = clock::timestamp();
         self.arrived = Instant::now();
-        // Whatever comes after a reload is judged by it.
+        // Apply a reloaded policy before processing anything else.
         if access.has_changed().unwrap_or(false) {
             let policy = Arc::clone(&access.borrow_and_update());
             self.take_access(policy)?;
@@ -372,12 +374,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Mail is taken while the client reads what it is sent and the node may send.
+    /// Returns whether to process mail: the output buffer has space and the node holds its lease,
+    /// or the connection is closing.
     fn wants_mail(&self, held: bool) -> bool {
         self.mailbox.is_closing() || (self.has_room_for_output() && held)
     }
 
-    /// Packets are read while the client reads what it is sent and does not send too far ahead.
+    /// Returns whether to process packets: the output buffer has space, and the next packet does
+    /// not have to wait for earlier work.
     fn wants_packets(&self) -> bool {
         self.has_room_for_output()
             && (self.parked.is_empty() || self.next_may_join_parked())
@@ -388,24 +392,25 @@ impl Connection {
             && !(self.publishes.is_full(&self.broker.config) && self.next_must_wait())
     }
 
-    /// The client reads what it is sent.
+    /// Returns whether the output buffer is below its high-water mark.
     fn has_room_for_output(&self) -> bool {
         let waits = self.wire.output.len();
         waits < OUT_BYTES_HIGH_TIGHT
             || (waits < OUT_BYTES_HIGH && !self.broker.pressure.budget.is_tight())
     }
 
-    /// The node has memory for more of a packet, or there is little of it yet.
+    /// Returns whether the input buffer may grow: it is still small, or the buffer budget is not
+    /// exhausted.
     fn is_input_affordable(&self) -> bool {
         self.wire.input.len() < INPUT_BYTES_FULL_MAX || !self.broker.pressure.budget.is_full()
     }
 
-    /// Without its lease the node does not process what it reads.
+    /// Limits read-ahead while the node has no lease, because the input is not processed then.
     fn has_room_for_input(&self) -> bool {
         self.wire.input.len() < INPUT_BYTES_UNPROCESSED_MAX || self.broker.lease.is_held()
     }
 
-    /// What the client sends next can be taken without growing a queue beyond its bound.
+    /// Returns whether the next packet can be processed without growing a queue beyond its limit.
     fn has_capacity(&mut self) -> bool {
         self.waits_for = self
             .waits_for
@@ -417,7 +422,7 @@ impl Connection {
     fn take_packets(&mut self) -> Result<(), End> {
         self.lacks_bytes = false;
         while !self.check_earlier_messages() && self.wants_packets() {
-            // Remembered: the loop waits for exactly what stopped it here.
+            // Store the result so that the select loop waits for the same condition.
             self.had_capacity = self.has_capacity();
             if !self.had_capacity {
                 return Ok(());

@@ -1,5 +1,5 @@
-//! From a message to the connections and nodes that it is for, in memory: who is connected here,
-//! who is where in the cluster, and what waits for whom.
+//! In-memory message delivery: local connections, routes to shards and peers, and the queues
+//! between them.
 
 pub(crate) mod backlog;
 pub(crate) mod budget;

@@ -1,28 +1,30 @@
-//! How long a subscriber's acknowledgement may wait before its shard is told.
+//! Delays subscriber acknowledgements before they are proposed to the session's shard.
 //!
-//! An entry of its own for each would double what a message costs, and nobody waits for it: it rides
-//! with the next command of this node, or leaves when its time is up. Should the node die before, the
-//! next one sends the message again, with DUP, as the standard has it. Nothing waits while the client
-//! needs the room: its window is half full, or the connection is about to end.
+//! A log entry per acknowledgement would double the cost of a message, and no client waits for it.
+//! An acknowledgement is therefore batched with this node's next command, or proposed when its
+//! delay expires. If the node fails first, the next node resends the message with DUP set, as the
+//! standard allows. There is no delay when the client's window is half full or the connection is
+//! about to close.
 
 use std::time::Duration;
 
 use raft_store::Acknowledgement;
 use tokio::time::Instant;
 
-/// For what ends a message: PUBACK, PUBCOMP, and a PUBREC that refuses.
+/// Delay for acknowledgements that complete a delivery: PUBACK, PUBCOMP, and PUBREC with an error.
 const LAST_STEP: Duration = Duration::from_millis(50);
-/// For PUBREC: the client waits for PUBREL, but has the message.
+/// Delay for PUBREC. It is shorter because the client, which has the message, is waiting for
+/// PUBREL.
 const MIDDLE_STEP: Duration = Duration::from_millis(5);
 
-/// What waits of one connection.
+/// Tracks the delayed acknowledgements of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Patience {
-    /// How many messages may be in flight to the client.
+    /// Maximum number of messages in flight to the client.
     window: usize,
-    /// Acknowledgements that may not have left.
+    /// Number of acknowledgements that may still be waiting.
     waiting: usize,
-    /// When all of them have.
+    /// When all of them will have been proposed.
     until: Option<Instant>,
 }
 
@@ -34,7 +36,8 @@ impl Patience {
         }
     }
 
-    /// How long these may wait, while the client owes `owed` more.
+    /// Returns how long `acknowledgements` may be delayed, given that `owed` other messages are
+    /// still unacknowledged.
     pub(super) fn of(
         &mut self,
         acknowledgements: &[Acknowledgement],
@@ -74,11 +77,11 @@ mod tests {
         let mut patience = Patience::new(4);
         assert_eq!(patience.of(&puback, 0, now), LAST_STEP);
         assert_eq!(patience.of(&pubrec, 0, now), MIDDLE_STEP);
-        // Two wait already: a third leaves less than half of the window.
+        // Two are already waiting; a third would leave less than half of the window.
         assert_eq!(patience.of(&puback, 0, now), Duration::ZERO);
         assert_eq!(patience.of(&puback, 2, now), Duration::ZERO);
         assert_eq!(patience.of(&puback, 1, now), LAST_STEP);
-        // By then it has left.
+        // By then the delayed acknowledgement has been proposed.
         let later = now + LAST_STEP;
         assert_eq!(patience.of(&puback, 1, later), LAST_STEP);
     }

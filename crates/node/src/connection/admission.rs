@@ -1,5 +1,4 @@
-//! What holds for a client from its CONNECT on, apart from the session: who it is, what it may do,
-//! and its limits.
+//! The identity, permissions and limits that apply to a client from its CONNECT on.
 
 use std::sync::Arc;
 
@@ -14,23 +13,23 @@ use crate::delivery::backlog::LiveLimits;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, AclAction};
 
-/// Who the client has shown to be, and by what that was decided.
+/// An authenticated client and the policy that admitted it.
 pub(super) struct Admitted {
     pub(super) principal: Principal,
     pub(super) policy: Arc<AccessPolicy>,
 }
 
 impl Admitted {
-    /// What it may do under its client identifier, which may be an assigned one.
+    /// Returns the client's permissions for its client identifier, which may be an assigned one.
     pub(super) fn rights(&self, client_id: &ClientId) -> Rights {
         self.principal.rights(&self.policy, client_id.as_str())
     }
 }
 
-/// Checks whether the rules let the client publish its will.
+/// Checks that the ACL rules allow the client to publish its will.
 ///
 /// # Errors
-/// The client may not publish what its will says.
+/// The client may not publish to the will topic.
 pub(super) fn check_will(rights: &Rights, connect: &Connect) -> Result<(), Refused> {
     let Some(will) = connect.will.as_ref().filter(|_| rights.are_limited()) else {
         return Ok(());
@@ -42,7 +41,8 @@ pub(super) fn check_will(rights: &Rights, connect: &Connect) -> Result<(), Refus
     Err(Refused::of(RejectCause::Acl))
 }
 
-/// Server Keep Alive binds v5 clients only [MQTT-3.2.2-21].
+/// Returns the effective Keep Alive. Server Keep Alive applies only to MQTT 5.0 clients
+/// [MQTT-3.2.2-21].
 pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
     let asked = connect.keep_alive_s;
     match max {
@@ -51,7 +51,7 @@ pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
     }
 }
 
-/// A live mailbox holds as much as a session's queue.
+/// Returns the mailbox limits for live messages, which equal those of a session's queue.
 pub(super) fn live_limits(broker: &Broker) -> LiveLimits {
     let limits = broker.limits();
     LiveLimits {

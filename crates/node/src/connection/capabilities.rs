@@ -1,5 +1,4 @@
-//! What this node does less than the standard allows, because it is configured so: what CONNACK
-//! says of it, and what happens to a client that does not listen.
+//! Enforces the optional MQTT features that the configuration restricts and CONNACK advertises.
 
 use codec::{
     Message, PacketId, PacketType, PayloadFormat, ProtocolVersion, Publish, Qos, ReasonCode,
@@ -15,7 +14,7 @@ use crate::connection::end::End;
 use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
 
 impl MqttConfig {
-    /// Whether a will may be set by CONNECT.
+    /// Checks that the configuration allows the will of a CONNECT.
     pub(super) fn check_will(&self, will: &Will) -> Result<(), Refused> {
         let message = &will.message;
         if message.qos > self.max_qos {
@@ -35,7 +34,7 @@ impl MqttConfig {
         Ok(())
     }
 
-    /// Whether the payload is what its Payload Format Indicator says (section 3.3.2.3.2).
+    /// Returns whether the payload matches its Payload Format Indicator (section 3.3.2.3.2).
     fn accepts_payload(&self, message: &Message) -> bool {
         let format = message.properties.payload_format_indicator;
         !self.validate_payload_format
@@ -45,8 +44,8 @@ impl MqttConfig {
 }
 
 impl Connection {
-    /// What CONNACK told of: a client that does not listen breaks a rule, and no acknowledgement
-    /// has a code for it.
+    /// Checks a PUBLISH against the limits advertised in CONNACK. Exceeding them is a protocol
+    /// violation, for which PUBACK and PUBREC have no reason code.
     pub(super) fn check_publish(&self, publish: &Publish) -> Result<(), End> {
         let mqtt = &self.broker.config.mqtt;
         if publish.qos > mqtt.max_qos {
@@ -64,7 +63,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Why nobody may get what this client publishes to a topic, for the client and for the metric.
+    /// Returns the reason why this client may not publish to `topic`, if there is one.
     pub(super) fn refusal(&self, topic: &TopicName) -> Option<LossCause> {
         if !self.broker.config.mqtt.accepts_topic(topic.as_str()) {
             return Some(LossCause::Topic);
@@ -76,9 +75,9 @@ impl Connection {
         None
     }
 
-    /// A message goes to nobody for what it is, and the connection goes on: a client that is closed
-    /// for it sends it again when it is back, for ever. A 5.0 publisher learns it by PUBACK or
-    /// PUBREC; at QoS 0 and before 5.0 there is no way to say it.
+    /// Rejects a message but keeps the connection open, because a disconnected client would resend
+    /// it on every reconnect. An MQTT 5.0 publisher gets the reason in PUBACK or PUBREC. At QoS 0
+    /// and before 5.0, the protocol cannot report it.
     pub(super) fn turn_down(
         &mut self,
         packet_id: Option<PacketId>,
@@ -92,7 +91,7 @@ impl Connection {
         }
     }
 
-    /// A PUBLISH with more User Properties than are kept.
+    /// Rejects a PUBLISH that exceeds the limit on User Properties.
     pub(super) fn on_oversized_publish(&mut self, publish: &Publish) -> Result<(), End> {
         self.spend_publish();
         self.tally.packet_received(PacketType::Publish);
@@ -105,18 +104,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether the payload of a new message is what it is said to be.
+    /// Returns whether the payload of a new message matches its Payload Format Indicator.
     pub(super) fn accepts_payload(&self, message: &Message) -> bool {
         self.broker.config.mqtt.accepts_payload(message)
     }
 
-    /// Whether a message cannot be taken because it would have to be stored.
+    /// Returns whether a message must be rejected because it needs storage and disk space is low.
     pub(super) fn has_no_room_for(&self, qos: Qos, retain: bool) -> bool {
         (qos != Qos::AtMostOnce || retain) && self.broker.disk.is_short()
     }
 
-    /// A client of 5.0 is told so; before that there is no way but to close (DESIGN section 7). It
-    /// sends the message again, and there may be room by then.
+    /// Rejects a message because disk space is low. An MQTT 5.0 client gets a reason code. An older
+    /// client that expects an acknowledgement can only be disconnected (DESIGN section 7); it
+    /// resends the message, and space may be available by then.
     pub(super) fn refuse_for_want_of_room(
         &mut self,
         packet_id: Option<PacketId>,

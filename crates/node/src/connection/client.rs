@@ -1,4 +1,4 @@
-//! Who a connection belongs to, what it asked for, and the fences it has put up.
+//! The client of a connection: its identity, negotiated parameters and fences.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -25,13 +25,13 @@ use crate::transport::Origin;
 pub(super) struct Client {
     /// Client Identifier, from CONNECT or chosen by the broker.
     pub(super) client_id: ClientId,
-    /// Protocol version that the client speaks.
+    /// Protocol version used by the client.
     pub(super) version: ProtocolVersion,
-    /// Where it comes from.
+    /// The client's address and listener.
     pub(super) origin: Origin,
-    /// Keep Alive in seconds; 0: none.
+    /// Keep Alive in seconds; 0 disables it.
     pub(super) keep_alive_s: u16,
-    /// Effective interval in seconds.
+    /// Effective Session Expiry Interval in seconds.
     pub(super) session_expiry_interval_s: u32,
     /// The client's Receive Maximum.
     pub(super) receive_maximum: u16,
@@ -39,48 +39,49 @@ pub(super) struct Client {
     pub(super) packet_bytes_max: usize,
     /// The client's Topic Alias Maximum.
     pub(super) topic_alias_maximum: u16,
-    /// Who it has shown to be.
+    /// The client's authenticated identity.
     pub(super) principal: Principal,
-    /// What that was decided by, and its rights.
+    /// The policy from which `principal` and `rights` were derived.
     pub(super) policy: Arc<AccessPolicy>,
-    /// What the rules let it publish and receive.
+    /// What the ACL rules allow the client to publish and receive.
     pub(super) rights: Rights,
-    /// Where its will is published.
+    /// Topic of the client's will.
     pub(super) will_topic: Option<TopicName>,
-    /// How it has shown who it is, if by enhanced authentication.
+    /// User and method, if the client used enhanced authentication.
     pub(super) identity: Option<Arc<Identity>>,
-    /// The client takes Reason Strings.
+    /// Whether the client accepts Reason Strings.
     pub(super) wants_reasons: bool,
-    /// The shard of its session.
+    /// The shard that stores the session.
     pub(super) shard: ShardId,
-    /// This connection, as the shard of its session records it.
+    /// This connection's identity as recorded in the session's shard.
     pub(super) holder: Holder,
     /// This connection's epoch: newer connections of the client have a higher one.
     pub(super) epoch: Epoch,
 }
 
 impl Client {
-    /// Former connections are not recorded closed: what they still have under way is refused from
-    /// now on in every other shard and on every node. This connection's own commands and messages
-    /// follow in the same streams, so none of them can be overtaken by an older one.
+    /// Fences the client's former connections (those not yet recorded as closed): all other shards
+    /// and all nodes reject their in-flight commands and messages from now on. This connection's
+    /// own commands and messages follow in the same streams, so older ones cannot overtake them.
     pub(super) fn put_up_fences(&self, local: &LocalIncarnation) {
         let command = Command::Fence {
             client_id: self.client_id.clone(),
             epoch: self.epoch,
         };
         local.registry.fence(self.client_id.clone(), self.epoch);
-        // The own shard knows the epoch itself.
+        // The session's own shard already knows the epoch.
         for shard in local.shards().filter(|shard| *shard != self.shard) {
             local.propose(shard, &command, CommandWaiter::None);
         }
-        // A peer that has no incarnation now learns of the fence when it has one.
+        // A peer without an incarnation receives the fence when its next one starts.
         for link in local.links.all().values() {
             let fence = fence(self.client_id.clone(), self.epoch);
             link.send(fence, FENCE_BYTES, None);
         }
     }
 
-    /// Records the connection closed. Everything that it sent must have been answered.
+    /// Records the connection as closed. All of its commands and messages must have received a
+    /// response.
     pub(super) fn record_closed(&self, broker: &Broker, local: &LocalIncarnation, end: &End) {
         debug_assert_eq!(self.shard, broker.shard_of(&self.client_id));
         let (session_expiry_interval_s, ending) = end.of_session();
@@ -93,7 +94,7 @@ impl Client {
         local.propose(self.shard, &command, CommandWaiter::None);
     }
 
-    /// What an operator may ask about this connection, whose session has just been opened.
+    /// Returns the details that the admin API reports. Called right after the session is opened.
     pub(super) fn facts(&self) -> ConnectionFacts {
         ConnectionFacts {
             client_id: self.client_id.clone(),
@@ -107,12 +108,12 @@ impl Client {
         }
     }
 
-    /// A message that this client published goes to nobody.
+    /// Records that a message published by this client was rejected.
     pub(super) fn message_refused(&self, topic: &TopicName, reason: LossCause) {
         self.note_loss(topic, reason, Direction::FromClient);
     }
 
-    /// This client does not get a message.
+    /// Records that a message for this client was dropped.
     pub(super) fn message_dropped(&self, topic: &TopicName, reason: LossCause) {
         self.note_loss(topic, reason, Direction::ToClient);
     }
@@ -130,5 +131,5 @@ impl Client {
     }
 }
 
-/// What a fence counts for in a peer's queue.
+/// Size that a fence counts as in a peer's queue.
 const FENCE_BYTES: usize = 64;

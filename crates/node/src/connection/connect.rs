@@ -1,4 +1,4 @@
-//! CONNECT: checks it, opens the session in the client's shard, answers CONNACK.
+//! Handles CONNECT: validates it, opens the session in the client's shard, and sends CONNACK.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, SessionOutcome};
 use crate::transport::{Origin, Transport};
 
-/// Takes a client in: its CONNECT must be there by `deadline`. `None`: it was refused or has left.
+/// Accepts a client whose CONNECT must arrive by `deadline`. Returns `None` if the client was
+/// rejected or has disconnected.
 pub(crate) async fn accept(
     broker: Arc<Broker>,
     transport: Transport,
@@ -49,7 +50,7 @@ pub(crate) async fn accept(
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
     let arrival = Arrival::new(&broker, &negotiated.client_id, origin.since, deadline);
-    // Before the session is touched: who fails here takes over nothing [MQTT-3.1.4-2].
+    // Authenticate first, so that a failed login cannot take over a session [MQTT-3.1.4-2].
     let login = Login {
         broker: &broker,
         policy: &policy,
@@ -92,7 +93,7 @@ pub(crate) async fn accept(
     .await
 }
 
-/// The client's CONNECT. `None`: something else came, or nothing in time.
+/// Reads the client's CONNECT. Returns `None` on any other input, and on timeout.
 async fn first_packet(
     mut wire: Wire,
     origin: &Origin,
@@ -116,7 +117,7 @@ async fn first_packet(
     None
 }
 
-/// What `[mqtt]` allows one packet of a client.
+/// Returns the limits that `[mqtt]` sets for a packet from a client.
 fn packet_limits(broker: &Broker) -> Limits {
     let mqtt = &broker.config.mqtt;
     Limits {
@@ -126,14 +127,14 @@ fn packet_limits(broker: &Broker) -> Limits {
     }
 }
 
-/// A CONNECT that nothing refuses so far. Nothing of it is kept beyond CONNACK.
+/// A CONNECT that has passed all checks so far. It is dropped after CONNACK.
 struct Request {
     connect: Box<Connect>,
     negotiated: Negotiated,
     arrival: Arrival,
 }
 
-/// Opens the session, unless something refuses it after all.
+/// Runs the remaining checks and opens the session.
 async fn open(
     broker: Arc<Broker>,
     mut wire: Wire,
@@ -211,7 +212,7 @@ async fn open(
     begin(broker, local, wire, request, session).await
 }
 
-/// What the client's shard answers in time, while this incarnation of the node lasts.
+/// Waits for the shard's response. Returns `None` on timeout or if this incarnation ends.
 async fn response(
     broker: &Broker,
     local: &LocalIncarnation,
@@ -232,23 +233,23 @@ struct OpenSession {
     client: Client,
     mailbox: Arc<Mailbox>,
     opened: Opened,
-    /// A former session of the client ended.
+    /// Whether Clean Start discarded an existing session.
     is_discarded: bool,
 }
 
-/// What the client's shard answers to `Connect`.
+/// The shard's response to `Connect`.
 struct Opened {
     epoch: Epoch,
     session_present: bool,
-    /// The session outlives its connection: it is in the shard.
+    /// Whether the session is hosted in the shard rather than transient.
     hosted: bool,
-    /// An older connection of the client is not recorded closed.
+    /// Whether an older connection of the client is not yet recorded as closed.
     formers: bool,
 }
 
 impl Opened {
     /// # Errors
-    /// The session is another user's, or the shard did not open it in time.
+    /// The session belongs to another user, or the shard did not open it in time.
     fn of(response: Option<&Response>) -> Result<Self, Refused> {
         match response {
             Some(Response::Connected {
@@ -268,7 +269,7 @@ impl Opened {
     }
 }
 
-/// The session is open: CONNACK, and the connection is ready to serve.
+/// Sends CONNACK for an open session and returns the connection, ready to serve.
 async fn begin(
     broker: Arc<Broker>,
     local: Arc<LocalIncarnation>,
@@ -294,7 +295,7 @@ async fn begin(
     }
     let former_wills = former_wills::before_connack(&broker, &local, &client, &mailbox).await;
     if !arrival.is_served_by(&broker, &local).await {
-        // Without its lease a node acknowledges nothing (G8).
+        // A node without its lease acknowledges nothing (G8).
         local.registry.close(client.holder.connection);
         client.record_closed(&broker, &local, &End::never_open());
         return refuse(wire, &connect, &client.origin, UNAVAILABLE).await;
@@ -326,8 +327,7 @@ async fn begin(
         client_id = client.client_id.as_str(), address = %client.origin.address,
         epoch = %client.epoch, session_present = opened.session_present, "connected"
     );
-    // Nothing of it is needed any more, least of all the password, and it keeps what was read
-    // alive.
+    // CONNECT is no longer needed. It holds the password and pins the read buffer.
     drop((connect, negotiated));
     let mut connection = Connection::new((broker, local), wire, client, mailbox, place);
     connection.turn = arrival.turn;
@@ -335,8 +335,8 @@ async fn begin(
     Some(connection)
 }
 
-/// The client was told that the server is unavailable; if the shard opens its session after all,
-/// that connection is closed at once.
+/// Closes the connection in the shard if the shard opens the session after the client has already
+/// been rejected with Server Unavailable.
 async fn close_when_open(
     local: &LocalIncarnation,
     shard: ShardId,
@@ -349,7 +349,7 @@ async fn close_when_open(
             client_id,
             epoch,
             session_expiry_interval_s: None,
-            // It was never accepted, nor was its will.
+            // The connection was never accepted, so its will must not be published.
             ending: Ending::Normal,
         });
         local.propose(shard, &command, CommandWaiter::None);

@@ -1,10 +1,10 @@
-//! A CONNECT that comes before the node can serve waits; one that is read late may be from the
-//! past.
+//! Delays a CONNECT until the node can serve, and detects a CONNECT that is stale.
 //!
-//! A node without its lease for a moment will serve soon: CONNECT waits. And a CONNECT may be read
-//! long after it was sent, because the node was paused or computed its password: if the client has
-//! gone and has been elsewhere since, it must not lose its session to its own past. That it has
-//! closed its side says nothing alone: devices leave as soon as all is sent.
+//! A node that has briefly lost its lease will serve again soon, so CONNECT waits. A CONNECT may
+//! also be processed long after it was sent, because the node was paused or was hashing the
+//! password. If the client has reconnected elsewhere in the meantime, the stale CONNECT must not
+//! take over its session. A half-closed socket alone does not prove this, because many devices
+//! close their side as soon as they have sent everything.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,36 +23,37 @@ use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::RejectCause;
 
-/// This node may not serve now.
+/// Rejection used when this node cannot serve.
 pub(super) const UNAVAILABLE: Refused = Refused::of(RejectCause::NoLease);
 
-/// The client has closed this connection, and has had another one since.
+/// Rejection used when the client has closed this connection and opened a newer one.
 const OVERTAKEN: Refused = Refused::of(RejectCause::Takeover);
 
-/// No client gives a node up sooner: who has closed its side by then has sent all it wanted to.
+/// No client abandons a connection attempt sooner than this. A client that closes its side earlier
+/// has finished sending.
 const GIVES_UP_AFTER: Duration = Duration::from_millis(500);
 
-/// How often a CONNECT that waits looks by itself: a lease that ran out and was renewed at once
-/// shows no change.
+/// How often a waiting CONNECT polls the lease. A lease that expired and was renewed immediately
+/// sends no notification.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A CONNECT that was read, and when.
+/// The timing of a received CONNECT.
 #[derive(Debug)]
 pub(super) struct Arrival {
-    /// CONNACK must have been sent by then.
+    /// Deadline for sending CONNACK.
     deadline: Instant,
     /// When its socket was accepted.
     accepted: std::time::Instant,
-    /// It may have been sent before a pause of this node.
+    /// Whether the CONNECT may have been sent before this node was paused.
     is_old: bool,
-    /// The newest connection in the client's shard that may be older than this one.
+    /// Epoch of the newest connection in the client's shard that may predate this one.
     newest: Epoch,
-    /// Connections of the client that come later wait for it.
+    /// Makes later connections of the client wait for this one.
     pub(super) turn: Option<Turn>,
 }
 
 impl Arrival {
-    /// The CONNECT of this client, on a socket that was `accepted` then.
+    /// Records the arrival of a CONNECT on a socket that was accepted at `accepted`.
     pub(super) fn new(
         broker: &Broker,
         client_id: &ClientId,
@@ -70,11 +71,11 @@ impl Arrival {
         }
     }
 
-    /// Waits until the node serves, and for the client's turn, if it has a name. Returns the
-    /// current incarnation.
+    /// Waits until the node can serve and, if the client sent an identifier, until its previous
+    /// connection has been processed. Returns the current incarnation.
     ///
     /// # Errors
-    /// The node does not serve in time, or the client has been elsewhere since.
+    /// The node cannot serve in time, or the client has since opened a newer connection.
     pub(super) async fn admit(
         &mut self,
         broker: &Broker,
@@ -91,7 +92,7 @@ impl Arrival {
         Ok(local)
     }
 
-    /// This incarnation still serves, or does so again in time.
+    /// Returns whether `local` is still serving, or resumes serving before the deadline.
     pub(super) async fn is_served_by(
         &self,
         broker: &Broker,
@@ -101,10 +102,10 @@ impl Arrival {
         serving.is_ok_and(|serving| Arc::ptr_eq(&serving, local))
     }
 
-    /// The current incarnation, as soon as this node serves.
+    /// Waits until this node serves, and returns the current incarnation.
     ///
     /// # Errors
-    /// It does not in time, or will not soon.
+    /// The deadline has passed, or the node is not expected to serve soon.
     async fn served(&self, broker: &Broker) -> Result<Arc<LocalIncarnation>, Refused> {
         let mut lease = broker.lease.watch();
         loop {
@@ -122,8 +123,8 @@ impl Arrival {
         }
     }
 
-    /// The client, which has closed this connection, opened another one after it: on another node,
-    /// or here, where it still is.
+    /// Returns whether the client, having closed this connection, opened a newer one: either on
+    /// another node, or on this node and still open.
     async fn is_overtaken(
         &self,
         broker: &Broker,
@@ -151,7 +152,8 @@ impl Arrival {
     }
 }
 
-/// Waits until this node's replica knows all that was committed before; false: not in time.
+/// Waits until the local replica has applied everything committed so far. Returns `false` on
+/// timeout.
 async fn knows_all(broker: &Broker, local: &LocalIncarnation, client_id: &ClientId) -> bool {
     let (sender, answer) = oneshot::channel();
     let shard = broker.shard_of(client_id);

@@ -1,4 +1,4 @@
-//! Messages to the client, and what it acknowledges.
+//! Sends messages to the client and processes its acknowledgements.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 use crate::trace;
 
-/// Room for a session's outputs that is kept although it is empty.
+/// Largest capacity that the empty output buffer of a session keeps for reuse.
 const OUTPUTS_KEPT_MAX: usize = 32;
 
 impl Connection {
-    /// The session is open: sends what was in flight, with its original ids, in its original order.
+    /// Resumes the session: resends in-flight packets with their original ids and order.
     pub(super) fn on_resumed(
         &mut self,
         resend: Vec<Resend>,
@@ -45,13 +45,13 @@ impl Connection {
             hosted.subscriptions = subscriptions.len();
         }
         self.read_on(subscriptions, unread);
-        // They were granted on another connection, perhaps under other rules.
+        // These were granted on another connection, possibly under different ACL rules.
         self.recheck_subscriptions(subscriptions.iter().map(|(filter, _)| filter));
         self.send_again();
     }
 
-    /// A snapshot took the place of entries that this node did not see: sends what they would have
-    /// sent. Nothing of it was sent before on this connection, so nothing is a repeat.
+    /// Sends the packets of log entries that this node skipped by installing a snapshot. None of
+    /// them was sent on this connection before, so none is a duplicate.
     pub(super) fn on_resync(&mut self, in_flight: Vec<Resend>) {
         for missed in in_flight {
             let SessionPlace::Hosted(hosted) = &self.place else {
@@ -81,7 +81,7 @@ impl Connection {
         }
     }
 
-    /// Sends what is in flight as far as the client's Receive Maximum allows [MQTT-4.4.0-1].
+    /// Resends in-flight packets as far as the client's Receive Maximum allows [MQTT-4.4.0-1].
     fn send_again(&mut self) {
         loop {
             let receive_maximum = usize::from(self.client.receive_maximum);
@@ -114,7 +114,7 @@ impl Connection {
         }
     }
 
-    /// A hosted session's new message.
+    /// Sends a new message of a hosted session.
     pub(super) fn on_send(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery) {
         if let SessionPlace::Hosted(hosted) = &mut self.place {
             hosted.sent_position = hosted.sent_position.max(position);
@@ -122,7 +122,7 @@ impl Connection {
         self.send_hosted(packet_id, delivery, Transmission::First);
     }
 
-    /// A hosted session's PUBREL.
+    /// Sends a PUBREL of a hosted session.
     pub(super) fn on_send_pubrel(
         &mut self,
         packet_id: PacketId,
@@ -135,7 +135,7 @@ impl Connection {
         self.send_pubrel(packet_id, reason_code);
     }
 
-    /// A message of the session's shard, which measures its lifetime by shard time.
+    /// Sends a message from the session's shard. Its expiry is measured in shard time.
     fn send_hosted(
         &mut self,
         packet_id: PacketId,
@@ -143,7 +143,7 @@ impl Connection {
         transmission: Transmission,
     ) {
         let Some(stored) = self.content(&delivery.body) else {
-            // The session is over: a `Close` is on its way.
+            // The session has ended, and a `Close` will follow.
             tracing::debug!(
                 packet_id = packet_id.get(),
                 "the body of a delivery is gone"
@@ -164,7 +164,7 @@ impl Connection {
         shard.map_or(Timestamp::ZERO, |shard| shard.leader_time())
     }
 
-    /// The message of a hosted session's delivery: in memory, or from this node's disk.
+    /// Returns the message of a hosted session's delivery, from memory or from the local disk.
     fn content(&self, body: &Body) -> Option<Arc<StoredMessage>> {
         let reference = match body {
             Body::Here(stored) => return Some(Arc::clone(stored)),
@@ -174,7 +174,7 @@ impl Connection {
         tokio::task::block_in_place(|| shard.message(reference.id))
     }
 
-    /// A message on the live plane.
+    /// Delivers a message from the live plane.
     pub(super) fn on_live(&mut self, delivery: Delivery) -> Result<(), End> {
         let Body::Here(stored) = &delivery.body else {
             return Ok(());
@@ -187,7 +187,7 @@ impl Connection {
                 session.apply(self.now, Input::Deliver(delivery), &mut outputs);
                 self.carry_out(outputs)
             }
-            // A copy at QoS 0 leaves no trace in a session.
+            // A QoS 0 delivery does not change the session.
             SessionPlace::Hosted(_) | SessionPlace::Transient(_) => {
                 self.send_at_most_once(&delivery);
                 Ok(())
@@ -195,7 +195,7 @@ impl Connection {
         }
     }
 
-    /// A copy at QoS 0 for a connection.
+    /// Sends a QoS 0 delivery unless it has expired.
     pub(super) fn send_at_most_once(&mut self, delivery: &Delivery) {
         let is_expired = || delivery.body.is_expired(clock::timestamp());
         if delivery.body.expires_at().is_some() && is_expired() {
@@ -205,7 +205,7 @@ impl Connection {
         self.send_live_copy(None, delivery);
     }
 
-    /// A message whose lifetime is measured by this node's clock.
+    /// Sends a message whose expiry is measured by this node's clock.
     fn send_live_copy(&mut self, packet_id: Option<PacketId>, delivery: &Delivery) {
         if let Body::Here(stored) = &delivery.body {
             let waited_s = match stored.expires_at {
@@ -222,7 +222,7 @@ impl Connection {
         }
     }
 
-    /// What a transient session says is to be done.
+    /// Executes the outputs of a transient session.
     pub(super) fn carry_out(&mut self, mut outputs: Vec<Output>) -> Result<(), End> {
         for output in outputs.drain(..) {
             match output {
@@ -242,8 +242,8 @@ impl Connection {
                 } => {
                     self.send_pubrel(packet_id, reason_code);
                 }
-                // A transient session that cannot hold what was acknowledged to a publisher ends
-                // rather than lose it in silence.
+                // The publisher has already been acknowledged, so disconnect the subscriber rather
+                // than drop the message silently.
                 Output::Rejected | Output::DisconnectQueueFull => {
                     count::dropped(LossCause::QueueFull);
                     return Err(End::closed(CloseCause::Overload));
@@ -275,8 +275,9 @@ impl Connection {
         if !self.may_receive(&stored.message.topic) {
             self.client
                 .message_dropped(&stored.message.topic, LossCause::Acl);
-            // On an earlier connection the client may have got it at QoS 2, and waits for PUBREL:
-            // the id is taken to it. PUBREL is what follows; who never got it answers 0x92.
+            // The client may have received this QoS 2 message on an earlier connection. It then
+            // holds the packet id until PUBREL, so continue with PUBREL. A client that never
+            // received the message responds with 0x92.
             let may_have_it = transmission == Transmission::Repeated;
             let refusal = if may_have_it {
                 ReasonCode::Success
@@ -306,12 +307,12 @@ impl Connection {
         let is_too_large = |header: &PublishHeader<'_>| {
             encoded_publish_len(header, message, version).unwrap_or(usize::MAX) > max
         };
-        // Without a limit of the client there is nothing to measure.
+        // Skip the size calculation if the client has no limit.
         if max < usize::MAX && is_too_large(&header) {
-            // To define an alias takes three bytes.
+            // Defining an alias adds three bytes, so try again without it.
             header.topic_form = TopicForm::Name;
             if is_too_large(&header) {
-                // Larger than the client accepts: discarded [MQTT-3.1.2-25].
+                // Discard a packet that exceeds the client's Maximum Packet Size [MQTT-3.1.2-25].
                 self.client
                     .message_dropped(&message.topic, LossCause::TooLarge);
                 self.complete_unsent(packet_id, delivery.qos, ReasonCode::PacketTooLarge);
@@ -336,17 +337,18 @@ impl Connection {
         }
     }
 
-    /// Not sent: as if the client had acknowledged it, or refused it with this code.
+    /// Completes an unsent message as if the client had acknowledged it, with `refusal` as the
+    /// reason code at QoS 2.
     fn complete_unsent(&mut self, packet_id: Option<PacketId>, qos: Qos, refusal: ReasonCode) {
         let Some(packet_id) = packet_id else { return };
-        // Not acknowledged here and now: the next message may not be sent either.
+        // Deferred to avoid recursion: the next message may be discarded too.
         self.discarded.push_back(match qos {
             Qos::AtMostOnce | Qos::AtLeastOnce => Acknowledgement::Puback(packet_id),
             Qos::ExactlyOnce => Acknowledgement::Pubrec(packet_id, refusal),
         });
     }
 
-    /// Completes what was discarded.
+    /// Applies the deferred acknowledgements of discarded messages.
     pub(super) fn complete_discarded(&mut self) -> Result<(), End> {
         while let Some(acknowledgement) = self.discarded.pop_front() {
             self.acknowledge(acknowledgement)?;
@@ -354,7 +356,7 @@ impl Connection {
         Ok(())
     }
 
-    /// PUBREL to the client: its PUBREC is recorded [MQTT-4.3.3-1].
+    /// Sends PUBREL after the client's PUBREC has been recorded [MQTT-4.3.3-1].
     pub(super) fn send_pubrel(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
         self.owed.pubrel_sent(packet_id, reason_code);
         let ack = Ack::new(packet_id, self.for_version(reason_code));
@@ -378,7 +380,7 @@ impl Connection {
         self.acknowledge(Acknowledgement::Pubcomp(ack.packet_id))
     }
 
-    /// To the shard with what else waits, or to the session here.
+    /// Queues an acknowledgement for the shard, or applies it to the transient session.
     fn acknowledge(&mut self, acknowledgement: Acknowledgement) -> Result<(), End> {
         trace::taken(self.client.client_id.as_str(), acknowledgement);
         match &mut self.place {
@@ -398,7 +400,7 @@ impl Connection {
         }
     }
 
-    /// Everything acknowledged since the last time goes to the shard as one command.
+    /// Proposes all queued acknowledgements to the shard as one command.
     pub(super) fn propose_acknowledgements(&mut self) {
         let SessionPlace::Hosted(hosted) = &mut self.place else {
             return;
@@ -429,7 +431,8 @@ enum Transmission {
     Repeated,
 }
 
-/// The id whose quota is given back: not by a PUBREC that goes on to PUBREL [MQTT-4.9.0-2].
+/// Returns the packet id whose send quota is released. A successful PUBREC releases none
+/// [MQTT-4.9.0-2].
 fn completed_id(acknowledgement: Acknowledgement) -> Option<PacketId> {
     match acknowledgement {
         Acknowledgement::Puback(id) | Acknowledgement::Pubcomp(id) => Some(id),

@@ -1,8 +1,8 @@
-//! How one connection leaves a node that is drained: in its turn, and with its handshakes finished
-//! as far as that goes quickly, so that nothing is sent twice that need not be.
+//! Closes a connection during a node drain: at its scheduled time, and after a short grace period
+//! for open handshakes, so that few messages are sent twice.
 //!
-//! A connection whose turn has come takes no new PUBLISH at QoS 1 or 2 and sends none, and ends as
-//! soon as every acknowledgement that is under way has come or gone.
+//! From its scheduled time on, a connection neither accepts nor sends new QoS 1 or 2 PUBLISHes. It
+//! closes as soon as all acknowledgements in flight have been exchanged.
 
 use std::time::Duration;
 
@@ -15,25 +15,24 @@ use crate::connection::end::End;
 use crate::connection::session_store::SessionPlace;
 use crate::metrics::causes::CloseCause;
 
-/// How long a client may take to acknowledge what it was sent. What it has not by then is sent
-/// again by the next node.
+/// How long a client has to acknowledge outstanding messages. The next node resends the rest.
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
-/// How far a connection is.
+/// A connection's progress in a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leaving {
-    /// The connection stays, and serves as usual.
+    /// The connection is not being drained.
     No,
-    /// It serves until its turn comes.
+    /// The connection serves normally until this time.
     At(Instant),
-    /// It finishes what is under way, and ends then at the latest.
+    /// The connection is finishing open handshakes, and closes by this time.
     Finishing(Instant),
-    /// Its time is over.
+    /// The connection must close now.
     Over,
 }
 
 impl Leaving {
-    /// What follows on this, when it does. Cancel-safe.
+    /// Waits for a timer or a change of drain stage, and returns the next state. Cancel-safe.
     pub(super) async fn next(self, drain: &Drain, stage: &mut watch::Receiver<Stage>) -> Self {
         let until = match self {
             Self::No | Self::Over => None,
@@ -52,8 +51,8 @@ impl Leaving {
         let stage = *stage.borrow_and_update();
         match (self, stage) {
             (_, Stage::AtOnce | Stage::Drained) => Self::Over,
-            // Also when the drain is called off: what was not taken and not sent meanwhile comes
-            // only on another connection.
+            // Continue even if the drain is canceled: messages skipped in the meantime are resent
+            // only on a new connection.
             (Self::Finishing(_) | Self::Over, _) => self,
             (_, Stage::Serving | Stage::Announced | Stage::Closed) => Self::No,
             (Self::No, Stage::Leaving { since }) => Self::At(drain.turn(since)),
@@ -70,7 +69,7 @@ async fn wait_until(instant: Option<Instant>) {
 }
 
 impl Connection {
-    /// It is so far now. What has arrived when its time is over is still looked at.
+    /// Sets the drain state. When the time is up, input that has already arrived is still read.
     pub(super) fn leave(&mut self, leaving: Leaving) {
         self.leaving = leaving;
         if leaving == Leaving::Over {
@@ -78,12 +77,12 @@ impl Connection {
         }
     }
 
-    /// Its turn has come: nothing new is begun.
+    /// Returns whether the connection is finishing open handshakes and must not start new ones.
     pub(super) fn is_finishing(&self) -> bool {
         matches!(self.leaving, Leaving::Finishing(_))
     }
 
-    /// It is to leave and nothing is under way any more, or there is no time left for it.
+    /// Returns the reason to close if the drained connection has finished or run out of time.
     pub(super) fn end_of_leave(&self) -> Option<End> {
         let is_over = match self.leaving {
             Leaving::No | Leaving::At(_) => false,
@@ -124,7 +123,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    /// What follows on `from` when the drain is at `stage`, before any time is over.
+    /// Returns the state after `from` when the drain reaches `stage` before any timer expires.
     async fn next(from: Leaving, stage: Stage) -> Leaving {
         let drain = Drain::new(Config::default().shutdown, TaskTracker::new());
         let (sender, mut stages) = watch::channel(Stage::Serving);
@@ -136,7 +135,7 @@ mod tests {
         Instant::now() + Duration::from_secs(3_600)
     }
 
-    /// What it did not take and did not send comes only on another connection.
+    /// Skipped messages are resent only on a new connection.
     #[tokio::test]
     async fn a_connection_that_has_begun_to_leave_leaves_also_when_the_drain_is_called_off() {
         let since = Instant::now();
@@ -149,7 +148,7 @@ mod tests {
         }
     }
 
-    /// Nothing was begun yet: it stays.
+    /// No message has been skipped yet.
     #[tokio::test]
     async fn a_connection_whose_turn_has_not_come_stays_when_the_drain_is_called_off() {
         let from = Leaving::At(later());

@@ -1,8 +1,8 @@
-//! A client that leaves by itself, without waiting for answers.
+//! Handles a client that disconnects without waiting for responses.
 //!
-//! Devices send CONNECT, PUBLISH and DISCONNECT in one go and close the connection (section 3.1.4).
-//! So the end of input is not the end of the connection: what arrived whole is taken first, however
-//! long the node makes it wait, and its acknowledgements are tried.
+//! Some devices send CONNECT, PUBLISH and DISCONNECT back to back and close the socket
+//! (section 3.1.4). End of input therefore does not end the connection: all complete packets are
+//! processed first, however long that takes, and the broker tries to acknowledge them.
 
 use std::io;
 use std::sync::Arc;
@@ -15,34 +15,34 @@ use super::Connection;
 use crate::connection::drain::Leaving;
 use crate::connection::end::End;
 
-/// How long the acknowledgements of a client that has left are waited for: a slow subscriber holds
-/// one up no longer.
+/// How long to wait for pending acknowledgements after the client has disconnected. This bounds the
+/// delay that a slow subscriber can cause.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The packet type DISCONNECT.
 const DISCONNECT: u8 = 14;
 
 impl Connection {
-    /// Something went out, or what was written before was flushed.
+    /// Handles the result of a write or flush.
     pub(super) fn has_written(&mut self, written: io::Result<usize>, reads: bool) {
         let Ok(bytes) = written else {
-            // What it sent before it went may be unread.
+            // Keep the connection: input sent before the failure may still be unread.
             self.wire.is_deaf = true;
             return;
         };
         self.tally.bytes_sent(bytes);
         self.mailbox.traffic.sent(bytes);
-        // A client that reads slowly is alive, although nothing is read from it.
+        // A client that reads slowly is alive, even though the node is not reading from it.
         if !reads && bytes > 0 {
             self.last_packet = Instant::now();
         }
     }
 
-    /// Something came, or the client has closed its side.
+    /// Handles the result of a read: new bytes, or end of input.
     pub(super) fn has_read(&mut self, read: io::Result<usize>) {
         let bytes = read.unwrap_or_else(|error| {
-            // A TLS stream may end without a word and still be read by its client; a socket that is
-            // reset is not.
+            // After a TLS stream ends without close_notify, the client may still be reading. After
+            // a reset it is not.
             self.wire.is_deaf |= error.kind() != io::ErrorKind::UnexpectedEof;
             0
         });
@@ -56,12 +56,12 @@ impl Connection {
         self.mailbox.traffic.received(bytes);
     }
 
-    /// All that has come is taken, but for a packet that is not whole.
+    /// Returns whether all input has been processed, except for an incomplete packet.
     pub(super) fn has_taken_all(&self) -> bool {
         self.parked.is_empty() && (self.wire.input.is_empty() || self.lacks_bytes)
     }
 
-    /// The client has closed its side, and all that it sent before is taken.
+    /// Ends the connection once the client has closed its side and all its input is processed.
     pub(super) fn end_of_input(&mut self) -> Option<End> {
         if !self.has_taken_all() {
             return None;
@@ -69,26 +69,26 @@ impl Connection {
         if self.wire.has_ended {
             return Some(End::ClientGone);
         }
-        // Another connection of this client would not overtake anything any more.
+        // A newer connection of this client can no longer overtake any input.
         self.turn = None;
         None
     }
 
-    /// Drops what nobody will read. True: packets have waited for that.
+    /// Discards output that the client will never read. Returns `true` if this unblocked input.
     pub(super) fn drop_unread(&mut self) -> bool {
         let has_room = self.has_room_for_output();
-        // Who has left and does not read holds nothing up.
+        // A client that has closed its side and stopped reading must not block its own input.
         self.wire.is_deaf |= self.wire.has_ended && !has_room;
         if self.wire.is_deaf {
             self.wire.output.clear();
-            // Nothing may have been read for long: that is how its end is noticed.
+            // Reading may have been paused for a long time, so poll for end of input.
             self.wire.look();
         }
         !has_room && self.wire.is_deaf
     }
 
-    /// The client has left by itself and may still read: it gets the acknowledgements that come
-    /// soon.
+    /// Sends acknowledgements that become ready shortly after the client has disconnected, in case
+    /// it is still reading.
     pub(super) async fn acknowledge_the_rest(&mut self, end: &End) {
         match end {
             End::ClientGone | End::Disconnected { .. } => {}
@@ -110,21 +110,21 @@ impl Connection {
         }
     }
 
-    /// The client does not wait for answers: it has closed its side, or its DISCONNECT is there
-    /// already.
+    /// Returns whether the client is disconnecting without waiting for responses: it has closed its
+    /// side, or its DISCONNECT is already buffered.
     pub(super) fn leaves_by_itself(&mut self) -> bool {
         self.wire.look() || says_goodbye(&self.wire.input)
     }
 
-    /// A PUBLISH that the client will have to send again elsewhere: it has no acknowledgement, and
-    /// gets none here. Who leaves by itself would not send it again.
+    /// Returns whether to ignore a PUBLISH during a drain, so that the client resends it to another
+    /// node. A client that is already disconnecting would not resend it.
     pub(super) fn is_left_to_others(&mut self, qos: Qos) -> bool {
         let is_leaving = matches!(self.leaving, Leaving::Finishing(_) | Leaving::Over);
         is_leaving && qos != Qos::AtMostOnce && !self.leaves_by_itself()
     }
 }
 
-/// A whole DISCONNECT is among these packets.
+/// Returns whether `input` contains a complete DISCONNECT packet.
 fn says_goodbye(mut input: &[u8]) -> bool {
     while let Some((first, rest)) = input.split_first() {
         let Some((length, rest)) = remaining_length(rest) else {

@@ -1,4 +1,4 @@
-//! Why a connection ends, and what its client is told.
+//! The reasons why a connection ends, and how they are reported to the client and the operator.
 
 use codec::{DecodeError, Disconnect, ProtocolVersion, ReasonCode};
 use raft_store::{CloseReason, Ending};
@@ -13,33 +13,33 @@ use crate::metrics::count;
 /// Why a connection ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// The client closed it, or the network did.
+    /// The client or the network closed the connection without DISCONNECT.
     ClientGone,
     /// The client sent DISCONNECT.
     Disconnected {
         /// Session Expiry Interval in seconds; overrides CONNECT's.
         session_expiry_interval_s: Option<u32>,
-        /// What becomes of its will.
+        /// Determines whether the will is published.
         ending: Ending,
     },
-    /// The broker closes it, telling a v5 client why.
+    /// The broker closes the connection, and sends DISCONNECT to an MQTT 5.0 client.
     Closed {
-        /// What a v5 client is told.
+        /// Reason Code of the DISCONNECT.
         reason_code: ReasonCode,
-        /// For the log, the metric and the Reason String.
+        /// Cause reported in the log, the metric and the Reason String.
         cause: CloseCause,
-        /// The rule broken, if one was.
+        /// Description of the protocol violation, if there was one.
         rule: Option<String>,
     },
-    /// The broker closes it, and its will is not published: the client may not any more, or is
-    /// banned.
+    /// The broker closes the connection and discards the will, because the client is banned or no
+    /// longer authorized to publish it.
     Expelled(CloseCause),
-    /// This incarnation of the node is over; nothing can be recorded under it any more.
+    /// This incarnation of the node has ended and can no longer record anything.
     IncarnationOver,
 }
 
 impl End {
-    /// The broker closes the connection.
+    /// Returns the end of a connection that the broker closes for `cause`.
     pub(super) fn closed(cause: CloseCause) -> Self {
         Self::Closed {
             reason_code: cause.row().reason_code,
@@ -48,7 +48,8 @@ impl End {
         }
     }
 
-    /// CONNECT was refused although the session was opened: its will was not accepted either.
+    /// Returns the end of a connection that was rejected after its session had been opened. The
+    /// will is discarded.
     pub(super) fn never_open() -> Self {
         Self::Disconnected {
             session_expiry_interval_s: None,
@@ -56,7 +57,7 @@ impl End {
         }
     }
 
-    /// What a v5 client is told, unless it ended the connection itself.
+    /// Returns the DISCONNECT reason code, or `None` if the client ended the connection.
     pub(super) fn reason_code(&self) -> Option<ReasonCode> {
         match self {
             Self::ClientGone | Self::Disconnected { .. } => None,
@@ -66,7 +67,7 @@ impl End {
         }
     }
 
-    /// The Reason String, for the person who reads the client's log.
+    /// Returns the Reason String for the DISCONNECT.
     pub(super) fn explanation(&self) -> &str {
         match self {
             Self::Closed {
@@ -79,8 +80,8 @@ impl End {
         }
     }
 
-    /// The interval of the DISCONNECT, and what becomes of the will: anything but a normal
-    /// DISCONNECT publishes it [MQTT-3.1.2-8].
+    /// Returns the Session Expiry Interval from DISCONNECT, and whether the ending is normal. An
+    /// abnormal ending publishes the will [MQTT-3.1.2-8].
     pub(super) fn of_session(&self) -> (Option<u32>, Ending) {
         match self {
             Self::Disconnected {
@@ -94,7 +95,7 @@ impl End {
         }
     }
 
-    /// The client broke a rule.
+    /// Returns the end of a connection whose client violated the protocol.
     pub(super) fn violation(reason_code: ReasonCode, rule: impl Into<String>) -> Self {
         Self::Closed {
             reason_code,
@@ -103,13 +104,13 @@ impl End {
         }
     }
 
-    /// What the client sent is no packet.
+    /// Returns the end of a connection whose client sent a packet that cannot be decoded.
     pub(super) fn malformed(error: &DecodeError, version: ProtocolVersion) -> Self {
         let rule = error.rule(version);
         Self::violation(error.reason_code(), format!("{error} [{rule}]"))
     }
 
-    /// As the metric has it.
+    /// Returns the cause to report in the metrics.
     pub(super) fn cause(&self) -> CloseCause {
         match self {
             Self::ClientGone | Self::Disconnected { .. } => CloseCause::Client,
@@ -118,8 +119,8 @@ impl End {
         }
     }
 
-    /// Logs the end, once, and counts a violation. A client that simply vanished, by whichever
-    /// sign, leaves no line.
+    /// Logs the end once, and counts a protocol violation. Ordinary disconnects, keep alive
+    /// timeouts and takeovers are logged only at debug level.
     pub(super) fn log(&self, client: &Client) {
         self.tell(client);
         let client_id = client.client_id.as_str();
@@ -130,7 +131,7 @@ impl End {
             Self::Disconnected { .. } => {
                 tracing::debug!(client_id, %address, "client disconnected");
             }
-            // A fleet that comes back after a failure does this by the thousand.
+            // A fleet that reconnects after a failure causes thousands of these.
             Self::Closed {
                 cause: CloseCause::KeepAlive | CloseCause::Takeover,
                 rule: None,
@@ -152,7 +153,7 @@ impl End {
         }
     }
 
-    /// Tells operators who listen of what they or another connection of the client brought about.
+    /// Emits an admin event if the connection was kicked or taken over.
     fn tell(&self, client: &Client) {
         let kind = match self {
             Self::Closed {
@@ -175,7 +176,7 @@ impl End {
         });
     }
 
-    /// What a shard asked for.
+    /// Returns the end of a connection that a shard has asked to close.
     pub(super) fn by(reason: CloseReason) -> Self {
         match reason {
             CloseReason::TakenOver => Self::closed(CloseCause::Takeover),
@@ -187,7 +188,7 @@ impl End {
 }
 
 impl Connection {
-    /// A Session Expiry Interval of 0 in CONNECT cannot become another one (section 3.14.2.2.2).
+    /// Handles DISCONNECT. It cannot change a Session Expiry Interval of 0 (section 3.14.2.2.2).
     pub(super) fn on_disconnect(&self, disconnect: &Disconnect) -> End {
         let interval = disconnect.session_expiry_interval;
         if interval.is_some_and(|s| s > 0) && self.client.session_expiry_interval_s == 0 {
@@ -197,7 +198,7 @@ impl Connection {
             );
         }
         let max = self.broker.config.mqtt.session_expiry_max_s;
-        // With any other reason the client wants its will published [MQTT-3.14.4-3].
+        // Any other reason code means that the will is published [MQTT-3.14.4-3].
         let ending = if disconnect.reason_code == ReasonCode::Success {
             Ending::Normal
         } else {

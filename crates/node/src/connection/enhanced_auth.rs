@@ -1,4 +1,4 @@
-//! The exchange between CONNECT and CONNACK.
+//! Enhanced authentication: the exchange of AUTH packets between CONNECT and CONNACK.
 
 use std::sync::Arc;
 
@@ -14,49 +14,48 @@ use crate::connection::reason_string::Audience;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 
-/// Who a client has shown to be.
+/// The identity established by enhanced authentication.
 #[derive(Debug)]
 pub(super) struct Identity {
-    /// The user name that the client has shown to be.
+    /// Name of the authenticated user.
     pub(super) user: String,
-    /// How, as every AUTH and CONNACK names it [MQTT-4.12.0-5].
+    /// Authentication Method, repeated in every AUTH and in CONNACK [MQTT-4.12.0-5].
     pub(super) method: Utf8,
 }
 
-/// A client that has shown who it is.
+/// The result of a successful exchange.
 #[derive(Clone, Debug)]
 pub(super) struct Proof {
     /// The user, and the method by which the client has authenticated.
     pub(super) identity: Arc<Identity>,
-    /// The last Authentication Data, for CONNACK.
+    /// The final Authentication Data, sent in CONNACK.
     pub(super) data: Bytes,
 }
 
-/// Why a client has not shown who it is.
+/// The ways in which authentication can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The client left before it had shown who it is.
+    /// The client disconnected or timed out before it had authenticated.
     Gone,
-    /// The broker refuses the client.
+    /// The broker rejects the client.
     Refused(Refused),
 }
 
 impl Failure {
-    /// It is refused for this cause, with the code that belongs to it.
+    /// Returns a rejection for `cause`, with the corresponding reason code.
     pub(super) const fn refused(cause: RejectCause) -> Self {
         Self::Refused(Refused::of(cause))
     }
 }
 
-/// What was sent is not allowed here.
+/// The client sent a packet that is not allowed during the exchange.
 const PROTOCOL: Failure = Failure::refused(RejectCause::Protocol);
 
-/// Exchanges AUTH packets with a client whose CONNECT has an Authentication Method. With others
-/// nothing is exchanged [MQTT-4.12.0-6]. The exchange as a whole takes no longer than
-/// `mqtt.connect_timeout`.
+/// Exchanges AUTH packets with a client whose CONNECT has an Authentication Method. Other clients
+/// are never sent AUTH [MQTT-4.12.0-6]. The whole exchange is limited to `mqtt.connect_timeout`.
 ///
 /// # Errors
-/// [`Failure`]. Nothing was sent to refuse it.
+/// Returns a [`Failure`]. The caller must send the CONNACK.
 pub(super) async fn authenticate(
     broker: &Broker,
     policy: &AccessPolicy,
@@ -72,10 +71,10 @@ pub(super) async fn authenticate(
     timed.unwrap_or(Err(Failure::Gone))
 }
 
-/// Begins the exchange that the method of CONNECT asks for.
+/// Starts an exchange with the method requested in CONNECT.
 ///
 /// # Errors
-/// There is no such method here [MQTT-4.12.0-1].
+/// The method is not supported [MQTT-4.12.0-1].
 fn begin(policy: &AccessPolicy, method: &Utf8) -> Result<Exchange, Failure> {
     let unknown = Failure::refused(RejectCause::AuthenticationMethod);
     match &policy.scram {
@@ -133,16 +132,16 @@ async fn exchange_packets(
     }
 }
 
-/// The Authentication Data of a client's answer, which continues with the same method
-/// [MQTT-4.12.0-3, -5]; `None`: it does not.
+/// Returns the Authentication Data of a client's response, or `None` if the AUTH does not continue
+/// the exchange with the same method [MQTT-4.12.0-3, -5].
 pub(super) fn answer_of(auth: Auth, method: &Utf8) -> Option<Option<Bytes>> {
     let continues = auth.reason_code == ReasonCode::ContinueAuthentication
         && auth.authentication_method.as_ref() == Some(method);
-    // No data and empty data are the same to a method.
+    // Methods treat absent and empty data alike.
     continues.then(|| Some(auth.authentication_data.unwrap_or_default()))
 }
 
-/// An AUTH of the broker.
+/// Builds an AUTH packet for the client.
 pub(super) fn auth(reason_code: ReasonCode, method: &Utf8, data: Vec<u8>) -> Auth {
     Auth {
         reason_code,

@@ -1,9 +1,9 @@
-//! Which acknowledgement the client owes for each message that this connection has sent it.
+//! Tracks which acknowledgement is expected for each message sent on this connection.
 //!
-//! Sessions pass by an acknowledgement that does not fit its message, for what an old command does
-//! never changes. The message would then take its place in the window until the connection ends, so
-//! the connection looks first. What it has not sent itself it does not judge: an unknown packet id
-//! is harmless, as the standard has it [MQTT-4.3.3-4].
+//! Sessions ignore an acknowledgement of the wrong type, and that cannot change because released
+//! commands keep their meaning. The message would occupy the window until the connection ends, so
+//! the connection checks the type first. It checks only messages that it has sent itself: the
+//! standard treats an unknown packet id as harmless [MQTT-4.3.3-4].
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use codec::{Ack, PacketId, PacketType, Qos, ReasonCode};
 
 use crate::connection::end::End;
 
-/// The next acknowledgement of one message.
+/// The next acknowledgement expected for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owed {
     Puback,
     Pubrec,
-    /// PUBREC has come; it may come again.
+    /// PUBREC was received; a duplicate PUBREC is allowed.
     Pubcomp,
 }
 
-/// By packet id; at most as many as are in flight.
+/// Expected acknowledgements by packet id, one per message in flight.
 #[derive(Debug, Default)]
 pub(super) struct OwedAcks(BTreeMap<PacketId, Owed>);
 
 impl OwedAcks {
-    /// A message goes out. One that `is_repeated` may have been acknowledged already, on the
-    /// connection before.
+    /// Records a sent PUBLISH. If `is_repeated`, the client may already have acknowledged it on the
+    /// previous connection.
     pub(super) fn sent(&mut self, packet_id: PacketId, qos: Qos, is_repeated: bool) {
         let owed = match qos {
             Qos::ExactlyOnce => Owed::Pubrec,
@@ -39,22 +39,22 @@ impl OwedAcks {
         }
     }
 
-    /// How many messages it has not acknowledged.
+    /// Returns the number of unacknowledged messages.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// A PUBREL goes out.
+    /// Records a sent PUBREL.
     pub(super) fn pubrel_sent(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
         if reason_code == ReasonCode::Success {
             self.0.insert(packet_id, Owed::Pubcomp);
         }
     }
 
-    /// PUBACK, PUBREC or PUBCOMP came.
+    /// Records a received PUBACK, PUBREC or PUBCOMP.
     ///
     /// # Errors
-    /// It is not what is due for this message.
+    /// A different packet type was expected for this packet id.
     pub(super) fn received(&mut self, packet: PacketType, ack: &Ack) -> Result<(), End> {
         let Some(owed) = self.0.get_mut(&ack.packet_id) else {
             return Ok(());
@@ -114,7 +114,7 @@ mod tests {
                 }
                 assert!(!is_refused(&mut owed, *due, ok), "{qos:?} {due}");
             }
-            // Nothing is due any more, so nothing is wrong.
+            // Once the message is complete, its packet id is no longer checked.
             for packet in [Puback, Pubrec, Pubcomp] {
                 assert!(!is_refused(&mut owed, packet, ok), "{qos:?} {packet}");
             }
@@ -136,7 +136,8 @@ mod tests {
         assert!(owed.0.is_empty());
     }
 
-    /// The client may have acknowledged it on its former connection, or before it is sent again.
+    /// The client may have acknowledged the message on its previous connection, or before the
+    /// resend.
     #[test]
     fn what_is_sent_again_does_not_undo_a_pubrec() {
         let mut owed = OwedAcks::default();
@@ -147,7 +148,7 @@ mod tests {
             PacketType::Pubcomp,
             ReasonCode::Success
         ));
-        // Nobody has to answer a PUBREL for what is not there.
+        // A PUBREL for an unknown packet id needs no response.
         owed.pubrel_sent(ID, ReasonCode::PacketIdentifierNotFound);
         assert!(owed.0.is_empty());
     }

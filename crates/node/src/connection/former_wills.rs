@@ -1,6 +1,7 @@
-//! CONNACK and PUBLISH wait for the wills of the client's earlier connections:
-//! `cluster/former_wills.rs` says why, and when a will is out.
-//! Whether it is published or cancelled: `raft-store/src/machine/wills.rs`.
+//! Delays CONNACK and PUBLISH until the wills of the client's earlier connections are delivered.
+//!
+//! `cluster/former_wills.rs` explains why, and when a will counts as delivered.
+//! `raft-store/src/machine/wills.rs` decides whether a will is published or canceled.
 
 use std::time::Duration;
 
@@ -14,15 +15,15 @@ use crate::delivery::former_wills::FormerWillsOut;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 
-/// How long CONNACK waits for a former will. A take-over between healthy nodes takes a few commits,
-/// the death of a node by `kill -9` is noticed within that; a client that only listens should not
-/// wait for more.
+/// How long CONNACK waits for an earlier will. This covers a takeover between healthy nodes (a few
+/// commits) and the detection of a node killed with `kill -9`. A client that only subscribes should
+/// not wait longer.
 const CONNACK_WAIT: Duration = Duration::from_millis(500);
 /// Packet type of PUBLISH in a first byte.
 const PUBLISH: u8 = 3;
 
-/// Before CONNACK: gives former wills a moment to go out. Returned: they have not, and the
-/// connection must not publish before they have.
+/// Waits briefly for earlier wills before CONNACK. If they are still pending, returns a handle that
+/// the connection must wait on before it publishes.
 pub(super) async fn before_connack(
     broker: &Broker,
     local: &LocalIncarnation,
@@ -36,7 +37,7 @@ pub(super) async fn before_connack(
         .wait(&broker.shards, connection, patience)?;
     let is_out = tokio::select! {
         () = out.wait() => true,
-        // Replaced by a newer one.
+        // A newer connection has taken over.
         () = mailbox.closing() => false,
         () = local.ended.cancelled() => false,
         () = sleep(CONNACK_WAIT) => false,
@@ -52,7 +53,7 @@ pub(super) async fn before_connack(
 }
 
 impl Connection {
-    /// A PUBLISH comes next, and a will that comes before it is not out.
+    /// Returns whether the next packet is a PUBLISH that must wait for an earlier will.
     pub(super) fn waits_for_wills(&self) -> bool {
         let first = self.wire.input.first();
         self.former_wills.is_some() && first.is_some_and(|byte| byte >> 4 == PUBLISH)

@@ -1,4 +1,4 @@
-//! What other tasks have handed to a connection, carried out.
+//! Processes the mail that other tasks send to a connection.
 
 use raft_store::{Refusal, Response};
 
@@ -11,31 +11,31 @@ use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mail;
 use crate::metrics::causes::CloseCause;
 
-/// Room for mail that is kept although it is empty.
+/// Largest capacity that the empty mail buffer keeps for reuse.
 const MAIL_KEPT_MAX: usize = 64;
 
-/// Live messages that a connection has taken from its mailbox and not sent.
+/// Live messages that a connection has taken from its mailbox but not yet sent.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
-    /// Not looked at yet.
+    /// Messages that are not yet processed.
     in_hand: Backlog,
-    /// What the mailbox believes, the session's queue included.
+    /// The total last reported to the mailbox, including the session's queue.
     told: Backlog,
 }
 
 impl Unsent {
-    /// Taken from the mailbox, which counts it on.
+    /// Adds messages taken from the mailbox, which continues to count them.
     fn taken(&mut self, taken: Backlog) {
         self.in_hand = self.in_hand.plus(taken);
         self.told = self.told.plus(taken);
     }
 
-    /// Sent, queued by the session or dropped.
+    /// Removes messages that were sent, queued by the session, or dropped.
     fn passed(&mut self, passed: Backlog) {
         self.in_hand = self.in_hand.minus(passed);
     }
 
-    /// How much there is with what the session has queued, if that is news.
+    /// Returns the total, including the session's queue, if it changed since the last report.
     fn changed(&mut self, queued: Backlog) -> Option<Backlog> {
         let unsent = self.in_hand.plus(queued);
         let is_news = unsent != self.told;
@@ -45,9 +45,9 @@ impl Unsent {
 }
 
 impl Connection {
-    /// Carries out what waits in the mailbox, as long as the client reads what it is sent.
+    /// Processes mail until the mailbox is empty or the output buffer is full.
     pub(super) fn take_mail(&mut self) -> Result<(), End> {
-        // Asked once: mail that was taken is not seen again.
+        // Check the lease only once: mail that was taken cannot be put back.
         let held = self.broker.lease.is_held();
         if !held && !self.mailbox.is_closing() {
             return Ok(());
@@ -57,12 +57,12 @@ impl Connection {
         self.unsent.taken(taken);
         let mut result = Ok(());
         while let Some(piece) = mail.pop_front() {
-            // Counted also after the end: `drain` waits for the rest.
+            // Keep counting after the connection has ended: `drain` waits for the rest.
             self.outstanding = self.outstanding.saturating_sub(piece.answers());
             self.unsent.passed(piece.backlog());
             let has_room = self.has_room_for_output();
-            // Without the lease nothing is sent or acknowledged; a closing connection needs
-            // nothing.
+            // Nothing is sent or acknowledged without the lease. A closing connection also skips
+            // mail when its output buffer is full.
             let counts = matches!(piece, Mail::Close(_))
                 || (held && (has_room || !self.mailbox.is_closing()));
             if result.is_ok() && counts {
@@ -71,8 +71,7 @@ impl Connection {
                 self.retained.heard_late(&piece);
                 return_mail(&self.local, piece);
             }
-            // The rest keeps until the client has read what it was sent, unless it is not to get
-            // it.
+            // Keep the rest until the client has read its output, unless the connection is closing.
             if result.is_ok() && !self.has_room_for_output() && !self.mailbox.is_closing() {
                 break;
             }
@@ -83,8 +82,8 @@ impl Connection {
         result
     }
 
-    /// Takes what has become of the client's own packets. What else there is was for a client that
-    /// has left.
+    /// Processes only the results of the client's own packets. Other mail is returned or dropped,
+    /// because the client has disconnected.
     pub(super) fn take_answers(&mut self) -> Result<(), End> {
         let mut mail = std::mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
@@ -100,7 +99,7 @@ impl Connection {
         result
     }
 
-    /// Tells the mailbox how many live messages wait for the client here.
+    /// Reports the number of unsent live messages and the socket buffer sizes to the mailbox.
     pub(super) fn settle(&mut self) {
         let queued = match &self.place {
             SessionPlace::Transient(session) => Backlog {
@@ -154,7 +153,7 @@ impl Connection {
                 delivery,
                 since,
             } => {
-                // The next node sends it, as the session has it in flight.
+                // During a drain the message stays in flight, and the next node sends it.
                 if !self.is_finishing() {
                     self.sends_since = since;
                     self.on_send(position, packet_id, &delivery);
@@ -219,7 +218,7 @@ impl Connection {
         }
     }
 
-    /// What this connection sends has no effect any more.
+    /// Ends the connection because its commands are being rejected.
     fn on_refused(&self, refusal: Refusal) -> Result<(), End> {
         match refusal {
             Refusal::StaleEpoch => Err(End::closed(CloseCause::Takeover)),
@@ -227,7 +226,7 @@ impl Connection {
                 self.local.ended.cancel();
                 Err(End::IncarnationOver)
             }
-            // Only CONNECT is answered so.
+            // Only `Connect` gets this response.
             Refusal::NotOwner => Err(End::closed(CloseCause::Owner)),
             Refusal::Malformed | Refusal::OtherMembers | Refusal::OtherSettings => {
                 Err(End::closed(CloseCause::Internal))

@@ -1,4 +1,4 @@
-//! When a connection ends by itself: its client is silent for too long, or its token has expired.
+//! Connection deadlines: the keep alive timeout and the expiry of credentials.
 
 use std::time::Duration;
 
@@ -8,23 +8,22 @@ use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::metrics::causes::CloseCause;
 
-/// Far enough for "no deadline".
+/// A duration long enough to mean "no deadline".
 pub(super) const NO_DEADLINE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// How fast a packet must come that takes longer than one and a half times the keep alive: a
-/// satellite phone is twice as fast. So a client that dribbles bytes is cut off as if it was
-/// silent.
+/// Minimum transfer rate of a packet that takes longer than 1.5 times the Keep Alive; about half
+/// the rate of a satellite phone. A slower client is disconnected as if it were idle.
 const PACKET_BYTES_PER_S_MIN: u64 = 128;
 
 impl Connection {
-    /// When the connection ends unless something happens.
+    /// Returns the earlier of the keep alive deadline and the expiry of the credentials.
     pub(super) fn deadline(&self) -> Instant {
         let expires_at = self.client.principal.expires_at();
         let keep_alive = self.keep_alive_deadline();
         expires_at.map_or(keep_alive, |at| at.min(keep_alive))
     }
 
-    /// Ends the connection whose client was silent for too long, or whose token has expired.
+    /// Checks whether the keep alive has timed out or the token has expired.
     ///
     /// # Errors
     /// A deadline has passed.
@@ -44,9 +43,9 @@ impl Connection {
         Ok(())
     }
 
-    /// One and a half times the keep alive after the last packet [MQTT-3.1.2-22]. A packet may take
-    /// longer than that while its bytes come, and come fast enough: nothing else can be sent
-    /// meanwhile.
+    /// Returns 1.5 times the Keep Alive after the last packet [MQTT-3.1.2-22]. The deadline is
+    /// extended while a large packet arrives fast enough, because the client cannot send PINGREQ in
+    /// the middle of it.
     fn keep_alive_deadline(&self) -> Instant {
         let keep_alive_s = u64::from(self.client.keep_alive_s);
         if keep_alive_s == 0 {
@@ -61,7 +60,7 @@ impl Connection {
     }
 }
 
-/// Returns then; `None`: at once.
+/// Sleeps until `instant`, or returns immediately if it is `None`.
 pub(super) async fn wait_until(instant: Option<Instant>) {
     if let Some(instant) = instant {
         sleep_until(instant).await;

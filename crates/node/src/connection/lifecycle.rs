@@ -1,10 +1,9 @@
-//! From the first packet to the last: a connection serves, its client is told why it ends, and the
-//! end is recorded in the client's shard.
+//! The life cycle of a connection: serve the client, send DISCONNECT, and record the end in the
+//! client's shard.
 //!
-//! A connection is recorded closed when everything that it sent has been answered, and its messages
-//! of QoS 0, which nobody answers, have been received. Then its will is due; and a new connection
-//! of the client puts up no fence any more, so what it publishes must not be followed by an older
-//! message.
+//! A connection is recorded as closed only when all of its commands have a response and the peers
+//! have received its QoS 0 messages, which have no receipt. From then on its will is due and a new
+//! connection of the client sets no fence, so no older message may still be in flight.
 
 use std::collections::BTreeMap;
 
@@ -22,27 +21,27 @@ use crate::delivery::recent_disconnects;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count;
 
-/// How often more is read from a client that was taken over, in search of its DISCONNECT: 64 KiB
-/// each.
+/// Maximum number of reads, 64 KiB each, spent searching for the DISCONNECT of a client that was
+/// taken over.
 const LOOKS_MAX: usize = 16;
 
-/// Per peer the last thing that it was sent and acknowledges to nobody.
+/// The last item sent to each peer without requesting a receipt.
 pub(super) type Unanswered = BTreeMap<NodeId, Sent>;
 
 impl Connection {
     /// Serves the client until the connection ends, then records its end.
     pub(crate) async fn serve(mut self: Box<Self>) {
         let end = self.run().await;
-        // In a box of its own: the room for it would be there as long as the connection is.
+        // Boxed so that this future does not take up memory for the lifetime of the connection.
         Box::pin(self.part(end)).await;
     }
 
-    /// Tells the client why the connection ends, and records that.
+    /// Sends DISCONNECT if appropriate, closes the socket, and records the end.
     async fn part(mut self: Box<Self>, end: End) {
         if end != End::IncarnationOver {
-            // What came together with the end counts; the epoch guards it.
+            // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
             self.propose_acknowledgements();
-            // Wherever the client goes next, what it acknowledged should not come again.
+            // Flush them now so that the next connection does not get these messages again.
             if let Some(proposer) = self.local.proposer(self.client.shard) {
                 proposer.hurry();
             }
@@ -51,7 +50,7 @@ impl Connection {
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
         recent_disconnects::note(self.client.client_id.as_str(), end.cause());
-        // From here on nobody hands it anything.
+        // No task can find this connection's mailbox after this.
         self.local.registry.close(self.client.holder.connection);
         self.turn = None;
         self.return_shared();
@@ -78,7 +77,8 @@ impl Connection {
                 .tell(&mut wire, disconnect, end.explanation());
         }
         place.leave(&local);
-        // Not after the farewell: the client's next connection may wait for the will of this one.
+        // Runs concurrently with closing the socket, because the client's next connection may be
+        // waiting for this one's will.
         let recorded = async {
             if end == End::IncarnationOver || local.ended.is_cancelled() {
                 return;
@@ -96,23 +96,23 @@ impl Connection {
         tokio::join!(parted, recorded);
     }
 
-    /// A message went to a peer, which acknowledges it to nobody.
+    /// Records a message that was sent to a peer without requesting a receipt.
     pub(super) fn sent_unanswered(&mut self, peer: NodeId, sent: Option<Sent>) {
         if let Some(sent) = sent {
             self.unanswered.insert(peer, sent);
         }
     }
 
-    /// A message for a member of a shared subscription went to a node.
+    /// Records that a shared subscription message was sent to `node`.
     pub(super) fn shared_with(&mut self, node: NodeId) {
         let newest = self.local.links.get(&node).and_then(|link| link.newest());
         self.sent_unanswered(node, newest);
         self.wait_if_full(Destination::Peer(node));
     }
 
-    /// The end that is recorded. A client may take leave and connect elsewhere at once: then the
-    /// take-over is known here before its DISCONNECT is read. That still counts for its will
-    /// [MQTT-3.14.4-3], and nothing else does that is read now.
+    /// Returns the end to record in the shard. If a client disconnects and immediately reconnects
+    /// elsewhere, the takeover can be seen here before its DISCONNECT is read. That DISCONNECT
+    /// still discards the will [MQTT-3.14.4-3]; all other remaining packets are ignored.
     fn recorded_end(&mut self, end: &End) -> End {
         if matches!(
             end,
@@ -145,7 +145,8 @@ impl Connection {
     }
 }
 
-/// Waits until nothing that a connection sent is under way any more. `heard` sees what comes.
+/// Waits until nothing that a connection sent is still in flight. Calls `on_mail` for each piece of
+/// mail.
 async fn settled(
     local: &LocalIncarnation,
     mailbox: &Mailbox,

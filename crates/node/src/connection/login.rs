@@ -1,13 +1,13 @@
-//! Authentication by CONNECT: which method a client uses, and whether it is who it says.
+//! Authenticates a CONNECT: selects the method and verifies the credentials.
 //!
-//! | what CONNECT brings | what decides |
+//! | CONNECT has | Authenticated by |
 //! |---|---|
-//! | an authentication method | SCRAM (`exchange`) |
-//! | nothing of that, over TLS with a client certificate that names it, or from a bridge | the certificate |
-//! | a user name or a password, and there is a user or a key for tokens | a password that looks like a token: the token; else the password file, the users of the cluster, the service of `auth.http` |
+//! | an Authentication Method | SCRAM (`exchange`) |
+//! | otherwise, a TLS client certificate with an identity, or a bridge as its origin | the certificate |
+//! | a user name or password, and users or JWT keys are configured | the JWT, if the password looks like one; otherwise the password file, the cluster's users, then `auth.http` |
 //! | anything else | `auth.anonymous` |
 //!
-//! Who shows something wrong is refused, also where nobody would have to show anything.
+//! Invalid credentials are rejected even if anonymous clients are allowed.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -34,22 +34,22 @@ use crate::transport::Origin;
 /// How a client authenticates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LoginMethod {
-    /// By enhanced authentication, with AUTH packets.
+    /// Enhanced authentication with AUTH packets.
     Exchange,
-    /// By what its TLS connection has shown.
+    /// The TLS client certificate.
     Certificate,
-    /// By a token in place of a password.
+    /// A JWT in the password field.
     Token,
-    /// By a password that the broker knows.
+    /// A user name and password.
     Password,
-    /// The client shows nothing.
+    /// No credentials are checked.
     Anonymous,
 }
 
-/// The method by which a client authenticates, from what its CONNECT brings.
+/// Selects the authentication method for a CONNECT.
 ///
 /// # Errors
-/// It is banned, or shows nothing where it must.
+/// The client is banned, or has no credentials and anonymous access is not allowed.
 pub(super) fn method(
     policy: &AccessPolicy,
     connect: &Connect,
@@ -78,13 +78,13 @@ pub(super) fn method(
     Err(Refused::of(RejectCause::Anonymous))
 }
 
-/// The user name of CONNECT; an empty one is none.
+/// Returns the user name of CONNECT, treating an empty one as absent.
 fn claimed(connect: &Connect) -> Option<&str> {
     let claimed = connect.username.as_ref().map(Utf8::as_str);
     claimed.filter(|user| !user.is_empty())
 }
 
-/// The user that a CONNECT names, by whichever method, whether or not there is one: for the log.
+/// Returns the user that a CONNECT claims by any method, for the log. The user need not exist.
 pub(super) fn named_user(connect: &Connect, origin: &Origin) -> Option<String> {
     let in_exchange = connect.authentication_data.as_deref();
     claimed(connect)
@@ -93,7 +93,7 @@ pub(super) fn named_user(connect: &Connect, origin: &Origin) -> Option<String> {
         .or_else(|| origin.certificate_identity.as_deref().map(str::to_owned))
 }
 
-/// A client that is about to show who it is.
+/// The context of one authentication attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Login<'a> {
     pub(super) broker: &'a Broker,
@@ -103,10 +103,10 @@ pub(super) struct Login<'a> {
 }
 
 impl Login<'_> {
-    /// Finds out who the client is, by the method that [`method`] found.
+    /// Authenticates the client with the method selected by [`method`].
     ///
     /// # Errors
-    /// [`Failure`]. Nothing was sent to refuse it.
+    /// Returns a [`Failure`]. The caller must send the CONNACK.
     pub(super) async fn run(
         self,
         method: LoginMethod,
@@ -153,7 +153,7 @@ impl Login<'_> {
         let claimed = connect.authentication_data.as_deref();
         let claimed = claimed.and_then(scram::claimed_user);
         let claimed = claimed.as_deref();
-        // A name has many forms, which all count as one.
+        // Use the canonical name so that all spellings share one throttle entry.
         let users = policy.scram.as_ref();
         let known = claimed.and_then(|name| users?.name(name));
         let claimed = known.or(claimed);
@@ -199,10 +199,10 @@ impl Login<'_> {
         Ok((principal, Some(proof)))
     }
 
-    /// Takes the password of CONNECT for a JSON Web Token and verifies it.
+    /// Verifies the password of CONNECT as a JSON Web Token.
     ///
     /// # Errors
-    /// The token is not good, or for another user than CONNECT names.
+    /// The token is invalid, or its subject differs from the user name in CONNECT.
     fn by_token(self) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -214,7 +214,8 @@ impl Login<'_> {
         let token = connect.password.as_deref().unwrap_or_default();
         let logins = &broker.logins;
         let digest = logins.digest(user.unwrap_or_default(), None, Some(token));
-        // A token that was refused may be good later: it is looked at, and only not counted again.
+        // A rejected token may become valid later, so verify it again, but do not throttle or count
+        // it.
         if !logins.refused.has(&digest) {
             check_throttle(broker, origin, user)?;
         }
@@ -232,7 +233,7 @@ impl Login<'_> {
         if let Ok(verified) = &verified {
             note(broker, origin, Some(verified.user.as_str()), true);
         } else if logins.refused.add(digest) {
-            // Nobody guesses the token of a user: failures say nothing about one.
+            // Tokens cannot be guessed, so the failure is not counted against the user.
             note(broker, origin, None, false);
         }
         let verified = verified.map_err(|problem| {
@@ -254,10 +255,10 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Compares the password of CONNECT with that of the user.
+    /// Verifies the password of CONNECT.
     ///
     /// # Errors
-    /// It is not the user's password.
+    /// The user name or password is incorrect.
     async fn by_password(self) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -273,8 +274,8 @@ impl Login<'_> {
             return self.by_service(service).await;
         }
         let digest = logins.digest(name, line, connect.password.as_deref());
-        // No further guess. Were it counted, one device with an old password would keep out all
-        // that share its address and its user.
+        // Repeating a rejected password is not a new guess. Counting it would let one device with
+        // an old password lock out all others with the same address and user.
         if logins.refused.has(&digest) {
             return Err(bad);
         }
@@ -285,7 +286,7 @@ impl Login<'_> {
             _ => None,
         };
         let Some(line) = fitting else {
-            // Several may have tried it at once.
+            // Count concurrent attempts with the same password only once.
             if logins.refused.add(digest) {
                 note(broker, origin, user, false);
             }
@@ -302,10 +303,10 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Asks the service that knows the users whom the broker does not know.
+    /// Authenticates a user that the broker does not know through `auth.http`.
     ///
     /// # Errors
-    /// The service does not let the client in, or does not answer.
+    /// The service denies the client or is unavailable.
     async fn by_service(
         self,
         service: &Arc<LoginService>,
@@ -320,7 +321,7 @@ impl Login<'_> {
         check_throttle(broker, origin, user)?;
         let password = connect.password.as_deref().unwrap_or_default();
         let (client_id, address) = (connect.client_id.as_str(), origin.address.ip().to_string());
-        // What it answers may depend on all of them.
+        // The response may depend on any of these, so all are part of the cache key.
         let asked = [user.unwrap_or_default(), client_id, &address].join("\0");
         let digest = broker.logins.digest(&asked, None, Some(password));
         let question = Question {
@@ -354,7 +355,7 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Computes a hash, when it is its turn.
+    /// Waits for a hashing permit, then checks the password against the user's hash.
     async fn hash(self) -> Result<Option<Fingerprint>, Failure> {
         let Self {
             broker,
@@ -364,22 +365,22 @@ impl Login<'_> {
         } = self;
         let internal = |_closed| Failure::refused(RejectCause::Internal);
         let hashing = Arc::clone(&broker.logins.hashing);
-        // Only the wait has a limit: whose turn it is gets its answer. If more want to log in than
-        // can be looked at, those are refused that wait too long, and the others are let in as fast
-        // as can be.
+        // Only the wait for a permit has a timeout; a started hash always completes. Under
+        // overload, clients that wait too long are rejected and the others are admitted at the full
+        // rate.
         let patience = broker.config.mqtt.connect_timeout / 2;
         let turn = timeout(patience, hashing.acquire_owned())
             .await
             .map_err(|_elapsed| Failure::refused(RejectCause::LoginQueue))?
             .map_err(internal)?;
-        // Others may have failed while this one waited.
+        // Other attempts may have failed while this one waited.
         check_throttle(broker, origin, claimed(connect))?;
         let users = policy.users.clone();
         let user = claimed(connect).unwrap_or_default().to_owned();
         let password = connect.password.clone().unwrap_or_default();
         let computed = tokio::task::spawn_blocking(move || {
             let fits = users.fits(&user, &password);
-            // Also when nobody waits for it any more, this one counts until it is over.
+            // Hold the permit until the hash is done, even if the caller has stopped waiting.
             drop(turn);
             fits
         });
@@ -390,14 +391,15 @@ impl Login<'_> {
     }
 }
 
-/// Further than the clock goes is as good as for ever.
+/// Returns the instant `left` from now, capped at [`NO_DEADLINE`].
 fn until(left: Duration) -> Instant {
     let far = Instant::now() + NO_DEADLINE;
     let at = Instant::now().checked_add(left);
     at.map_or(far, |at| at.min(far))
 }
 
-/// TLS has checked the certificate. User name and password of CONNECT say nothing.
+/// Uses the identity of the certificate that TLS has verified. The user name and password in
+/// CONNECT are ignored.
 fn by_certificate(origin: &Origin) -> Result<(Principal, Option<Proof>), Failure> {
     let name = origin.certificate_identity.as_deref().unwrap_or_default();
     let user = Utf8::try_from(name).ok().filter(|user| !user.is_empty());
@@ -415,10 +417,10 @@ fn by_certificate(origin: &Origin) -> Result<(Principal, Option<Proof>), Failure
     Ok((principal, None))
 }
 
-/// Refused without a look.
+/// Rejection for a throttled client, whose credentials are not checked.
 const TOO_MANY: Failure = Failure::refused(RejectCause::LoginFailures);
 
-/// Refuses an address and a user that have failed too often.
+/// Rejects an address or user with too many recent failures.
 ///
 /// # Errors
 /// There were too many failures.
@@ -430,7 +432,7 @@ fn check_throttle(broker: &Broker, origin: &Origin, user: Option<&str>) -> Resul
     Err(TOO_MANY)
 }
 
-/// Takes note of how an attempt ended.
+/// Records the result of an attempt in the login throttle.
 fn note(broker: &Broker, origin: &Origin, user: Option<&str>, succeeded: bool) {
     let source = origin.address.ip();
     let throttle = &broker.logins.throttle;

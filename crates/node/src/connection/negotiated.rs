@@ -1,5 +1,5 @@
-//! The parameters of a connection: what CONNECT asks for, what this node's configuration allows,
-//! and what CONNACK says of it.
+//! Negotiates the parameters of a connection from CONNECT and the configuration, and builds
+//! CONNACK.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -19,26 +19,25 @@ use crate::connection::enhanced_auth::{Identity, Proof};
 use crate::connection::reason_string::{self, Audience};
 use crate::metrics::causes::RejectCause;
 
-/// The parameters of a connection: what CONNECT asks for, within what this node's configuration
-/// allows.
+/// The parameters requested in CONNECT, limited by this node's configuration.
 pub(super) struct Negotiated {
     pub(super) client_id: ClientId,
-    /// The client has no name of its own: the broker assigns one.
+    /// Whether the client sent an empty identifier, so that the broker assigns one.
     pub(super) assigned: bool,
     pub(super) session_expiry_interval_s: u32,
     pub(super) keep_alive_s: u16,
     pub(super) receive_maximum: u16,
     pub(super) packet_bytes_max: usize,
     pub(super) limits: SessionLimits,
-    /// What enhanced authentication has shown, if CONNECT asked for it.
+    /// The result of enhanced authentication, if CONNECT requested it.
     pub(super) proof: Option<Proof>,
 }
 
 impl Negotiated {
-    /// Checks what the packet alone and the configuration decide.
+    /// Runs the checks that depend only on the packet and the configuration.
     ///
     /// # Errors
-    /// The client asks for something that this node does not allow.
+    /// The client requests something that this node does not allow.
     pub(super) fn new(broker: &Broker, connect: &Connect) -> Result<Self, Refused> {
         let config = &broker.config;
         if let Some(will) = &connect.will {
@@ -60,7 +59,7 @@ impl Negotiated {
         let expiry_max = config.mqtt.session_expiry_max_s;
         let session_expiry_interval_s = match (v5, connect.clean_start) {
             (true, _) => connect.session_expiry_interval.unwrap_or(0).min(expiry_max),
-            // CleanSession 0 of 3.1.1 asks for a session without end.
+            // CleanSession 0 in MQTT 3.1.1 requests a session that never expires.
             (false, false) => expiry_max,
             (false, true) => 0,
         };
@@ -79,14 +78,14 @@ impl Negotiated {
         Ok(negotiated)
     }
 
-    /// Who the client has proved to be by enhanced authentication, to be proved again later.
+    /// Returns the identity from enhanced authentication, which re-authentication must match.
     pub(super) fn identity(&self) -> Option<Arc<Identity>> {
         let proof = self.proof.as_ref()?;
         Some(Arc::clone(&proof.identity))
     }
 
-    /// Nothing that CONNACK says may be left out, and a larger packet than the client takes may not
-    /// be sent [MQTT-3.1.2-24].
+    /// Checks that CONNACK is within the client's Maximum Packet Size [MQTT-3.1.2-24]. None of its
+    /// properties can be omitted to make it smaller.
     pub(super) fn check_connack(&self, broker: &Broker, connect: &Connect) -> Result<(), Refused> {
         let connack = self.connack(broker, connect, true);
         if Audience::of(connect).takes(&Packet::Connack(Box::new(connack))) {
@@ -95,7 +94,7 @@ impl Negotiated {
         Err(Refused::of(RejectCause::MaximumPacketSize))
     }
 
-    /// CONNACK of an accepted client.
+    /// Builds the CONNACK for an accepted client.
     pub(super) fn connack(
         &self,
         broker: &Broker,
@@ -113,8 +112,7 @@ impl Negotiated {
         if connect.session_expiry_interval.unwrap_or(0) != self.session_expiry_interval_s {
             connack.session_expiry_interval = Some(self.session_expiry_interval_s);
         }
-        // What is as the standard has it without the property is not said: 65,535, QoS 2,
-        // available, 0.
+        // Properties with their default value (65,535, QoS 2, available, 0) are omitted.
         connack.receive_maximum =
             NonZeroU16::new(config.receive_maximum).filter(|max| *max < NonZeroU16::MAX);
         connack.maximum_qos = Some(config.max_qos);
@@ -139,7 +137,7 @@ impl Negotiated {
         connack
     }
 
-    /// The command that opens the session in its shard.
+    /// Builds the command that opens the session in its shard.
     pub(super) fn connect_command(
         &self,
         connect: &Connect,
@@ -161,7 +159,7 @@ impl Negotiated {
         }
     }
 
-    /// A new session that ends with its connection.
+    /// Creates a session that ends with its connection.
     pub(super) fn transient_session(&self) -> Session {
         let mut session = Session::new();
         let input = Input::Connect {
@@ -174,11 +172,11 @@ impl Negotiated {
     }
 }
 
-/// As long as an assigned client identifier can be; stands for it until there is one.
+/// The longest possible assigned client identifier; a placeholder until the real one is known.
 const ASSIGNED_LONGEST: &str =
     "holdfast-65535-18446744073709551615-18446744073709551615-0123456789abcdef";
 
-/// Unique in the cluster for ever, and not to be guessed.
+/// Generates an unguessable client identifier that is never reused in the cluster.
 pub(super) fn assigned_client_id(holder: &Holder) -> Option<ClientId> {
     let Holder {
         node,

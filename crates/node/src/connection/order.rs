@@ -1,8 +1,9 @@
-//! A connection's first QoS 2 PUBLISH waits for messages that its client sent with the other kind of
-//! session, because those take another route (G4; see `raft-store/src/machine/order.rs`).
+//! A connection's first QoS 2 PUBLISH waits for messages that the client sent with the other kind
+//! of session, because those take a different route (G4; see `raft-store/src/machine/order.rs`).
 //!
-//! The wait has no timeout of its own: it ends when those messages have arrived, or when the node that
-//! holds them up is declared down. A client that keeps its kind of session pays one lookup.
+//! The wait has no timeout of its own: it ends when those messages have arrived, or when the node
+//! that delays them is declared down. For a client that keeps its kind of session, the cost is one
+//! lookup.
 
 use raft_store::{Machine, OutboxMarks};
 
@@ -12,7 +13,7 @@ use crate::connection::session_store::SessionPlace;
 /// Messages of the client's earlier connections that a QoS 2 PUBLISH could overtake.
 #[derive(Debug)]
 pub(super) enum EarlierMessages {
-    /// No QoS 2 PUBLISH has come yet.
+    /// No QoS 2 PUBLISH has been received yet.
     Unknown,
     /// A persistent session left them in the outbox.
     InOutbox(OutboxMarks),
@@ -23,7 +24,7 @@ pub(super) enum EarlierMessages {
 }
 
 impl Connection {
-    /// The next packet is a QoS 2 PUBLISH, and was found to have to wait.
+    /// Returns whether the next packet is a QoS 2 PUBLISH that had to wait at the last check.
     pub(super) fn waits_for_earlier_messages(&self) -> bool {
         let are_pending = matches!(
             self.earlier_messages,
@@ -32,9 +33,9 @@ impl Connection {
         are_pending && self.next_is_qos2_publish()
     }
 
-    /// Consults this node's replica if the next packet may have to wait, then returns whether it must.
-    /// The replica has applied this connection's CONNECT, and so everything of earlier connections
-    /// that the shard will ever accept.
+    /// Returns whether the next packet must wait, checking the local replica if necessary. The
+    /// replica has applied this connection's CONNECT, and therefore every command of earlier
+    /// connections that the shard will ever accept.
     pub(super) fn check_earlier_messages(&mut self) -> bool {
         if matches!(self.earlier_messages, EarlierMessages::Arrived) || !self.next_is_qos2_publish()
         {
@@ -48,7 +49,7 @@ impl Connection {
         self.waits_for_earlier_messages()
     }
 
-    /// The next state; `None`: no change.
+    /// Returns the next state, or `None` if it is unchanged.
     fn progress(&self, machine: &Machine) -> Option<EarlierMessages> {
         let client_id = &self.client.client_id;
         if let EarlierMessages::InOutbox(marks) = &self.earlier_messages {

@@ -1,4 +1,4 @@
-//! What a connection has published and not acknowledged.
+//! Tracks inbound PUBLISHes until the broker has acknowledged them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,45 +17,45 @@ use crate::metrics::causes::LossCause;
 use crate::metrics::{count, sums};
 use crate::trace;
 
-/// Bytes of PUBLISHes that one connection may have under way, before it is not read. What a slow
-/// subscriber gets on top of its mark is bounded by it.
+/// Bytes of in-flight PUBLISHes at which a connection stops reading. This bounds how far one
+/// publisher can push a slow subscriber beyond its high-water mark.
 const UNDER_WAY_BYTES_MAX: usize = 1024 * 1024;
 
 /// PUBLISHes and PUBRELs of one connection that are not acknowledged yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingPublishes {
-    /// In the order received: acknowledgements leave in this order [MQTT-4.6.0-2, -3].
+    /// In the order received, which is also the order of acknowledgement [MQTT-4.6.0-2, -3].
     publishes: VecDeque<PendingPublish>,
-    /// Bytes of their messages.
+    /// Total size of their messages.
     bytes: usize,
-    /// PUBRELs under way to the shard, by tag.
+    /// PUBRELs in flight to the shard, by tag.
     pub(super) releases: BTreeMap<u64, PacketId>,
 }
 
 /// A PUBLISH at QoS 1 or 2 that is not acknowledged yet.
 #[derive(Debug)]
 pub(super) struct PendingPublish {
-    /// The connection's own name for it.
+    /// Tag that matches responses to this PUBLISH.
     pub(super) tag: u64,
     /// Packet Identifier of the PUBLISH.
     pub(super) packet_id: PacketId,
     /// QoS of the PUBLISH, 1 or 2.
     pub(super) qos: Qos,
-    /// Bytes of its message, where somebody gets it.
+    /// Size of the message, or 0 if it is not forwarded.
     pub(super) bytes: usize,
-    /// Shards, nodes and groups that have not answered, and slow subscribers that it waits for.
+    /// Number of shards, nodes, groups and slow subscribers still being waited for.
     pub(super) awaited: u32,
-    /// Somebody gets the message.
+    /// Whether at least one subscriber receives the message.
     pub(super) matched: bool,
-    /// The publisher is told that its message was not accepted: a queue was full and that is the
-    /// policy, there was no room to store it, or it is not what it says.
+    /// The reason to report to the publisher if the message was rejected, such as a full queue (if
+    /// the policy rejects), low disk space or an invalid payload format.
     pub(super) refused: Option<LossCause>,
-    /// When the PUBLISH came.
+    /// When the PUBLISH arrived.
     pub(super) since: Instant,
 }
 
-/// Retained PUBLISHes whose messages are being stored, in the order received: other packets behind
-/// them wait (G4).
+/// Retained PUBLISHes whose messages are being stored, in the order received. Later packets of
+/// other kinds wait for them (G4).
 #[derive(Debug, Default)]
 pub(super) struct ParkedPublishes {
     publishes: VecDeque<ParkedPublish>,
@@ -65,37 +65,37 @@ pub(super) struct ParkedPublishes {
 /// A retained PUBLISH whose message is being stored.
 #[derive(Debug)]
 pub(super) struct ParkedPublish {
-    /// The connection's own name for it.
+    /// Tag that matches the response to this PUBLISH.
     pub(super) tag: u64,
     /// `None` at QoS 0.
     pub(super) packet_id: Option<PacketId>,
     /// The message that is being stored.
     pub(super) message: Message,
-    /// When the PUBLISH came.
+    /// When the PUBLISH arrived.
     pub(super) since: Instant,
-    /// What its shard answered: the version, or that there is no room.
+    /// The shard's response, once known: the stored version, or `None` if the store is full.
     pub(super) stored: Option<Option<u64>>,
 }
 
 impl ParkedPublishes {
-    /// None is being stored.
+    /// Returns whether no message is being stored.
     pub(super) fn is_empty(&self) -> bool {
         self.publishes.is_empty()
     }
 
-    /// As many are being stored as we allow a client.
+    /// Returns whether the per-client limit on count or bytes is reached.
     pub(super) fn is_full(&self, config: &Config) -> bool {
         self.publishes.len() >= usize::from(config.mqtt.receive_maximum)
             || self.bytes >= UNDER_WAY_BYTES_MAX
     }
 
-    /// One more is being stored.
+    /// Adds a PUBLISH whose message is being stored.
     pub(super) fn begin(&mut self, publish: ParkedPublish) {
         self.bytes = self.bytes.saturating_add(publish.message.size());
         self.publishes.push_back(publish);
     }
 
-    /// The shard of its topic answered the one with this tag.
+    /// Records the shard's response for the PUBLISH with this tag.
     pub(super) fn answered(&mut self, tag: u64, version: Option<u64>) {
         let mut publishes = self.publishes.iter_mut();
         if let Some(publish) = publishes.find(|publish| publish.tag == tag) {
@@ -103,7 +103,7 @@ impl ParkedPublishes {
         }
     }
 
-    /// Takes the oldest one if its shard has answered.
+    /// Removes and returns the oldest PUBLISH if its shard has responded.
     pub(super) fn next_answered(&mut self) -> Option<(ParkedPublish, Option<u64>)> {
         let version = self.publishes.front()?.stored?;
         let publish = self.publishes.pop_front()?;
@@ -113,7 +113,7 @@ impl ParkedPublishes {
 }
 
 impl PendingPublish {
-    /// Nobody has been asked yet.
+    /// Creates an entry that is not yet waiting for any response.
     pub(super) fn new(tag: u64, packet_id: PacketId, qos: Qos) -> Self {
         Self {
             tag,
@@ -127,9 +127,9 @@ impl PendingPublish {
         }
     }
 
-    /// A session, or every member of a shared subscription, had no room for it. `tells`: its
-    /// publisher is to know. Not at QoS 2: a refused message would come again, also to those who
-    /// have it.
+    /// Records that the queue of a session, or of every member of a shared subscription, was full.
+    /// If `report` is set, a QoS 1 publisher gets an error. A QoS 2 publisher does not, because its
+    /// retry would duplicate the message for subscribers that already have it.
     pub(super) fn found_full_queue(&mut self, tells: bool) {
         count::dropped(LossCause::QueueFull);
         if tells && self.qos == Qos::AtLeastOnce {
@@ -137,7 +137,7 @@ impl PendingPublish {
         }
     }
 
-    /// One answer less to wait for.
+    /// Records one of the expected responses.
     pub(super) fn answered(&mut self) {
         self.awaited = self.awaited.saturating_sub(1);
     }
@@ -150,32 +150,32 @@ impl Drop for PendingPublishes {
 }
 
 impl PendingPublishes {
-    /// As many are under way as we allow a client.
+    /// Returns whether the per-client limit on count or bytes is reached.
     pub(super) fn is_full(&self, config: &Config) -> bool {
         let under_way = self.publishes.len().saturating_add(self.releases.len());
         under_way >= usize::from(config.mqtt.receive_maximum) || self.bytes >= UNDER_WAY_BYTES_MAX
     }
 
-    /// Nothing is under way.
+    /// Returns whether no PUBLISH or PUBREL is in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.publishes.is_empty() && self.releases.is_empty()
     }
 
-    /// One more is under way.
+    /// Adds a PUBLISH that is now in flight.
     pub(super) fn begin(&mut self, publish: PendingPublish) {
         sums::publish_begun();
         self.bytes = self.bytes.saturating_add(publish.bytes);
         self.publishes.push_back(publish);
     }
 
-    /// Somebody may have got the newest one.
+    /// Marks the newest PUBLISH as having matched a subscriber.
     pub(super) fn last_matched(&mut self) {
         if let Some(publish) = self.publishes.back_mut() {
             publish.matched = true;
         }
     }
 
-    /// The next one to acknowledge, if everybody asked has answered.
+    /// Removes and returns the oldest PUBLISH if all of its responses have arrived.
     pub(super) fn next_answered(&mut self) -> Option<PendingPublish> {
         let answered = self
             .publishes
@@ -186,14 +186,15 @@ impl PendingPublishes {
         Some(answered)
     }
 
-    /// Somebody on a peer gets a message; what it waits for is still to come.
+    /// Records that a peer has a subscriber for the message and is delaying the acknowledgement.
     pub(super) fn held(&mut self, tag: u64) {
         if let Some(publish) = self.find(tag) {
             publish.matched = true;
         }
     }
 
-    /// A node has received a message and holds nothing up, or its incarnation is over.
+    /// Records that a node has received the message and no longer delays it, or that the node's
+    /// incarnation has ended.
     pub(super) fn received(&mut self, tag: u64) {
         if let Some(publish) = self.find(tag) {
             publish.answered();
@@ -201,7 +202,7 @@ impl PendingPublishes {
         }
     }
 
-    /// What became of a message for a shared subscription. `tells`: see
+    /// Records the outcome for one shared subscription. For `report`, see
     /// `PendingPublish::found_full_queue`.
     pub(super) fn shared(
         &mut self,
@@ -222,11 +223,11 @@ impl PendingPublishes {
         }
     }
 
-    /// PUBREL for an id that waits for none. Harmless where nothing is under way under that id; a
-    /// QoS 1 message is, and has no PUBREL. O(PUBLISHes under way).
+    /// Checks a PUBREL for a packet id that is not awaiting one. This is harmless unless the id
+    /// belongs to a QoS 1 message in flight. O(PUBLISHes in flight).
     ///
     /// # Errors
-    /// There is such a message.
+    /// The packet id belongs to a QoS 1 message in flight.
     pub(super) fn check_pubrel(&self, packet_id: PacketId) -> Result<(), End> {
         let is_meant = |publish: &PendingPublish| {
             publish.packet_id == packet_id && publish.qos == Qos::AtLeastOnce
@@ -240,7 +241,7 @@ impl PendingPublishes {
         ))
     }
 
-    /// By the connection's own name.
+    /// Returns the PUBLISH with this tag.
     pub(super) fn find(&mut self, tag: u64) -> Option<&mut PendingPublish> {
         let index = self
             .publishes
@@ -251,12 +252,13 @@ impl PendingPublishes {
 }
 
 impl Connection {
-    /// A message that goes to nobody. 5.0 publishers at QoS 1 and 2 learn it.
+    /// Queues the acknowledgement of a rejected message. An MQTT 5.0 publisher gets the reason
+    /// code.
     pub(super) fn refuse_publish(&mut self, packet_id: PacketId, qos: Qos, cause: LossCause) {
         if self.client.version == ProtocolVersion::V5
             && let SessionPlace::Transient(session) = &mut self.place
         {
-            // No PUBREL follows a PUBREC that refuses [MQTT-4.3.3-4].
+            // No PUBREL follows a PUBREC with an error [MQTT-4.3.3-4].
             let now = clock::timestamp();
             session.apply(now, Input::Pubrel { packet_id }, &mut Vec::new());
         }

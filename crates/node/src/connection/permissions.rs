@@ -1,4 +1,4 @@
-//! What the rules let a client publish and receive.
+//! ACL checks for publishing and receiving messages.
 
 use codec::TopicName;
 
@@ -6,14 +6,14 @@ use crate::connection::Connection;
 use crate::metrics::count::{self, AclAction};
 
 impl Connection {
-    /// Whether the rules let the client publish to a topic.
+    /// Returns whether the ACL rules allow the client to publish to `topic`.
     pub(super) fn may_publish(&self, topic: &TopicName) -> bool {
         let rights = &self.client.rights;
         !rights.are_limited() || count::acl_check(AclAction::Publish, rights.may_publish(topic))
     }
 
-    /// Whether the rules let the client have messages of a topic. Looked at only if something of
-    /// what it subscribed to is not allowed.
+    /// Returns whether the ACL rules allow the client to receive messages on `topic`. The rules are
+    /// evaluated only if they may deny part of a subscription.
     pub(super) fn may_receive(&self, topic: &TopicName) -> bool {
         !self.holds_back
             || count::acl_check(AclAction::Receive, self.client.rights.may_receive(topic))

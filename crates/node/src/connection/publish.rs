@@ -1,4 +1,4 @@
-//! PUBLISH from a client, top to bottom, and its acknowledgement.
+//! Processes a PUBLISH from a client, from validation to acknowledgement.
 
 use std::sync::Arc;
 
@@ -26,9 +26,8 @@ use crate::metrics::count;
 use crate::trace;
 
 impl Connection {
-    /// One PUBLISH: to every shard and node that may have a subscriber, and to one member of each
-    /// shared subscription. Its acknowledgement follows when all have answered, in
-    /// `acknowledge_publishes`.
+    /// Forwards a PUBLISH to every shard and node that may have a subscriber, and to one member of
+    /// each shared subscription. `acknowledge_publishes` acknowledges it when all have responded.
     pub(super) fn on_publish(&mut self, publish: Publish) -> Result<(), End> {
         self.tally.received(publish.qos);
         let topic = self.topic_of(&publish)?;
@@ -36,8 +35,8 @@ impl Connection {
         if self.is_left_to_others(publish.qos) {
             return Ok(());
         }
-        // What was taken under other rules was not refused: its repeat is not either, or the client
-        // would use an id again that its session still holds.
+        // Do not reject the duplicate of a message accepted under earlier ACL rules. The client
+        // would reuse a packet id that its session still holds.
         let was_taken = publish.qos == Qos::ExactlyOnce
             && (publish.packet_id).is_some_and(|id| self.place.holds_for_pubrel(id));
         if !was_taken && let Some(refusal) = self.refusal(&topic) {
@@ -69,7 +68,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A new message to everybody who may have a subscriber.
+    /// Forwards a new message to every shard and node that may have a subscriber.
     pub(super) fn hand_on(
         &mut self,
         packet_id: Option<PacketId>,
@@ -88,7 +87,7 @@ impl Connection {
             (Qos::AtLeastOnce | Qos::ExactlyOnce, Some(packet_id), _) => {
                 self.publish_everywhere(packet_id, &message, routes, retained_version);
             }
-            // The decoder gives every other PUBLISH a packet id.
+            // Only QoS 0 gets here: the decoder requires a packet id at QoS 1 and 2.
             (Qos::AtMostOnce | Qos::AtLeastOnce | Qos::ExactlyOnce, _, _) => {
                 self.send_live(&message, &routes.nodes, None, retained_version);
                 self.send_shared(&message, routes.shared, None);
@@ -96,7 +95,7 @@ impl Connection {
         }
     }
 
-    /// The topic by name, or by an alias of this connection [MQTT-3.3.2-7].
+    /// Resolves the topic from its name or from an alias of this connection [MQTT-3.3.2-7].
     pub(super) fn topic_of(&mut self, publish: &Publish) -> Result<TopicName, End> {
         let Some(alias) = publish.topic_alias else {
             return publish.topic.clone().ok_or_else(|| {
@@ -125,7 +124,8 @@ impl Connection {
         })
     }
 
-    /// At QoS 1, and at QoS 2 from a transient session: to shards and nodes directly.
+    /// Sends a message directly to shards and nodes. Used at QoS 1, and at QoS 2 from a transient
+    /// session.
     fn publish_everywhere(
         &mut self,
         packet_id: PacketId,
@@ -147,7 +147,7 @@ impl Connection {
         });
     }
 
-    /// One `Publish` per shard concerned; each answers under the same tag.
+    /// Proposes one `Publish` per shard. All responses carry the same tag.
     fn propose_to_shards(
         &mut self,
         tag: u64,
@@ -166,7 +166,8 @@ impl Connection {
         }
     }
 
-    /// To one member of each shared subscription that matches. Returns how many outcomes follow.
+    /// Sends a message to one member of each matching shared subscription. Returns the number of
+    /// outcomes to expect.
     fn send_shared(
         &mut self,
         message: &Message,
@@ -196,8 +197,8 @@ impl Connection {
         awaited
     }
 
-    /// To connected sessions on these nodes. Returns how many receipts of peers and slow
-    /// subscribers of this node there are to wait for, and whether a session of this node matched.
+    /// Sends a message to the connected sessions on `nodes`. Returns the number of peer receipts
+    /// and local slow subscribers to wait for, and whether a local session matched.
     fn send_live(
         &mut self,
         message: &Message,
@@ -248,8 +249,8 @@ impl Connection {
         (remote.saturating_add(slow_here), matched_here)
     }
 
-    /// To connected sessions here. Returns how many slow subscribers the acknowledgement waits for,
-    /// 0 or 1, and whether a session matched.
+    /// Delivers a message to this node's connected sessions. Returns the number of slow subscribers
+    /// that delay the acknowledgement (0 or 1), and whether a session matched.
     fn deliver_here(
         &self,
         message: &Message,
@@ -275,8 +276,8 @@ impl Connection {
         (u32::from(is_held), delivered.matched > 0)
     }
 
-    /// At QoS 2 from a hosted session: its shard records the packet id and hands the message on, in
-    /// one step.
+    /// Handles QoS 2 from a hosted session. Its shard records the packet id and queues the message
+    /// for forwarding in one atomic step.
     fn receive_exactly_once(
         &mut self,
         packet_id: PacketId,
@@ -313,8 +314,8 @@ impl Connection {
         });
     }
 
-    /// Whether a QoS 2 PUBLISH is a new message. A transient session remembers the packet id here,
-    /// until PUBREL.
+    /// Returns whether a QoS 2 PUBLISH is a new message. A transient session records the packet id
+    /// here and keeps it until PUBREL.
     fn is_first(&mut self, packet_id: PacketId) -> Result<bool, End> {
         let session = match &mut self.place {
             SessionPlace::Hosted(_) => return Ok(!self.place.holds_for_pubrel(packet_id)),
@@ -332,13 +333,13 @@ impl Connection {
         }
     }
 
-    /// A repeat gets its PUBREC, after those that are under way, and changes nothing: neither is it
-    /// handed on again, nor stored again over a newer retained message. Of a hosted session its
-    /// shard has the last word.
+    /// Acknowledges a duplicate QoS 2 PUBLISH, after the PUBLISHes in flight. The duplicate is not
+    /// forwarded again and does not overwrite a newer retained message. For a hosted session, the
+    /// shard makes the final decision.
     fn answer_repeat(&mut self, packet_id: PacketId, message: Message) {
         if matches!(self.place, SessionPlace::Hosted(_)) {
             self.receive_exactly_once(packet_id, message, Routes::default(), None);
-            // Who got the message is not known any more: no "no matching subscribers".
+            // The original recipients are no longer known, so never report No Matching Subscribers.
             self.publishes.last_matched();
             return;
         }
@@ -349,7 +350,7 @@ impl Connection {
         });
     }
 
-    /// Takes the response to a `Publish`, `ReceiveExactlyOnce`, `SetRetained` or `Release`.
+    /// Handles the response to a `Publish`, `ReceiveExactlyOnce`, `SetRetained` or `Release`.
     pub(super) fn on_publish_answer(
         &mut self,
         tag: u64,
@@ -406,7 +407,7 @@ impl Connection {
         }
     }
 
-    /// PUBREL: PUBCOMP follows when the id is free [MQTT-4.3.3-11].
+    /// Handles PUBREL. PUBCOMP is sent once the packet id has been released [MQTT-4.3.3-11].
     pub(super) fn on_pubrel(&mut self, ack: &Ack) -> Result<(), End> {
         let packet_id = ack.packet_id;
         let reason_code = match &mut self.place {
@@ -449,7 +450,7 @@ impl Connection {
         self.wire.send(&Packet::Pubcomp(ack), self.client.version);
     }
 
-    /// Before 5.0 acknowledgements have no reason code.
+    /// Returns `Success` for clients before MQTT 5.0, whose acknowledgements have no reason code.
     pub(super) fn for_version(&self, reason_code: ReasonCode) -> ReasonCode {
         match self.client.version {
             ProtocolVersion::V5 => reason_code,

@@ -1,5 +1,5 @@
-//! What a client may send in a second: beyond that it is not read, so that TCP pushes back. Nothing
-//! is lost and nobody is closed.
+//! Per-client rate limits. The broker stops reading from a client that exceeds them, which applies
+//! TCP backpressure. No message is lost and the client is not disconnected.
 
 use tokio::time::Instant;
 
@@ -9,13 +9,13 @@ use crate::connection::Connection;
 use crate::connection::wire::READ_BYTES_MAX;
 use crate::metrics::count;
 
-/// A client beyond its byte rate is read again when this part of a second's bytes may be read: to
-/// read each byte as soon as it may be would cost a system call for each.
+/// A client over its byte rate is read again when it has earned 1/20 of a second's allowance.
+/// Reading each byte as soon as it is allowed would cost one system call per byte.
 const SLICES_PER_SECOND: u64 = 20;
 /// Packet type of PUBLISH in a first byte.
 const PUBLISH: u8 = 3;
 
-/// What one client may send in a second.
+/// The token buckets of one client.
 #[derive(Debug)]
 pub(super) struct ClientRates {
     publishes: Option<TokenBucket>,
@@ -24,7 +24,7 @@ pub(super) struct ClientRates {
 }
 
 impl ClientRates {
-    /// `None`: as much as it likes.
+    /// Returns `None` if no rate limit is configured.
     pub(super) fn new(limits: &LimitsConfig, now: Instant) -> Option<Box<Self>> {
         let publishes = TokenBucket::full(u64::from(limits.publish_rate), now);
         let bytes = TokenBucket::full(limits.byte_rate, now);
@@ -37,21 +37,22 @@ impl ClientRates {
         })
     }
 
-    /// When the PUBLISH that comes next may be taken. `None`: now.
+    /// Returns when the next packet may be processed if it is a PUBLISH over the limit, otherwise
+    /// `None`.
     fn publish_at(&mut self, first_byte: Option<u8>, now: Instant) -> Option<Instant> {
         let bucket = self.publishes.as_mut()?;
         let is_publish = first_byte.is_some_and(|byte| byte >> 4 == PUBLISH);
         (is_publish && bucket.available(now) == 0).then(|| bucket.ready_at(1))
     }
 
-    /// When the client may be read again. `None`: now.
+    /// Returns when the byte rate allows the next read, or `None` if it does now.
     fn bytes_at(&mut self, now: Instant) -> Option<Instant> {
         let bucket = self.bytes.as_mut()?;
         let slice = (bucket.per_second.get() / SLICES_PER_SECOND).clamp(1, SLICE_BYTES_MAX);
         (bucket.available(now) < slice).then(|| bucket.ready_at(slice))
     }
 
-    /// When the client may be read again, for either reason; a pause that begins is counted.
+    /// Returns when both limits allow the next read, and counts the start of each pause.
     fn paused_until(&mut self, first_byte: Option<u8>, now: Instant) -> Option<Instant> {
         let publish_at = self.publish_at(first_byte, now);
         let bytes_at = self.bytes_at(now);
@@ -69,25 +70,25 @@ impl ClientRates {
     }
 }
 
-/// Bytes of one slice at most: as many as one read takes ([`READ_BYTES_MAX`]).
+/// Maximum size of a slice, equal to that of one read ([`READ_BYTES_MAX`]).
 const SLICE_BYTES_MAX: u64 = 64 * 1024;
 
 impl Connection {
-    /// The client has sent more than it may: until then it is not read.
+    /// Returns when reading resumes if the client has exceeded a rate limit.
     pub(super) fn paused_until(&mut self) -> Option<Instant> {
         let first_byte = self.wire.input.first().copied();
         let rates = self.rates.as_mut()?;
         rates.paused_until(first_byte, Instant::now())
     }
 
-    /// The next packet is a PUBLISH that the client may not send yet.
+    /// Returns whether the next packet is a PUBLISH that would exceed the publish rate.
     pub(super) fn is_publish_early(&mut self) -> bool {
         let first_byte = self.wire.input.first().copied();
         let rates = self.rates.as_mut();
         rates.is_some_and(|rates| rates.publish_at(first_byte, Instant::now()).is_some())
     }
 
-    /// A PUBLISH was taken.
+    /// Counts a PUBLISH against the client's publish rate.
     pub(super) fn spend_publish(&mut self) {
         let rates = self.rates.as_mut();
         if let Some(bucket) = rates.and_then(|rates| rates.publishes.as_mut()) {
@@ -103,7 +104,7 @@ impl Connection {
         }
     }
 
-    /// What may be read at once.
+    /// Returns the maximum size of the next read.
     pub(super) fn read_bytes_max(&mut self) -> usize {
         let rates = self.rates.as_mut();
         let Some(bucket) = rates.and_then(|rates| rates.bytes.as_mut()) else {

@@ -1,17 +1,18 @@
-//! Reason Strings: why something was refused, for the person who reads the client's log.
-//! The texts are in `metrics/causes.rs`.
+//! Reason Strings: human-readable explanations of errors, for the developer of the client. Most of
+//! the texts are in `metrics/causes.rs`.
 //!
 //! Invariants:
-//! - Only a 5.0 client gets one, and none that set Request Problem Information to 0
+//! - Only MQTT 5.0 clients get one, and only if they did not set Request Problem Information to 0
 //!   [MQTT-3.1.2-29].
-//! - No packet grows beyond the client's Maximum Packet Size by it [MQTT-3.2.2-19, MQTT-3.14.2-3].
+//! - A Reason String never makes a packet exceed the client's Maximum Packet Size [MQTT-3.2.2-19,
+//!   MQTT-3.14.2-3].
 
 use codec::{Connect, Packet, ProtocolVersion, ReasonCode, Utf8, encoded_len};
 
 use crate::connection::client::Client;
 use crate::connection::wire::Wire;
 
-/// Whom something is told.
+/// The properties of a client that determine whether it can be sent a Reason String.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Audience {
     version: ProtocolVersion,
@@ -20,7 +21,7 @@ pub(super) struct Audience {
 }
 
 impl Audience {
-    /// The sender of a CONNECT.
+    /// Returns the properties declared in a CONNECT.
     pub(super) fn of(connect: &Connect) -> Self {
         Self {
             version: connect.version,
@@ -29,12 +30,12 @@ impl Audience {
         }
     }
 
-    /// Whether a packet is within the client's Maximum Packet Size [MQTT-3.1.2-24].
+    /// Returns whether a packet is within the client's Maximum Packet Size [MQTT-3.1.2-24].
     pub(super) fn takes(&self, packet: &Packet) -> bool {
         encoded_len(packet, self.version).is_ok_and(|bytes| bytes <= self.packet_bytes_max)
     }
 
-    /// The packet with a Reason String, if the client may get one and both fit.
+    /// Adds a Reason String to the packet if the client accepts one and the result is small enough.
     fn explained(&self, packet: Packet, text: &str) -> Packet {
         if self.version != ProtocolVersion::V5 || !self.wants_reasons || text.is_empty() {
             return packet;
@@ -48,8 +49,8 @@ impl Audience {
         }
     }
 
-    /// Sends a packet that may refuse something. One that is too large even without Reason String
-    /// is discarded, as the standard has it (section 3.1.2.11.4).
+    /// Sends a packet, with `text` as its Reason String if possible. A packet that is too large
+    /// even without it is discarded, as the standard requires (section 3.1.2.11.4).
     pub(super) fn tell(&self, wire: &mut Wire, packet: Packet, text: &str) {
         let packet = self.explained(packet, text);
         if self.takes(&packet) {
@@ -59,7 +60,7 @@ impl Audience {
 }
 
 impl Client {
-    /// Whom this client's connection tells why it refuses something.
+    /// Returns the properties that determine whether this client can be sent a Reason String.
     pub(super) fn audience(&self) -> Audience {
         Audience {
             version: self.version,
@@ -69,14 +70,14 @@ impl Client {
     }
 }
 
-/// Maximum Packet Size of the client; absent: what the protocol allows.
+/// Returns the client's Maximum Packet Size, or `usize::MAX` if it has none.
 pub(super) fn packet_bytes_max(connect: &Connect) -> usize {
     let told = connect.maximum_packet_size;
     told.and_then(|bytes| usize::try_from(bytes.get()).ok())
         .unwrap_or(usize::MAX)
 }
 
-/// Whether the client takes Reason Strings: it does unless it says no.
+/// Returns whether the client accepts Reason Strings, which is the default.
 pub(super) fn wants_reasons(connect: &Connect) -> bool {
     connect.request_problem_information.unwrap_or(true)
 }
@@ -100,7 +101,7 @@ fn set_reason_string(packet: &mut Packet, text: Option<Utf8>) {
     }
 }
 
-/// Why a SUBSCRIBE was refused: of the first filter that was.
+/// Returns the Reason String for a SUBACK. It describes the first rejected filter, counting from 1.
 pub(super) fn of_subscribe(codes: &[ReasonCode]) -> String {
     const TEXTS: [(ReasonCode, &str); 5] = [
         (ReasonCode::NotAuthorized, DENIED),

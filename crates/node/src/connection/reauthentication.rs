@@ -1,4 +1,4 @@
-//! Re-authentication on an open connection (section 4.12.1). Everything else goes on meanwhile.
+//! Re-authentication on an open connection (section 4.12.1). Other traffic continues meanwhile.
 
 use codec::{Auth, Packet, ReasonCode};
 
@@ -9,12 +9,12 @@ use crate::connection::enhanced_auth::{answer_of, auth};
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::{self, LoginResult};
 
-/// One that is under way.
+/// A re-authentication in progress.
 #[derive(Debug)]
 pub(super) struct Reauthentication(Exchange);
 
 impl Connection {
-    /// AUTH from a client that is connected: it begins, or goes on.
+    /// Handles an AUTH from a connected client, which starts or continues a re-authentication.
     pub(super) fn on_auth(&mut self, auth: Auth) -> Result<(), End> {
         let Some(identity) = self.client.identity.clone() else {
             return Err(violation(
@@ -61,7 +61,7 @@ impl Connection {
                 self.reauthentication = Some(Box::new(Reauthentication(exchange)));
                 (ReasonCode::ContinueAuthentication, challenge)
             }
-            // The session is that user's.
+            // The session belongs to the original user, so the user must not change.
             Step::Accepted { user, data } if user == identity.user => {
                 count::login(LoginResult::Accepted);
                 (ReasonCode::Success, data)

@@ -1,4 +1,4 @@
-//! What a reload of the rules and credentials means for a connection that is open.
+//! Applies reloaded ACL rules and credentials to an open connection.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::connection::end::End;
 use crate::metrics::causes::CloseCause;
 
 impl Connection {
-    /// A connection may have been admitted by a policy that is not in force any more.
+    /// Schedules a recheck if the policy has changed since the client was admitted.
     pub(super) fn see_access(&self, access: &mut watch::Receiver<Arc<AccessPolicy>>) {
         let is_stale = !Arc::ptr_eq(&access.borrow_and_update(), &self.client.policy);
         if is_stale {
@@ -21,10 +21,10 @@ impl Connection {
         }
     }
 
-    /// Takes a new policy over.
+    /// Applies a new access policy.
     ///
     /// # Errors
-    /// The client would not be let in any more, or not with its will.
+    /// The new policy rejects the client or its will.
     pub(super) fn take_access(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
         let client = &mut self.client;
         let client_id = client.client_id.as_str();
@@ -42,7 +42,7 @@ impl Connection {
                 return Err(End::Expelled(CloseCause::Acl));
             }
             Ok(()) => {}
-            // Nor is the will published of who is banned.
+            // The will of a banned client is discarded too.
             Err(cause) if is_will_denied || cause == CloseCause::Banned => {
                 return Err(End::Expelled(cause));
             }
@@ -53,10 +53,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Looks at subscriptions that were granted under other rules, or may have been: shared ones
-    /// that are not allowed end, and of everything that is delivered from now on the topic is
-    /// looked at. A session's messages outlive its subscriptions, so those that it has now do not
-    /// tell what waits.
+    /// Rechecks subscriptions that may have been granted under different ACL rules. Denied shared
+    /// subscriptions are removed. If the client's rights are limited, the topic of every later
+    /// delivery is checked: queued messages outlive their subscriptions, so the current
+    /// subscriptions do not show what is queued.
     pub(super) fn recheck_subscriptions<'a>(
         &mut self,
         filters: impl Iterator<Item = &'a TopicFilter>,
@@ -67,7 +67,7 @@ impl Connection {
         }
         let mut ended = Vec::new();
         for filter in filters {
-            // What one member does not get would be lost for the others too.
+            // A message denied to one member would be lost for the whole group.
             if filter.is_shared() && self.client.rights.grant(filter) == Grant::Denied {
                 ended.push(filter.clone());
             }

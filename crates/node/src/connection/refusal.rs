@@ -1,4 +1,4 @@
-//! CONNECTs that are refused: what the client is told, what the log and the metrics say.
+//! Rejects a CONNECT: sends the CONNACK, logs the cause and updates the metrics.
 
 use codec::{Connack, Connect, DecodeError, Packet, ProtocolVersion, ReasonCode};
 
@@ -12,7 +12,7 @@ use crate::metrics::count;
 use crate::transport::Origin;
 use crate::transport::Spoken;
 
-/// Tells the client and closes: there is no connection to serve.
+/// Rejects a CONNECT and closes the socket. Always returns `None`.
 pub(super) async fn refuse(
     mut wire: Wire,
     connect: &Connect,
@@ -40,7 +40,8 @@ pub(super) async fn refuse(
     None
 }
 
-/// What hits very many at once: the metrics say how many, and the log would only drown the rest.
+/// Returns whether a cause affects many clients at the same time. These are counted in the metrics
+/// but logged only at debug level, so that they do not flood the log.
 fn is_flood(cause: RejectCause) -> bool {
     matches!(
         cause,
@@ -51,13 +52,14 @@ fn is_flood(cause: RejectCause) -> bool {
     )
 }
 
-/// A CONNECT that cannot be read gets a CONNACK only where the version is known and has a code for
-/// it [MQTT-3.1.4-1]. Without a Reason String: what the client takes is not known.
+/// Rejects a CONNECT that cannot be decoded. CONNACK is sent only if the protocol version is known
+/// and has a suitable code [MQTT-3.1.4-1]. It has no Reason String, because the client's limits are
+/// unknown.
 pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &DecodeError) {
     let version = wire.decoder.version();
     let reason_code = error.reason_code();
     let rule = error.rule(version.unwrap_or(ProtocolVersion::V311));
-    // Over TLS the first bytes are seen only now.
+    // Over TLS, this is the first chance to recognize another protocol.
     let mistaken = Spoken::Mqtt.mistaken(&wire.input);
     let rule = mistaken.unwrap_or_else(|| format!("{error} [{rule}]"));
     tracing::warn!(

@@ -1,18 +1,18 @@
 //! Retained messages for a new subscription (section 3.3.1.3).
 //!
-//! They are read after the subscription is visible everywhere, from this node's replica once it has
-//! answered a barrier. The SUBACK waits for that, unless a shard is out of reach: whatever was
-//! stored before it is found, and what is published after it is newer than the barrier, comes live
-//! and is not read, or it would come twice.
+//! They are read from the local replica, after the subscription is visible everywhere and the
+//! replica has applied a barrier. SUBACK waits for the barrier unless a shard is unreachable.
+//! Everything stored before the barrier is found. Anything published after it has a newer version
+//! and is delivered live; the read skips it to avoid a duplicate.
 //!
-//! From a little before, live copies of retained messages arrive as well. The reader notes their
-//! versions and drops a retained copy that is no newer: a new subscriber never ends on a stale
-//! value. Copies at QoS 1 and 2 of a hosted session go through its shard, which notes what it
-//! delivered itself.
+//! Live copies of retained messages start to arrive slightly earlier. The reader records their
+//! versions and drops any retained copy that is not newer, so a new subscriber never ends up with a
+//! stale value. QoS 1 and 2 copies for a hosted session go through its shard, which tracks the
+//! versions that it has delivered.
 //!
-//! A read goes on page by page as the client takes what it is sent (G9). A hosted session learns
-//! with each page what is left behind it: if the connection is lost, the next one goes on from
-//! there, on whichever node (`read_on`).
+//! A read advances page by page as the client consumes its output (G9). With each page, a hosted
+//! session stores the position reached. If the connection is lost, the next one resumes from there
+//! on any node (`resume_retained_reads`).
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -39,17 +39,17 @@ mod stores;
 pub(super) use reads::{Barrier, RetainedReads, Wanted};
 use reads::{Read, Rests};
 
-/// Messages read at once.
+/// Maximum number of messages per page.
 const PAGE_MESSAGES_MAX: usize = 64;
-/// Bytes read at once, at most this plus one message.
+/// Maximum size of a page; one message may exceed it.
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
-/// Pages read before others have their turn.
+/// Pages read before yielding to other tasks.
 const PAGES_AT_ONCE_MAX: usize = 8;
-/// Live versions noted before those are forgotten that this node's replicas have as well.
+/// Number of recorded live versions at which those already in the local replicas are pruned.
 const NOTED_MAX: usize = 1024;
 
-/// The connection is over, and its barriers are answered: tells the session what it does not know
-/// yet of what is left to read.
+/// Saves unsaved read positions in the session. Called after the connection has ended and its
+/// barriers have completed.
 pub(super) fn leave_unread(client: &Client, local: &LocalIncarnation, reads: &mut RetainedReads) {
     if !reads.untold.is_empty() {
         let rests = mem::take(&mut reads.untold);
@@ -74,8 +74,9 @@ fn deliver_retained(
 }
 
 impl Connection {
-    /// Earlier connections of the session have left something to read: goes on with it when the
-    /// subscriptions are visible everywhere, which the earlier one may not have lived to see.
+    /// Resumes reads that earlier connections of the session left unfinished. It first waits until
+    /// the subscriptions are visible everywhere, because the earlier connection may have ended
+    /// before that.
     pub(super) fn read_on(
         &mut self,
         subscriptions: &[(TopicFilter, Subscription)],
@@ -98,7 +99,8 @@ impl Connection {
         self.await_earlier_subscriptions(wanted);
     }
 
-    /// A live copy passes: a retained one of the same or an older version is not sent after it.
+    /// Records the version of a live message, so that no retained copy of the same or an older
+    /// version is sent after it.
     pub(super) fn note_version(&mut self, stored: &StoredMessage) {
         let (true, Some(version)) = (self.retained.expected > 0, stored.retained_version) else {
             return;
@@ -115,7 +117,7 @@ impl Connection {
         }
     }
 
-    /// What this node's replica has stored is not read in an older version any more.
+    /// Prunes versions that the local replica has stored, since it cannot return older ones.
     fn forget_known_versions(&mut self) {
         let broker = Arc::clone(&self.broker);
         let newest = |shard: &raft_store::Shard| {
@@ -134,8 +136,9 @@ impl Connection {
         retained.noted_max = retained.noted.len().saturating_mul(2);
     }
 
-    /// The subscriptions of the SUBSCRIBE with this tag are visible: its read begins with a barrier
-    /// in each shard that may have a message. False: there is none to wait for.
+    /// Starts the read for the SUBSCRIBE with this tag, whose subscriptions are now visible.
+    /// Proposes a barrier in each shard that may have a message. Returns `false` if there is no
+    /// barrier to wait for.
     pub(super) fn begin_retained_read(&mut self, tag: u64, wanted: Vec<Wanted>) -> bool {
         let hosted = matches!(self.place, SessionPlace::Hosted(_));
         if wanted.is_empty() && !hosted {
@@ -155,7 +158,7 @@ impl Connection {
             .into_iter()
             .map(|shard| (self.tag(), shard))
             .collect();
-        // A shard whose leader died has a new one by then.
+        // Long enough for a shard that lost its leader to elect a new one.
         let patience = 2 * self.broker.config.cluster.election_timeout.1;
         self.retained.reads.push_back(Read {
             tag,
@@ -174,14 +177,14 @@ impl Connection {
         waits
     }
 
-    /// A shard has not answered for long: the client is not to wait for its SUBACK any more.
+    /// Sends a SUBACK whose barrier has timed out, so that the client does not keep waiting.
     pub(super) fn acknowledge_unread(&mut self) {
         if let Some(subscribe) = self.retained.take_overdue() {
             self.acknowledge_subscribe(subscribe);
         }
     }
 
-    /// The session's shard has taken a page.
+    /// Handles the shard's response to a page, and sends the page's QoS 0 copies.
     pub(super) fn on_retained_delivered(&mut self, tag: u64, dropped: u32) -> Result<(), End> {
         for _ in 0..dropped {
             count::dropped(LossCause::QueueFull);
@@ -190,7 +193,7 @@ impl Connection {
         let Some(read) = read else { return Ok(()) };
         read.delivering = false;
         for copy in mem::take(&mut read.at_most_once) {
-            // Something newer may have come live meanwhile.
+            // A newer version may have been delivered live in the meantime.
             if !self.retained.is_stale(&copy.message.topic, copy.version) {
                 self.send_retained(copy)?;
             }
@@ -198,7 +201,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads on as far as the client takes what it is sent.
+    /// Reads further pages while the client keeps up.
     pub(super) fn read_retained(&mut self) -> Result<(), End> {
         self.retained.paused = false;
         for page in 0.. {
@@ -237,8 +240,8 @@ impl Connection {
         self.local.shards().find(|next| *next > shard)
     }
 
-    /// The next page may be read: its barriers are answered, and the client has taken what came
-    /// before.
+    /// Returns whether the next page may be read: the barriers have completed, and the client has
+    /// consumed the previous pages.
     fn takes_retained(&self) -> bool {
         let Some(read) = self.retained.reads.front() else {
             return false;
@@ -260,8 +263,8 @@ impl Connection {
         }
     }
 
-    /// One page of one filter, from this node's replica, and where the next one begins. Versions
-    /// after the barriers come live.
+    /// Reads one page for one filter from the local replica, and returns it with the start of the
+    /// next page. Skips versions newer than the barrier, which are delivered live.
     fn read_page(&self, wanted: &Wanted, shard: ShardId) -> (Vec<RetainedCopy>, Option<TopicName>) {
         let newest = wanted.rest.newest.get(usize::from(shard.0));
         let newest = newest.copied().unwrap_or(0);
@@ -291,7 +294,7 @@ impl Connection {
         (copies, page.continue_after)
     }
 
-    /// To the client at once, or through the session's shard.
+    /// Sends a page directly to the client or, for a hosted session, through its shard.
     fn send_page(&mut self, tag: u64, page: Vec<RetainedCopy>) -> Result<(), End> {
         let hosted = matches!(self.place, SessionPlace::Hosted(_));
         let mut through_shard = Vec::new();
@@ -323,10 +326,10 @@ impl Connection {
         Ok(())
     }
 
-    /// The read has to wait, perhaps for longer than the connection lives.
+    /// Saves the read positions when a read has to wait, since the connection may end meanwhile.
     fn tell_rests(&mut self) {
         if !self.retained.untold.is_empty() {
-            // The name of no read: none waits for this.
+            // A fresh tag matches no read, so the response is ignored.
             let tag = self.tag();
             self.deliver_retained(tag, Vec::new(), false);
         }
@@ -342,7 +345,7 @@ impl Connection {
         let delivery = Delivery {
             body: Body::Here(Arc::new(stored)),
             qos: copy.qos,
-            // Whatever Retain As Published says [MQTT-3.3.1-8 of 3.1.1, section 3.3.1.3].
+            // Set regardless of Retain As Published [MQTT-3.3.1-8 of 3.1.1, section 3.3.1.3].
             retain: true,
             identifiers: copy.identifier.into_iter().collect(),
             share: None,
@@ -367,7 +370,7 @@ impl Connection {
         };
         if read.noted_by_shard {
             if self.retained.expected == 1 {
-                // With the last read the session forgets what was left.
+                // The session clears its saved positions when the last read ends.
                 self.retained.untold.clear();
             }
             self.deliver_retained(read.tag, Vec::new(), true);

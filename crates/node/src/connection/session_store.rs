@@ -1,4 +1,4 @@
-//! Where a connection's session lives: in its shard, or here in memory.
+//! Where a connection's session is stored: in its shard, or in local memory.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,36 +14,36 @@ use crate::delivery::incarnation::LocalIncarnation;
 pub(super) enum SessionPlace {
     /// Replicated in the client's shard.
     Hosted(HostedSession),
-    /// Here, for as long as the connection lasts.
+    /// Kept in local memory for the lifetime of the connection.
     Transient(Box<Session>),
 }
 
-/// What the connection of a hosted session keeps.
+/// Per-connection state of a hosted session.
 #[derive(Debug, Default)]
 pub(super) struct HostedSession {
-    /// What the client acknowledged and the shard does not know yet.
+    /// Acknowledgements from the client that are not yet proposed to the shard.
     pub(super) acknowledgements: Vec<Acknowledgement>,
-    /// How long they may wait.
+    /// Decides how long they may be delayed.
     pub(super) patience: Patience,
-    /// The shard has said what the session holds: nothing is taken from the client before.
+    /// Whether the shard has delivered the session state. No packet is processed until then.
     pub(super) is_resumed: bool,
-    /// In flight since an earlier connection and not sent on this one, in order.
+    /// In flight from an earlier connection and not yet resent on this one, in order.
     pub(super) resend: VecDeque<Resend>,
-    /// Sent again on this connection and not acknowledged: never more than the client's Receive
+    /// Resent on this connection and not yet acknowledged. Never exceeds the client's Receive
     /// Maximum while `resend` is not empty [MQTT-3.3.4-9].
     pub(super) resent: BTreeSet<PacketId>,
     /// Highest position of a PUBLISH that was sent on this connection.
     pub(super) sent_position: u64,
     /// The position up to which PUBRELs were sent.
     pub(super) pubrel_position: u64,
-    /// QoS 2 ids of the client that it has not released: a PUBLISH with one is a repeat.
+    /// Inbound QoS 2 packet ids awaiting PUBREL. A PUBLISH with one of them is a duplicate.
     pub(super) awaiting_pubrel: BTreeSet<PacketId>,
-    /// Subscriptions of the session, as far as this connection knows.
+    /// Number of subscriptions of the session, as far as this connection knows.
     pub(super) subscriptions: usize,
 }
 
 impl HostedSession {
-    /// At most `window` messages are in flight.
+    /// Creates the state for a session with at most `window` messages in flight.
     pub(super) fn new(window: u16) -> Self {
         Self {
             patience: Patience::new(window),
@@ -51,7 +51,7 @@ impl HostedSession {
         }
     }
 
-    /// A PUBLISH of an earlier connection that is still to be sent again on this one.
+    /// Returns whether the PUBLISH at this position is still waiting to be resent.
     pub(super) fn waits_to_be_resent(&self, sought: u64) -> bool {
         self.resend.iter().any(|resend| match resend {
             Resend::Publish { position, .. } => *position == sought,
@@ -61,7 +61,7 @@ impl HostedSession {
 }
 
 impl SessionPlace {
-    /// What the client sends can be judged: what it may be a repeat of is known.
+    /// Returns whether the session state is known, which duplicate detection requires.
     pub(super) fn is_resumed(&self) -> bool {
         match self {
             Self::Hosted(hosted) => hosted.is_resumed,
@@ -69,8 +69,8 @@ impl SessionPlace {
         }
     }
 
-    /// A hosted session holds this id of QoS 2 until PUBREL. Of a transient one the session itself
-    /// knows.
+    /// Returns whether a hosted session holds this QoS 2 packet id until PUBREL. Always `false` for
+    /// a transient session, which tracks its ids itself.
     pub(super) fn holds_for_pubrel(&self, packet_id: PacketId) -> bool {
         match self {
             Self::Hosted(hosted) => hosted.awaiting_pubrel.contains(&packet_id),
@@ -78,7 +78,7 @@ impl SessionPlace {
         }
     }
 
-    /// The connection is gone: peers need not ask for its filters any more.
+    /// Retracts a transient session's filters from the peers when the connection ends.
     pub(super) fn leave(&self, local: &LocalIncarnation) {
         match self {
             Self::Hosted(_) => {}

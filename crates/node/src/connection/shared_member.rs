@@ -1,5 +1,5 @@
-//! A connection as a member of shared subscriptions: what it was handed is settled with whoever
-//! holds it, when the client has acknowledged it or is gone (section 4.8.2).
+//! A connection as a member of shared subscriptions. It reports each message's outcome to the node
+//! that holds the message, when the client acknowledges it or disconnects (section 4.8.2).
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,17 @@ use crate::delivery::mailbox::{Mail, SharedDelivery};
 use crate::delivery::shared::SharedOrigin;
 use std::sync::Arc;
 
-/// What a transient session was handed and has not settled, by the id of the body.
+/// Shared messages that a transient session has not yet settled, by body id.
 pub(super) type Handed = BTreeMap<u64, SharedOrigin>;
 
 impl Connection {
-    /// A message for this member.
+    /// Delivers a shared subscription message to this member.
     pub(super) fn on_live_shared(&mut self, shared: SharedDelivery) -> Result<(), End> {
         let SharedDelivery { delivery, origin } = shared;
         let session = match &mut self.place {
             SessionPlace::Transient(session) => session,
             SessionPlace::Hosted(_) => {
-                // Only at QoS 0: the rest comes from its shard.
+                // Only QoS 0 gets here: QoS 1 and 2 come from the session's shard.
                 self.send_at_most_once(&delivery);
                 self.local.report_shared(origin, SharedOutcomeKind::Done);
                 return Ok(());
@@ -38,7 +38,8 @@ impl Connection {
             self.handed.insert(id, origin);
             return self.carry_out(outputs);
         }
-        // Sent at QoS 0, expired, or without room. In the last case another member may have some.
+        // Sent at QoS 0, expired, or the queue is full. In the last case another member may have
+        // capacity.
         let is_full =
             |output: &Output| matches!(output, Output::Rejected | Output::DisconnectQueueFull);
         if outputs.iter().any(is_full) {
@@ -49,14 +50,14 @@ impl Connection {
         self.carry_out(outputs)
     }
 
-    /// The session has done with a body.
+    /// Reports that the session has finished with a message.
     pub(super) fn shared_done(&mut self, body: u64) {
         if let Some(origin) = self.handed.remove(&body) {
             self.local.report_shared(origin, SharedOutcomeKind::Done);
         }
     }
 
-    /// The session ended before its client acknowledged the message.
+    /// Returns a message to its holder because the session ended before the client acknowledged it.
     pub(super) fn shared_returned(&mut self, delivery: &Delivery) {
         if let Some(origin) = self.handed.remove(&delivery.body.id()) {
             self.local
@@ -64,8 +65,8 @@ impl Connection {
         }
     }
 
-    /// The connection is over: what its client did not get goes to others, and what it may have got
-    /// at QoS 2 to nobody [MQTT-4.8.2-5].
+    /// Returns undelivered messages for other members when the connection ends. A QoS 2 message
+    /// that the client may have received is not reassigned [MQTT-4.8.2-5].
     pub(super) fn return_shared(&mut self) {
         let mut mail = std::mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
@@ -92,14 +93,14 @@ impl Connection {
     }
 }
 
-/// Mail that the connection does not take any more.
+/// Discards mail that the connection will not process, returning a shared message to its holder.
 pub(super) fn return_mail(local: &Arc<LocalIncarnation>, mail: Mail) {
     if let Mail::LiveShared(shared) = mail {
         local.report_shared(shared.origin, SharedOutcomeKind::Returned);
     }
 }
 
-/// The session keeps the delivery until it is acknowledged.
+/// Returns whether the session keeps the delivery until it is acknowledged.
 fn is_accepted(outputs: &[Output], id: u64) -> bool {
     outputs.iter().any(|output| match output {
         Output::Queued { .. } => true,

@@ -1,7 +1,7 @@
-//! SUBSCRIBE and UNSUBSCRIBE.
+//! Handles SUBSCRIBE and UNSUBSCRIBE.
 //!
-//! A SUBACK leaves when the subscription is committed (or announced), every node that may start a
-//! PUBLISH has seen it (G5), and the read of its retained messages may begin.
+//! SUBACK is sent when the subscription is committed (or announced), every node that may accept a
+//! PUBLISH has seen it (G5), and the read of its retained messages can start.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -30,18 +30,19 @@ mod pending;
 use pending::Pending;
 pub(super) use pending::PendingSubscriptions;
 
-/// SUBSCRIBEs and UNSUBSCRIBEs under way at once; then the connection is not read.
+/// Number of SUBSCRIBEs and UNSUBSCRIBEs in progress at which the connection stops reading.
 const PENDING_MAX: usize = 64;
 
-/// Room for the subscriptions of one SUBSCRIBE.
+/// The remaining subscription quota while one SUBSCRIBE is processed.
 struct Room {
     left: usize,
-    /// Filters that the session has; looked up only where the room may not do.
+    /// The session's existing filters; looked up only if the quota may be insufficient.
     existing: Option<BTreeSet<TopicFilter>>,
 }
 
 impl Room {
-    /// Whether one more fits. One that replaces another needs no room.
+    /// Reserves quota for a filter, and returns whether there was any. Replacing an existing
+    /// subscription needs none.
     fn takes(&mut self, filter: &TopicFilter) -> bool {
         let replaces = |existing: &BTreeSet<TopicFilter>| existing.contains(filter);
         if self.existing.as_ref().is_some_and(replaces) {
@@ -54,8 +55,8 @@ impl Room {
 }
 
 impl Connection {
-    /// As many SUBSCRIBEs are under way as one connection may have, their retained messages
-    /// included.
+    /// Returns whether the limit on SUBSCRIBEs in progress is reached, including those that are
+    /// still reading retained messages.
     pub(super) fn has_many_subscribes(&self) -> bool {
         self.subscriptions.len().saturating_add(self.retained.len()) >= PENDING_MAX
     }
@@ -71,9 +72,9 @@ impl Connection {
                 let mut options = wanted.options;
                 options.qos = options.qos.min(self.broker.config.mqtt.max_qos);
                 if self.wire.decoder.is_bridge() {
-                    // What it brought does not go back, and what is retained here is on the other
-                    // side, too. 5.0 has options for both; of a shared subscription the first is
-                    // none.
+                    // A bridge must not get its own messages back, and must see the RETAIN flag as
+                    // published. MQTT 5.0 has options for both, but No Local is not allowed on a
+                    // shared subscription.
                     options.no_local = !wanted.filter.is_shared();
                     options.retain_as_published = true;
                 }
@@ -118,13 +119,13 @@ impl Connection {
         Ok(())
     }
 
-    /// What is to be read of the retained messages, as far as the packet alone says.
+    /// Returns the retained reads that a SUBSCRIBE requests, judging by the packet alone.
     fn wanted(&mut self, accepted: &[(TopicFilter, Subscription)]) -> Option<Vec<Wanted>> {
         if !self.broker.config.mqtt.retain_available {
             return None;
         }
         let mut wanted = Vec::new();
-        // From the last one on: of a filter that is there twice the last read is what counts.
+        // Iterate in reverse: if a filter appears twice, its last read is the one that counts.
         let mut again = BTreeSet::new();
         for (filter, subscription) in accepted.iter().rev() {
             if let Some(mut read) = Wanted::of(filter, subscription) {
@@ -143,7 +144,7 @@ impl Connection {
         Some(wanted).filter(|wanted| !wanted.is_empty())
     }
 
-    /// How many more subscriptions the session may have.
+    /// Returns the session's remaining subscription quota.
     fn room(&self, asked: usize) -> Room {
         let known = match &self.place {
             SessionPlace::Hosted(hosted) => hosted
@@ -162,7 +163,7 @@ impl Connection {
         }
     }
 
-    /// The code for one filter [MQTT-3.9.3-1].
+    /// Returns the SUBACK reason code for one filter [MQTT-3.9.3-1].
     fn granted(&mut self, wanted: &codec::Subscription, room: &mut Room) -> ReasonCode {
         let config = &self.broker.config.mqtt;
         if wanted.filter.is_shared() && !config.shared_subscriptions {
@@ -189,7 +190,8 @@ impl Connection {
         }
     }
 
-    /// What the rules say; what they allow only in part is granted, and the rest held back.
+    /// Checks a filter against the ACL rules. A partly allowed filter is granted, and denied topics
+    /// are filtered out on delivery.
     fn may_subscribe(&mut self, filter: &TopicFilter) -> bool {
         let rights = &self.client.rights;
         if !rights.are_limited() {
@@ -200,14 +202,14 @@ impl Connection {
         count::acl_check(AclAction::Subscribe, grant != Grant::Denied)
     }
 
-    /// A transient session's subscriptions live on this node, which announces them.
+    /// Adds a transient session's subscriptions on this node and announces them to the peers.
     fn subscribe_here(&mut self, tag: u64, accepted: Vec<(TopicFilter, Subscription)>) {
         let SessionPlace::Transient(session) = &mut self.place else {
             return;
         };
         let connection = self.client.holder.connection;
         let mut existed = Vec::with_capacity(accepted.len());
-        // A filter that existed may still be on its way to the peers.
+        // The announcement of an existing filter may not have reached the peers yet.
         let mut newest = self.local.newest_announcement();
         for (filter, subscription) in accepted {
             let replaced = self
@@ -235,7 +237,7 @@ impl Connection {
         self.await_visible(tag, Change::Announcement(self.local.id, newest));
     }
 
-    /// Takes the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
+    /// Handles the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
     pub(super) fn on_subscription_answer(&mut self, tag: u64, index: u64, response: &Response) {
         let connection = self.client.holder.connection;
         let registry = &self.local.registry;
@@ -256,7 +258,7 @@ impl Connection {
                     hosted.subscriptions = hosted.subscriptions.saturating_add(added);
                 }
                 self.await_visible(tag, Change::Shard(self.client.shard, index));
-                // The rules may have changed since they were accepted.
+                // The ACL rules may have changed since the filters were accepted.
                 self.recheck_subscriptions(accepted.iter().map(|(filter, _)| filter));
             }
             (Some(Pending::Unsubscribe { .. }), Response::Unsubscribed { existed }) => {
@@ -285,21 +287,21 @@ impl Connection {
         wait_until_seen(&self.broker, &self.local, change, waiter);
     }
 
-    /// Reads what is left of these when every node that may start a PUBLISH has seen them: the
-    /// connection that subscribed may not have lived for so long.
+    /// Resumes these reads once every node that may accept a PUBLISH has seen their subscriptions.
+    /// The connection that subscribed may have ended before that.
     pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<Wanted>) {
         let tag = self.tag();
         let earlier = Pending::Earlier { wanted };
         self.subscriptions.pending.insert(tag, earlier);
         let shard = self.client.shard;
-        // This node has seen the session's CONNECT, and what came before.
+        // This node has applied the session's CONNECT and everything before it.
         let seen = self.local.routes.seen().subscription_index;
         let index = seen.get(&shard).copied().unwrap_or(0);
         self.await_visible(tag, Change::Shard(shard, index));
     }
 
-    /// The change is visible everywhere: the read of its retained messages begins. With none, SUBACK
-    /// leaves at once.
+    /// Starts the retained read once the change is visible everywhere. If there is nothing to read,
+    /// sends SUBACK immediately.
     pub(super) fn on_visible(&mut self, tag: u64) {
         match self.subscriptions.pending.get_mut(&tag) {
             Some(Pending::Subscribe { wanted, .. }) => {
@@ -317,8 +319,8 @@ impl Connection {
         }
     }
 
-    /// What is published from now on comes live: SUBACK, then retained messages. SUBACKs leave in
-    /// the order of their SUBSCRIBEs.
+    /// Marks a SUBACK as ready: later messages are delivered live, and retained messages follow the
+    /// SUBACK. SUBACKs are sent in the order of their SUBSCRIBEs.
     pub(super) fn acknowledge_subscribe(&mut self, tag: u64) {
         if let Some(Pending::Subscribe { is_due, .. }) = self.subscriptions.pending.get_mut(&tag) {
             *is_due = true;
@@ -336,13 +338,13 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends subscriptions although the client has not asked for it.
+    /// Removes subscriptions on the broker's initiative, without an UNSUBACK.
     pub(super) fn end_subscriptions(&mut self, filters: Vec<TopicFilter>) {
         self.unsubscribe(filters, None);
     }
 
     fn unsubscribe(&mut self, filters: Vec<TopicFilter>, packet_id: Option<PacketId>) {
-        // Neither is what has no SUBACK yet.
+        // Cancel retained reads, including those of SUBSCRIBEs that have no SUBACK yet.
         let gone: BTreeSet<&TopicFilter> = filters.iter().collect();
         self.retained.forget(&gone);
         for wanted in self.subscriptions.wanted() {
@@ -410,7 +412,7 @@ impl Connection {
     }
 }
 
-/// With Retain Handling 1 only a subscription that is new reads [MQTT-3.3.1-10].
+/// With Retain Handling 1, keeps only the reads of new subscriptions [MQTT-3.3.1-10].
 fn keep_new(
     wanted: &mut Option<Vec<Wanted>>,
     accepted: &[(TopicFilter, Subscription)],
@@ -422,7 +424,7 @@ fn keep_new(
         .iter()
         .zip(existed)
         .filter(|((filter, subscription), existed)| {
-            // What this very SUBSCRIBE has made is new.
+            // A subscription created earlier in the same SUBSCRIBE counts as new.
             let existed = seen.insert(filter) && **existed;
             existed && subscription.options.retain_handling == RetainHandling::SendIfNew
         })

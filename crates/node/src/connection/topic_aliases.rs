@@ -1,4 +1,4 @@
-//! The topic aliases of one connection, in both directions. They end with it [MQTT-3.3.2-7].
+//! The Topic Aliases of one connection, in both directions. They end with it [MQTT-3.3.2-7].
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -11,29 +11,30 @@ use lru::LruCache;
 pub(super) struct InboundAliases(BTreeMap<NonZeroU16, TopicName>);
 
 impl InboundAliases {
-    /// The alias means this topic from now on; at most as many as the alias may be large.
+    /// Maps `alias` to `topic`. The Topic Alias Maximum bounds the number of entries.
     pub(super) fn define(&mut self, alias: NonZeroU16, topic: &TopicName) {
         self.0.insert(alias, topic.detached());
     }
 
-    /// The topic that the client has given this alias.
+    /// Returns the topic that the client has mapped to `alias`.
     pub(super) fn topic(&self, alias: NonZeroU16) -> Option<&TopicName> {
         self.0.get(&alias)
     }
 }
 
-/// Aliases that the broker has defined. When all are in use, the topic that was not sent for the
-/// longest time loses its own.
+/// Aliases that the broker has defined. When all are in use, the least recently used one is
+/// reassigned.
 #[derive(Debug, Default)]
 pub(super) struct OutboundAliases(Option<Box<LruCache<TopicName, NonZeroU16>>>);
 
 impl OutboundAliases {
-    /// At most `max` aliases [MQTT-3.1.2-26]; 0: none [MQTT-3.1.2-27].
+    /// Allows up to `max` aliases [MQTT-3.1.2-26], or none if `max` is 0 [MQTT-3.1.2-27].
     pub(super) fn new(max: u16) -> Self {
         Self(NonZeroU16::new(max).map(|max| Box::new(LruCache::new(max.into()))))
     }
 
-    /// How the topic would be sent. Nothing is remembered before [`sent`](Self::sent).
+    /// Returns the form in which to send `topic`. Nothing changes until [`sent`](Self::sent) is
+    /// called.
     pub(super) fn form(&self, topic: &TopicName) -> TopicForm {
         let Some(aliases) = &self.0 else {
             return TopicForm::Name;
@@ -49,7 +50,7 @@ impl OutboundAliases {
         alias.map_or(TopicForm::Name, TopicForm::DefineAlias)
     }
 
-    /// The topic was sent in this form.
+    /// Records that `topic` was sent in this form.
     pub(super) fn sent(&mut self, topic: &TopicName, form: TopicForm) {
         let Some(aliases) = &mut self.0 else { return };
         match form {
@@ -109,7 +110,7 @@ mod tests {
         assert_eq!(send(&mut aliases, "a"), TopicForm::Name);
     }
 
-    /// A packet that turns out too large is not sent, and defines nothing.
+    /// A packet that turns out to be too large is not sent, so it must not define an alias.
     #[test]
     fn what_is_not_sent_defines_nothing() {
         let mut aliases = OutboundAliases::new(1);

@@ -1,4 +1,4 @@
-//! A client's socket with its buffers, before and while a connection is served.
+//! A client's socket and its buffers, used both before and after CONNACK.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -18,23 +18,23 @@ use crate::delivery::budget::{Budget, Share};
 use crate::metrics::count::{self, PacketCounts};
 use crate::transport::{Reader, Transport, Writer, discard};
 
-/// How long a last packet may take to reach the socket before it is closed.
+/// Time limit for writing the final packets before the socket is closed.
 const FAREWELL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Bytes that one call takes from a socket at most.
+/// Maximum number of bytes per read call.
 pub(super) const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes of a CONNECT that are read although the node's memory for buffers is used up.
+/// Bytes of a CONNECT that may be read even when the node's buffer budget is exhausted.
 const CONNECT_BYTES_FULL_MAX: usize = 4 * 1024;
 
 thread_local! {
-    /// Where sockets are read into: one per thread, so that a connection that is silent has no
-    /// buffer, and one that is busy takes all that has arrived with one call.
+    /// Per-thread read buffer, so that an idle connection needs no buffer and a busy one reads all
+    /// available bytes in one call.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
 }
 
-/// Appends what has arrived to `input`, at most `max` bytes (above 0); 0 bytes: the client closed
-/// the connection. Cancel-safe.
+/// Appends up to `max` bytes (at least 1) to `input`. Returns 0 if the client has closed the
+/// connection. Cancel-safe.
 pub(super) async fn read(
     reader: &mut Reader,
     input: &mut BytesMut,
@@ -57,8 +57,8 @@ pub(super) async fn read(
     .await
 }
 
-/// Writes what waits. An emptied buffer is given back: it may be large, and nothing may follow for
-/// long. Cancel-safe.
+/// Writes buffered output. Frees the buffer once it is empty, because it may be large and the
+/// connection may go idle. Cancel-safe.
 pub(super) async fn write(writer: &mut Writer, output: &mut BytesMut) -> io::Result<usize> {
     let written = writer.write(output).await?;
     if output.is_empty() {
@@ -70,23 +70,23 @@ pub(super) async fn write(writer: &mut Writer, output: &mut BytesMut) -> io::Res
 /// The socket with its buffers.
 #[derive(Debug)]
 pub(super) struct Wire {
-    /// Reads what the client sends.
+    /// The read half of the socket.
     pub(super) reader: Reader,
-    /// Writes what the client is sent.
+    /// The write half of the socket.
     pub(super) writer: Writer,
-    /// What was read and is not decoded yet.
+    /// Bytes read but not yet decoded.
     pub(super) input: BytesMut,
-    /// What waits for the socket.
+    /// Bytes waiting to be written.
     pub(super) output: BytesMut,
-    /// Packets appended by `send` that nobody has counted.
+    /// Packets appended by `send` and not yet counted in the metrics.
     pub(super) packets_sent: PacketCounts,
     /// Turns bytes into MQTT packets.
     pub(super) decoder: Decoder,
-    /// The client has closed its side or is gone: nothing comes behind what was read.
+    /// Whether the client has closed its side or is gone, so that no more input will arrive.
     pub(super) has_ended: bool,
-    /// The client cannot be written to any more: what waits for it is dropped.
+    /// Whether the client can no longer be written to, so that output is discarded.
     pub(super) is_deaf: bool,
-    /// What the buffers hold of the node's memory for such.
+    /// The buffers' share of the node's buffer budget.
     share: Share,
 }
 
@@ -106,14 +106,14 @@ impl Wire {
         }
     }
 
-    /// Counts what the buffers hold. Returns how much that is.
+    /// Charges the buffers to the budget, and returns their total size.
     pub(super) fn count(&mut self) -> usize {
         let bytes = self.input.len().saturating_add(self.output.len());
         self.share.set(bytes);
         bytes
     }
 
-    /// Appends a packet to what waits for the socket.
+    /// Appends a packet to the output buffer.
     pub(super) fn send(&mut self, packet: &Packet, version: ProtocolVersion) {
         match encode(packet, version, &mut self.output) {
             Ok(()) => {
@@ -126,11 +126,11 @@ impl Wire {
         }
     }
 
-    /// Waits for a packet of a client that has no CONNACK yet. `None`: the client closed the
-    /// connection, or the node has no memory for more of it.
+    /// Reads the next packet before CONNACK. Returns `None` if the client closed the connection or
+    /// the buffer budget is exhausted.
     ///
     /// # Errors
-    /// What it sent is not a packet.
+    /// The input cannot be decoded.
     pub(super) async fn next_packet(&mut self) -> Result<Option<Packet>, codec::DecodeError> {
         loop {
             if let Some(packet) = self.decoder.decode(&mut self.input)? {
@@ -149,27 +149,27 @@ impl Wire {
         }
     }
 
-    /// Writes what waits, while nothing is read.
+    /// Writes all buffered output without reading.
     ///
     /// # Errors
-    /// The client is gone.
+    /// Writing to the socket failed.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
         self.writer.write_all_buf(&mut self.output).await?;
         self.writer.flush().await
     }
 
-    /// Something waits for the socket.
+    /// Returns whether there is output to write or flush.
     pub(super) fn has_output(&self) -> bool {
         !self.is_deaf && (!self.output.is_empty() || self.writer.is_unflushed())
     }
 
-    /// The node has no memory for more of a first packet.
+    /// Returns whether the buffer budget forbids reading more of a packet before CONNACK.
     pub(super) fn has_no_memory(&mut self) -> bool {
         self.count() > CONNECT_BYTES_FULL_MAX && self.share.budget().is_full()
     }
 
-    /// Reads what has arrived, without waiting for more; stops when there is as much as one call
-    /// takes. True: the client has closed its side, or is gone. What it sent before is kept.
+    /// Reads available input without blocking, until [`READ_BYTES_MAX`] bytes are buffered. Returns
+    /// `true` if the client has closed its side or is gone; its earlier input is kept.
     pub(super) fn look(&mut self) -> bool {
         while !self.has_ended && self.input.len() < READ_BYTES_MAX && !self.share.budget().is_full()
         {
@@ -184,30 +184,31 @@ impl Wire {
         self.has_ended
     }
 
-    /// Writes what waits and closes our side, within a bounded time.
+    /// Flushes the output and shuts down the write side, with a timeout.
     pub(super) async fn farewell(&mut self) {
         if self.is_deaf {
-            // Some of it was dropped: what is left would be taken for the rest of that.
+            // Part of the stream was discarded, so the rest would be misparsed.
             self.output.clear();
         }
         let write = async {
             self.writer.write_all_buf(&mut self.output).await?;
             self.writer.shutdown().await
         };
-        // The client may be gone; then there is nobody to tell.
+        // Ignore errors: the client may be gone.
         drop(timeout(FAREWELL_TIMEOUT, write).await);
         self.input = BytesMut::new();
         self.output = BytesMut::new();
         self.count();
     }
 
-    /// Closes the socket after the farewell, when the client has read it or had time to.
+    /// Closes the socket after `shutdown`, once the client has closed its side or a timeout
+    /// expires.
     pub(super) async fn close(mut self) {
         discard(&mut self.reader).await;
     }
 }
 
-/// Reason codes that tell more than that all is well.
+/// Counts the reason codes of CONNACK and DISCONNECT, and the error codes of acknowledgements.
 fn count_reason_codes(packet: &Packet) {
     let told = |code: ReasonCode| count::reason_code_sent(packet.packet_type(), code);
     let told_if_error = |code: ReasonCode| {

@@ -1,12 +1,12 @@
-//! How much waits for one connection, and which acknowledgements wait with it.
+//! The backlog of one connection, and the publisher acknowledgements that it delays.
 //!
-//! A subscriber that is slower than its publishers slows them down, instead of being thrown out:
-//! from a mark on, what is handed to it at QoS 1 and 2 is acknowledged to its publishers only when
-//! as many messages have left. One that takes hardly anything is *stuck*: nobody waits for it any
-//! more until it has caught up ([0023](../../../docs/decisions/0023-slow-subscribers.md)).
+//! A slow subscriber slows its publishers down instead of being disconnected. Above a high-water
+//! mark, each QoS 1 or 2 message is acknowledged to its publisher only when another message has
+//! been sent. A subscriber that makes almost no progress is *stuck*, and delays no publisher until
+//! it has caught up ([0023](../../../../docs/decisions/0023-slow-subscribers.md)).
 //!
-//! Invariants: nothing is held up below the mark, for a stuck connection, or for one that is gone;
-//! what is held up leaves in the order in which it came.
+//! Invariants: no acknowledgement is delayed below the mark, or for a stuck or closed connection.
+//! Delayed acknowledgements are released in arrival order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,40 +15,40 @@ use tokio::time::Instant;
 
 use crate::delivery::delayed_acks::Hold;
 
-/// How long a connection may take hardly anything before nobody waits for it any more. Nothing is
-/// held up longer than two of these on account of a connection that has stopped reading.
+/// How long a connection may make almost no progress before it counts as stuck. A connection that
+/// has stopped reading delays an acknowledgement by at most twice this time.
 pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(1);
-/// Of its limits, what waits before publishers are slowed down. What they have under way by then
-/// comes on top of it.
+/// Publishers are slowed down when the backlog reaches its limit divided by this. Their in-flight
+/// messages can still add to it.
 const MARK: usize = 4;
-/// Of its limits, what a connection must take within `STUCK_AFTER` not to be stuck.
+/// A connection is stuck unless it consumes its limit divided by this within `STUCK_AFTER`.
 const PROGRESS: usize = 1_000;
 
-/// How much may wait.
+/// The limits of a connection's backlog.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LiveLimits {
-    /// How many messages may wait.
+    /// Maximum number of queued messages.
     pub(crate) messages_max: usize,
-    /// Bytes of their `Message::size`.
+    /// Maximum sum of their `Message::size`.
     pub(crate) bytes_max: usize,
 }
 
-/// How many messages wait for one connection, and how many bytes they have.
+/// The number and size of the messages queued for one connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Backlog {
-    /// How many messages wait.
+    /// Number of queued messages.
     pub(crate) messages: usize,
-    /// Bytes of their `Message::size`.
+    /// Sum of their `Message::size`.
     pub(crate) bytes: usize,
 }
 
 impl Backlog {
-    /// The backlog of a single message.
+    /// Returns the backlog of a single message.
     pub(crate) fn of_one(bytes: usize) -> Self {
         Self { messages: 1, bytes }
     }
 
-    /// The sum of two backlogs.
+    /// Returns the sum of two backlogs.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             messages: self.messages.saturating_add(other.messages),
@@ -56,7 +56,7 @@ impl Backlog {
         }
     }
 
-    /// What is left when `other` is gone.
+    /// Returns this backlog without `other`.
     pub(crate) fn minus(self, other: Self) -> Self {
         Self {
             messages: self.messages.saturating_sub(other.messages),
@@ -64,40 +64,41 @@ impl Backlog {
         }
     }
 
-    /// A further message of `bytes` stays within the limits.
+    /// Returns whether another message of `bytes` stays within the limits.
     pub(crate) fn has_room(self, bytes: usize, limits: &LiveLimits) -> bool {
         self.messages < limits.messages_max && self.bytes.saturating_add(bytes) <= limits.bytes_max
     }
 
-    /// At least one `part`th of the limits.
+    /// Returns whether the backlog is at least 1/`part` of either limit.
     fn reaches(self, part: usize, limits: &LiveLimits) -> bool {
         self.messages >= (limits.messages_max / part).max(1)
             || self.bytes >= limits.bytes_max / part
     }
 
-    /// So much waits that publishers are slowed down.
+    /// Returns whether the backlog is large enough to slow publishers down.
     pub(crate) fn is_above_mark(self, limits: &LiveLimits) -> bool {
         self.reaches(MARK, limits)
     }
 }
 
-/// The acknowledgements that wait for one connection.
+/// The acknowledgements that one connection is delaying.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     holds: VecDeque<Hold>,
-    /// Nobody waits for it: it takes hardly anything.
+    /// Whether the connection makes almost no progress and no longer delays publishers.
     stuck: bool,
-    /// Since when, and what it has taken since then. `None`: nothing is held up.
+    /// Start of the current progress check and the amount consumed since; `None` if nothing is
+    /// delayed.
     watched: Option<(Instant, Backlog)>,
 }
 
 impl Flow {
-    /// Nobody waits for the connection.
+    /// Returns whether the connection is stuck.
     pub(crate) fn is_stuck(&self) -> bool {
         self.stuck
     }
 
-    /// Holds up an acknowledgement. Says whether it is the first one.
+    /// Delays an acknowledgement. Returns `true` if the caller must start progress checks.
     pub(crate) fn hold(&mut self, hold: Hold) -> bool {
         self.holds.push_back(hold);
         if self.watched.is_some() {
@@ -107,7 +108,7 @@ impl Flow {
         true
     }
 
-    /// `taken` has left and `waits` is left. Returns what is held up no longer.
+    /// Records that `taken` was sent and `waits` remains. Returns the acknowledgements to release.
     pub(crate) fn drained(
         &mut self,
         taken: Backlog,
@@ -129,8 +130,8 @@ impl Flow {
         std::mem::replace(&mut self.holds, kept)
     }
 
-    /// Looks whether the connection still takes what it is sent. Returns what is held up no longer;
-    /// `None`: nothing is, and nobody needs to look again.
+    /// Checks whether the connection is making progress. Returns the acknowledgements to release,
+    /// or `None` if none is delayed and the checks can stop.
     pub(crate) fn look(&mut self, now: Instant, limits: &LiveLimits) -> Option<VecDeque<Hold>> {
         let (since, taken) = self.watched?;
         if self.holds.is_empty() {
@@ -148,7 +149,7 @@ impl Flow {
         Some(std::mem::take(&mut self.holds))
     }
 
-    /// The connection is gone: nobody waits for it.
+    /// Marks the connection as closed, and returns all delayed acknowledgements.
     pub(crate) fn abandon(&mut self) -> VecDeque<Hold> {
         self.stuck = true;
         std::mem::take(&mut self.holds)

@@ -1,28 +1,29 @@
-//! Memory of one node for what is on its way to and from clients, bounded in sum.
+//! The node-wide memory budget for data in transit to and from clients.
 //!
-//! Each connection has bounds of its own; ten thousand of them together need another one. What
-//! counts: buffers of sockets, what waits for each connection with a fixed part per message, and
-//! once, however many wait for it, the content of each large message.
+//! Each connection has its own limits, but thousands of connections also need a total limit. The
+//! budget counts socket buffers, each connection's queued messages with a fixed overhead per
+//! message, and the content of each large message once, regardless of the number of recipients.
 //!
-//! Near the bound buffers become short, and publishers wait for whoever lags behind; at the bound
-//! QoS 0 for those is lost and the connections that hold the most are closed (`pressure.rs`).
+//! Near the limit, buffers shrink and publishers wait for lagging subscribers. At the limit, QoS 0
+//! messages for those subscribers are dropped and the connections that use the most memory are
+//! closed (`cluster/slow_subscribers.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// What a share is rounded up to, so that a busy connection seldom touches the common count.
+/// Granularity of a share, so that a busy connection rarely updates the shared counter.
 const SHARE_STEP: usize = 16 * 1024;
-/// What a connection may hold without being counted.
+/// Bytes that a connection may use without being counted.
 const UNCOUNTED_MAX: usize = 4 * 1024;
-/// From this size on the content of a message is counted once; a smaller one with each that waits.
+/// Size from which a message's content is counted once. Smaller messages count once per recipient.
 pub(crate) const LARGE_BYTES: usize = 1024;
-/// What a waiting message costs besides its content: its mail or place in a queue, a part of its
+/// Cost of a queued message in addition to its content: its mail or queue entry, and part of its
 /// body.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
-/// How much is used of the bound of a node.
+/// The limit and current usage of a node's buffer memory.
 #[derive(Debug)]
 pub(crate) struct Budget {
     max: AtomicUsize,
@@ -30,7 +31,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// A budget of `max` bytes.
+    /// Creates a budget of `max` bytes.
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max: AtomicUsize::new(max),
@@ -38,7 +39,7 @@ impl Budget {
         })
     }
 
-    /// The bound from now on.
+    /// Changes the limit to `max` bytes.
     pub(crate) fn set_max(&self, max: usize) {
         self.max.store(max, Ordering::Relaxed);
     }
@@ -47,32 +48,33 @@ impl Budget {
         self.max.load(Ordering::Relaxed)
     }
 
-    /// How many bytes of the budget are in use.
+    /// Returns the number of bytes in use.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Three quarters are used.
+    /// Returns whether at least 75% of the budget is in use.
     pub(crate) fn is_tight(&self) -> bool {
         self.used() >= self.max() / 4 * 3
     }
 
-    /// Whether the whole budget is in use.
+    /// Returns whether the whole budget is in use.
     pub(crate) fn is_full(&self) -> bool {
         self.used() >= self.max()
     }
 
-    /// A quarter more is used than there should be: closing those who hold the most takes too long.
+    /// Returns whether usage has reached 125%, because closing the largest connections is not
+    /// freeing memory fast enough.
     pub(crate) fn is_overdrawn(&self) -> bool {
         self.used() >= self.max().saturating_add(self.max() / 4)
     }
 
-    /// What is to be freed before buffers are as large as usual again.
+    /// Returns the bytes to free before buffers return to their normal size.
     pub(crate) fn excess(&self) -> usize {
         self.used().saturating_sub(self.max() / 4 * 3)
     }
 
-    /// The content of a message of `size` bytes, counted for as long as anybody refers to it.
+    /// Wraps `content` so that `size` bytes are counted until its last reference is dropped.
     pub(crate) fn keep(self: &Arc<Self>, content: Vec<u8>, size: usize) -> Bytes {
         self.add(size);
         Bytes::from_owner(Kept {
@@ -110,7 +112,7 @@ impl Drop for Kept {
     }
 }
 
-/// What one connection holds of the budget. Given back when it is dropped.
+/// One connection's part of the budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<Budget>,
@@ -118,7 +120,7 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    /// Nothing is held yet.
+    /// Creates a share of 0 bytes.
     pub(crate) fn new(budget: &Arc<Budget>) -> Self {
         Self {
             budget: Arc::clone(budget),
@@ -126,12 +128,12 @@ impl Share {
         }
     }
 
-    /// The budget that it is a part of.
+    /// Returns the budget that this share belongs to.
     pub(crate) fn budget(&self) -> &Arc<Budget> {
         &self.budget
     }
 
-    /// So much is held now. Costs nothing while that changes little.
+    /// Sets the current usage. Small changes do not touch the shared counter.
     pub(crate) fn set(&mut self, bytes: usize) {
         let wanted = if bytes <= UNCOUNTED_MAX {
             0
@@ -157,7 +159,8 @@ impl Drop for Share {
     }
 }
 
-/// What waiting messages cost a connection; content that is large counts elsewhere, once.
+/// Returns the budget cost of a connection's queued messages. Large content is counted separately,
+/// once per message.
 pub(crate) fn cost(messages: usize, bytes: usize) -> usize {
     let small = bytes.min(messages.saturating_mul(LARGE_BYTES));
     messages
@@ -190,7 +193,7 @@ mod tests {
             (UNCOUNTED_MAX, 0),
             (UNCOUNTED_MAX + 1, SHARE_STEP),
             (SHARE_STEP + 1, 2 * SHARE_STEP),
-            // One step more than needed is kept, for what may follow.
+            // One spare step is kept for future growth.
             (SHARE_STEP, 2 * SHARE_STEP),
             (10 * SHARE_STEP, 10 * SHARE_STEP),
             (SHARE_STEP, SHARE_STEP),

@@ -1,8 +1,8 @@
-//! Connections of one client at this node, in the order in which they came.
+//! Processes the connections of one client on this node in arrival order.
 //!
-//! A device that does not wait may be back before what it sent last has been taken. Its next
-//! CONNECT takes the session over, and nothing of an older connection counts after that (G6). So
-//! CONNECT waits for what has arrived on the connection before it, for a bounded time.
+//! A device that does not wait for responses may reconnect before its last packets have been
+//! processed. Its new CONNECT takes over the session, after which the older connection has no
+//! effect (G6). CONNECT therefore waits, with a timeout, for the input of the previous connection.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use tokio::time::timeout;
 
 use crate::delivery::incarnation::LocalIncarnation;
 
-/// How long a CONNECT waits at most: what takes longer waits for others.
+/// Maximum wait of a CONNECT. Input that takes longer is blocked by something else.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// Clients whose last connection is remembered: more do not connect here while one CONNECT is
-/// looked at.
+/// Number of clients whose last connection is cached. More than this do not connect to a node while
+/// one CONNECT is being processed.
 const OPENED_MAX: NonZeroUsize = NonZeroUsize::new(16_384).expect("not 0");
 
-/// Which connections were opened here, and which of them later ones wait for.
+/// The connections recently opened on this node, and those that later ones must wait for.
 #[derive(Debug)]
 pub(crate) struct Turns {
-    /// Per client the newest connection that still has its turn.
+    /// For each client, the newest connection that still holds its turn.
     newest: DashMap<ClientId, watch::Receiver<()>>,
     opened: Mutex<LruCache<ClientId, Epoch>>,
 }
@@ -42,30 +42,30 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// A connection of this client was opened here.
+    /// Records that a connection of this client was opened on this node.
     pub(crate) fn note_opened(&self, client_id: ClientId, epoch: Epoch) {
         let mut opened = self.opened.lock();
         opened.put(client_id, epoch);
     }
 
-    /// The last connection of this client that was opened here, if that is not long ago.
+    /// Returns the epoch of the client's last connection on this node, if it is still cached.
     pub(crate) fn opened(&self, client_id: &ClientId) -> Option<Epoch> {
         let opened = self.opened.lock();
         opened.peek(client_id).copied()
     }
 }
 
-/// The turn of one connection; over when it is dropped.
+/// The turn of one connection, which ends on drop.
 #[derive(Debug)]
 pub(crate) struct Turn {
     local: Arc<LocalIncarnation>,
     client_id: ClientId,
-    /// Nothing is ever sent: who waits sees that it is gone.
+    /// Never sends a value; waiters are woken when it is dropped.
     over: watch::Sender<()>,
 }
 
 impl Turn {
-    /// Waits for the connection of the same client that came before.
+    /// Waits for the previous connection of the same client, then takes the turn.
     pub(crate) async fn take(local: &Arc<LocalIncarnation>, client_id: &ClientId) -> Self {
         let (over, ending) = watch::channel(());
         let before = local

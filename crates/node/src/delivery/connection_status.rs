@@ -1,11 +1,11 @@
-//! What an operator can ask about one connection that this node holds.
+//! Details of a local connection, as reported by the admin API.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Instant, SystemTime};
 
 use codec::{ClientId, ProtocolVersion};
 
-/// What does not change while the connection is open.
+/// The properties of a connection that do not change while it is open.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionFacts {
     /// Client Identifier, from CONNECT or chosen by the broker.
@@ -14,19 +14,19 @@ pub(crate) struct ConnectionFacts {
     pub(crate) address: String,
     /// `name` of the listener that accepted it.
     pub(crate) listener: String,
-    /// When its session was opened, by the clock of this machine.
+    /// When its session was opened, by the local system clock.
     pub(crate) since: SystemTime,
     /// When its socket was accepted.
     pub(crate) accepted: Instant,
-    /// Protocol version that the client speaks.
+    /// Protocol version used by the client.
     pub(crate) version: ProtocolVersion,
-    /// Keep Alive in seconds; 0: none.
+    /// Keep Alive in seconds; 0 disables it.
     pub(crate) keep_alive_s: u16,
-    /// Who it has shown to be.
+    /// The authenticated user, if any.
     pub(crate) user: Option<String>,
 }
 
-/// Bytes of one connection, counted by its own task.
+/// Byte counters of one connection, updated by its own task.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     received: AtomicU64,
@@ -34,17 +34,17 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Adds bytes that came from the client.
+    /// Adds bytes received from the client.
     pub(crate) fn received(&self, bytes: usize) {
         self.received.fetch_add(count(bytes), Ordering::Relaxed);
     }
 
-    /// Adds bytes that went to the client.
+    /// Adds bytes sent to the client.
     pub(crate) fn sent(&self, bytes: usize) {
         self.sent.fetch_add(count(bytes), Ordering::Relaxed);
     }
 
-    /// Received and sent so far.
+    /// Returns the total bytes received and sent.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         (
             self.received.load(Ordering::Relaxed),

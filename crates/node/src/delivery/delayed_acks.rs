@@ -1,4 +1,4 @@
-//! Acknowledgements that wait for a slow subscriber: of a publisher here, or of a peer's.
+//! Acknowledgements to local or remote publishers that are delayed by a slow subscriber.
 
 use std::sync::Arc;
 
@@ -8,17 +8,17 @@ use tokio::sync::Notify;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::waiter::LiveWaiter;
 
-/// One acknowledgement that waits. The message itself has been handed over.
+/// A delayed acknowledgement. The message itself is already in the subscriber's mailbox.
 #[derive(Debug)]
 pub(crate) enum Hold {
-    /// Of a publisher that is connected here.
+    /// For a publisher connected to this node.
     Here(LiveWaiter),
-    /// Of a publisher of a peer, which knows the message by its number in the stream.
+    /// For a publisher on a peer, which identifies the message by its stream sequence number.
     Peer(Arc<Receipts>, u64),
 }
 
 impl Hold {
-    /// It waits no longer.
+    /// Releases the delayed acknowledgement.
     pub(crate) fn release(self) {
         match self {
             Self::Here(waiter) => waiter.released(),
@@ -27,26 +27,27 @@ impl Hold {
     }
 }
 
-/// What a peer is still to be told of its messages. Bounded by what its publishers have under way.
+/// Updates not yet sent to a peer about its messages. Bounded by its publishers' in-flight
+/// messages.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
     news: Mutex<News>,
     released: Notify,
 }
 
-/// Numbers of messages in the peer's stream.
+/// Sequence numbers of messages in the peer's stream.
 #[derive(Debug, Default)]
 pub(crate) struct News {
-    /// Held up, in ascending order.
+    /// Newly delayed messages, in ascending order.
     pub(crate) held: Vec<u64>,
-    /// Held up no longer; the peer knows by now, or learns at the same time, that they were.
+    /// Released messages. Each was reported as delayed in this update or an earlier one.
     pub(crate) released: Vec<u64>,
 }
 
 impl Receipts {
-    /// Holds a message up for a connection, unless that has caught up.
+    /// Delays the acknowledgement of a message unless the `lagging` connection has caught up.
     pub(crate) fn hold(self: &Arc<Self>, sequence: u64, lagging: &Arc<Mailbox>) {
-        // First, so that it is not released before it is held.
+        // Record the hold first, so that its release cannot be reported before it.
         self.lock().held.push(sequence);
         if lagging
             .hold(Hold::Peer(Arc::clone(self), sequence))
@@ -61,7 +62,7 @@ impl Receipts {
         self.released.notify_one();
     }
 
-    /// What is new since the last time.
+    /// Takes the updates since the last call.
     pub(crate) fn take(&self) -> News {
         std::mem::take(&mut *self.lock())
     }

@@ -1,5 +1,5 @@
-//! The connections of one incarnation that publish after the wills of their clients' earlier
-//! connections.
+//! Tracks the connections of one incarnation that may publish only after the wills of their
+//! clients' earlier connections.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use raft_store::{Epoch, FormerWill, Machine, ShardId, Shards};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-/// How often the shards are asked although no will has changed: a snapshot brings changes without
-/// notice.
+/// How often the shards are polled when no will has changed. Installing a snapshot changes wills
+/// without a notification.
 const LOOK: Duration = Duration::from_millis(200);
-/// A shorter pause is none.
+/// Pauses up to this length are skipped.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The connections of one incarnation that must not publish yet. Bounded by the number of
@@ -31,14 +31,15 @@ pub(crate) struct Waiting {
     client_id: ClientId,
     epoch: Epoch,
     until: Instant,
-    /// A will of the client was published, and not everybody need have it yet.
+    /// Whether a will of the client was published but may not have reached all subscribers.
     is_on_its_way: bool,
-    /// Nothing is ever sent: when it is dropped, the connection may publish.
+    /// Never sends a value; dropping it allows the connection to publish.
     out: oneshot::Sender<()>,
 }
 
 impl Waiting {
-    /// Nothing is to come from the shard any more, or nobody waits for it.
+    /// Returns whether the shard has decided the will, the wait has timed out, or the connection
+    /// has closed.
     fn is_decided(&mut self, machine: &Machine, now: Instant) -> bool {
         let will = machine.former_will(&self.client_id, self.epoch);
         self.is_on_its_way = will == Some(FormerWill::Published);
@@ -46,19 +47,19 @@ impl Waiting {
     }
 }
 
-/// Ends when the former wills of a client are out.
+/// Completes when the wills of a client's earlier connections have been delivered.
 #[derive(Debug)]
 pub(crate) struct FormerWillsOut(oneshot::Receiver<()>);
 
 impl FormerWillsOut {
-    /// Waits for the end. Cancel-safe; not to be called again after it.
+    /// Waits for completion. Cancel-safe; must not be called again after it has returned.
     pub(crate) async fn wait(&mut self) {
-        // Its sender is gone: that is what it says.
+        // The dropped sender is the signal.
         drop((&mut self.0).await);
     }
 }
 
-/// Waits for the end if there is one to wait for. Cancel-safe.
+/// Waits for `wills` to complete, or indefinitely if it is `None`. Cancel-safe.
 pub(crate) async fn out(wills: &mut Option<FormerWillsOut>) {
     match wills {
         Some(wills) => wills.wait().await,
@@ -67,8 +68,8 @@ pub(crate) async fn out(wills: &mut Option<FormerWillsOut>) {
 }
 
 impl FormerWills {
-    /// A connection waits for the former wills of its client, `patience` at most. `None`: there is
-    /// none that could come late.
+    /// Registers a connection to wait up to `max_wait` for its client's earlier wills. Returns
+    /// `None` if no will can arrive late.
     pub(crate) fn wait(
         &self,
         shards: &Shards,
@@ -91,8 +92,8 @@ impl FormerWills {
         Some(FormerWillsOut(receiver))
     }
 
-    /// Lets those go for whom no will is to come, and takes out those whose wills are on their way.
-    /// O(all that wait).
+    /// Releases the connections that have no will to wait for, and removes and returns those whose
+    /// wills have been published. O(waiting connections).
     pub(crate) fn take_published(&self, shards: &Shards) -> Vec<Waiting> {
         let mut waiting = self.lock();
         let now = Instant::now();
@@ -116,7 +117,7 @@ impl FormerWills {
         published
     }
 
-    /// Returns when it is worth looking again, after a pause.
+    /// Sleeps for `pause`, then waits until the state may have changed.
     pub(crate) async fn news(&self, changes: &mut [watch::Receiver<u64>], pause: Duration) {
         if pause > PAUSE_MIN {
             sleep(pause).await;

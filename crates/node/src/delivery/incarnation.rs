@@ -24,7 +24,7 @@ use crate::delivery::seen::AwaitingSeen;
 use crate::delivery::shared_in_flight::HeldShared;
 use crate::delivery::waiter::CommandWaiter;
 
-/// Names one incarnation of one node.
+/// Identifies one incarnation of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IncarnationId {
     /// The node that this is an incarnation of.
@@ -33,14 +33,14 @@ pub(crate) struct IncarnationId {
     pub(crate) incarnation: Incarnation,
 }
 
-/// Where a connection's commands and messages queue up.
+/// A queue for a connection's commands and messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// The stream of commands to a shard.
     Shard(ShardId),
     /// The live stream to a peer.
     Peer(NodeId),
-    /// What this incarnation holds for members of shared subscriptions.
+    /// The messages that this incarnation holds for members of shared subscriptions.
     Shared,
 }
 
@@ -55,27 +55,27 @@ pub(crate) struct LocalIncarnation {
     pub(crate) registry: Registry,
     /// Messages that members of shared subscriptions have not acknowledged.
     pub(crate) held: HeldShared,
-    /// Its streams to the peers.
+    /// The streams to the peers.
     pub(crate) links: Links,
-    /// Name of the cluster, and how its nodes know each other.
+    /// Cluster name, sent when a stream to a peer is opened.
     cluster: String,
     dialer: Dialer,
     proposers: Vec<Arc<Proposer<CommandWaiter>>>,
     announcer: Mutex<Announcer>,
-    /// Its connections that wait for their subscriptions to be visible.
+    /// Connections waiting for their subscriptions to become visible.
     pub(crate) awaiting_seen: AwaitingSeen,
-    /// Its connections that publish after the wills of earlier ones.
+    /// Connections waiting for the wills of earlier connections.
     pub(crate) former_wills: FormerWills,
-    /// Per peer: the newest incarnation whose stream has reached this one.
+    /// For each peer, the newest incarnation that has opened a stream to this one.
     heard: Mutex<BTreeMap<NodeId, Incarnation>>,
     ready: AtomicBool,
-    /// Cancelled when the incarnation is over: every connection closes.
+    /// Canceled when the incarnation ends, which closes every connection.
     pub(crate) ended: CancellationToken,
     /// The tasks of the incarnation.
     pub(crate) tasks: TaskTracker,
 }
 
-/// What this node's transient sessions are subscribed to, as announced to the peers.
+/// The filters of this node's transient sessions, as announced to the peers.
 #[derive(Debug, Default)]
 struct Announcer {
     number: u64,
@@ -83,8 +83,8 @@ struct Announcer {
 }
 
 impl LocalIncarnation {
-    /// An incarnation that has just begun; its streams of commands are driven from now on, those to
-    /// the peers from [`Self::follow`].
+    /// Starts an incarnation and its command streams. Streams to peers are started by
+    /// [`Self::follow`].
     pub(crate) fn begin(
         id: IncarnationId,
         routes: &Arc<RouteMap>,
@@ -130,7 +130,7 @@ impl LocalIncarnation {
         }
     }
 
-    /// Names a connection of this incarnation for the whole cluster.
+    /// Returns the cluster-wide identifier of a connection of this incarnation.
     pub(crate) fn holder(&self, connection: ConnectionId) -> Holder {
         Holder {
             node: self.id.node,
@@ -146,17 +146,17 @@ impl LocalIncarnation {
         });
     }
 
-    /// Every shard of the cluster.
+    /// Returns the ids of all shards.
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
         (0..).map(ShardId).take(self.proposers.len())
     }
 
-    /// The stream of commands to a shard.
+    /// Returns the command stream to a shard.
     pub(crate) fn proposer(&self, shard: ShardId) -> Option<&Arc<Proposer<CommandWaiter>>> {
         self.proposers.get(usize::from(shard.0))
     }
 
-    /// More waits for a shard or peer than the bound of its queue.
+    /// Returns whether the queue for `destination` has reached its limit.
     pub(crate) fn is_full(&self, destination: Destination) -> bool {
         match destination {
             Destination::Shard(shard) => self.proposer(shard).is_some_and(|queue| queue.is_full()),
@@ -165,14 +165,15 @@ impl LocalIncarnation {
         }
     }
 
-    /// A peer for which so much waits that nobody may add to it, whoever that is meant for.
+    /// Returns a peer whose queue is so large that all publishers must pause, regardless of their
+    /// destination.
     pub(crate) fn overfull_peer(&self) -> Option<NodeId> {
         let links = self.links.all();
         let (peer, _) = links.iter().find(|(_, link)| link.is_overfull())?;
         Some(*peer)
     }
 
-    /// Waits until the queue to a shard or peer is below its bound.
+    /// Waits until the queue for `destination` is below its limit.
     pub(crate) async fn ready(&self, destination: Destination) {
         match destination {
             Destination::Shard(shard) => {
@@ -196,7 +197,7 @@ impl LocalIncarnation {
         }
     }
 
-    /// Proposes a command whose answer nobody misses as long as `patience`: it may ride with others.
+    /// Proposes a command that may be delayed by up to `max_delay` to share a batch with others.
     pub(crate) fn propose_within(
         &self,
         patience: Duration,
@@ -209,7 +210,7 @@ impl LocalIncarnation {
         }
     }
 
-    /// The incarnation of a node that live messages for it reach.
+    /// Returns the incarnation of `node` that currently receives its live messages.
     pub(crate) fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
         if node == self.id.node {
             return Some(self.id.incarnation);
@@ -217,17 +218,18 @@ impl LocalIncarnation {
         self.links.get(&node)?.peer_incarnation()
     }
 
-    /// This incarnation has caught up: it answers heartbeats and may hold the lease.
+    /// Returns whether this incarnation has caught up, so that it responds to heartbeats and may
+    /// hold the lease.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Acquire)
     }
 
-    /// Marks that it has caught up: from now on [`Self::is_ready`].
+    /// Marks this incarnation as caught up; see [`Self::is_ready`].
     pub(crate) fn set_ready(&self) {
         self.ready.store(true, Ordering::Release);
     }
 
-    /// A transient session needs a filter. Returns the announcement that covers it.
+    /// Adds a transient session's filter. Returns the number of an announcement that covers it.
     pub(crate) fn announce(&self, filter: &TopicFilter) -> u64 {
         let mut announcer = self.announcer.lock();
         let count = announcer.filters.entry(filter.detached()).or_insert(0);
@@ -236,16 +238,16 @@ impl LocalIncarnation {
         if count == 1 || filter.is_shared() {
             self.send_announcement(&mut announcer, filter, count);
         }
-        // Counted already: covered by an announcement up to the newest one.
+        // A filter that was already present is covered by this announcement or an earlier one.
         announcer.number
     }
 
-    /// The newest announcement of this incarnation.
+    /// Returns the number of this incarnation's newest announcement.
     pub(crate) fn newest_announcement(&self) -> u64 {
         self.announcer.lock().number
     }
 
-    /// A transient session needs a filter no longer.
+    /// Removes a transient session's filter.
     pub(crate) fn retract(&self, filter: &TopicFilter) {
         let mut announcer = self.announcer.lock();
         let Some(count) = announcer.filters.get_mut(filter) else {
@@ -261,8 +263,8 @@ impl LocalIncarnation {
         }
     }
 
-    /// To this node's own table and to every peer, in the same order for all. Of filters that are
-    /// not shared nobody needs the count.
+    /// Applies an announcement locally and sends it to every peer, in the same order for all. The
+    /// count matters only for shared subscriptions.
     fn send_announcement(&self, announcer: &mut Announcer, filter: &TopicFilter, count: u32) {
         announcer.number = announcer.number.saturating_add(1);
         let number = announcer.number;
@@ -285,9 +287,8 @@ impl LocalIncarnation {
         }
     }
 
-    /// An incarnation of a peer began: its stream starts with everything announced so far, and with
-    /// the fences that stand. Former connections may have something under way to that incarnation
-    /// as well.
+    /// Starts the stream to a new incarnation of a peer with all announcements and active fences.
+    /// The fences are needed because former connections may still send to that incarnation.
     pub(crate) fn peer_up(&self, peer: NodeId, incarnation: Incarnation) {
         let Some(link) = self.links.get(&peer) else {
             return;
@@ -311,14 +312,14 @@ impl LocalIncarnation {
         });
     }
 
-    /// A stream of that incarnation of a peer has reached this one.
+    /// Records that this incarnation of a peer has opened a stream to this node.
     pub(crate) fn heard_from(&self, peer: NodeId, incarnation: Incarnation) {
         let mut heard = self.heard.lock();
         let newest = heard.entry(peer).or_default();
         *newest = (*newest).max(incarnation);
     }
 
-    /// The streams between this incarnation and that incarnation of a peer are open, both ways.
+    /// Returns whether the streams to and from that incarnation of a peer have both been opened.
     pub(crate) fn is_connected_to(&self, peer: NodeId, incarnation: Incarnation) -> bool {
         let heard = self.heard.lock();
         let inward = heard.get(&peer).is_some_and(|heard| *heard >= incarnation);
@@ -326,7 +327,7 @@ impl LocalIncarnation {
         inward && link.is_some_and(|link| link.has_reached(incarnation))
     }
 
-    /// This node's own announcements begin: none.
+    /// Initializes this node's own announcements with an empty set.
     pub(crate) fn begin_announcing(&self) {
         let position = (self.id.incarnation, 0);
         self.routes
@@ -334,7 +335,7 @@ impl LocalIncarnation {
     }
 }
 
-/// Tells a peer to refuse older connections of a client.
+/// Builds the item that makes a peer reject older connections of a client.
 pub(crate) fn fence(client_id: ClientId, epoch: Epoch) -> ItemKind {
     ItemKind::Fence(NodeFence {
         client_id: client_id.as_str().to_owned(),
@@ -342,7 +343,7 @@ pub(crate) fn fence(client_id: ClientId, epoch: Epoch) -> ItemKind {
     })
 }
 
-/// How many members of a filter are announced.
+/// Returns the member count to announce for a filter.
 fn members(filter: &TopicFilter, count: u32) -> u32 {
     if filter.is_shared() {
         count

@@ -1,4 +1,4 @@
-//! One piece of what other tasks hand to a connection.
+//! The messages that other tasks send to a connection.
 
 use codec::{PacketId, ReasonCode, TopicFilter};
 use raft_store::{CloseReason, Effect, Response, RetainedRest};
@@ -8,52 +8,52 @@ use tokio::time::Instant;
 use crate::delivery::backlog::Backlog;
 use crate::delivery::shared::{ShareResult, SharedOrigin};
 
-/// One piece of mail.
+/// A message for a connection's task.
 #[derive(Debug)]
 pub(crate) enum Mail {
     /// The response to a command that the connection proposed.
     Answer {
-        /// The connection's own name for what it waits for.
+        /// Tag of the request.
         tag: u64,
-        /// Log index at which it took effect.
+        /// Log index at which the command took effect.
         index: u64,
-        /// What the shard answered to the command.
+        /// The response from the shard.
         response: Response,
     },
-    /// A peer has received a live message, or will never (its incarnation is over).
+    /// A peer has received a live message, or never will because its incarnation has ended.
     Received {
-        /// The connection's own name for what it waits for.
+        /// Tag of the request.
         tag: u64,
     },
-    /// A peer has received a live message and holds its acknowledgement up; `Released` follows.
+    /// A peer has received a live message and is delaying its acknowledgement; `Released` follows.
     Held {
-        /// The connection's own name for what it waits for.
+        /// Tag of the request.
         tag: u64,
     },
-    /// A live message's acknowledgement is held up no longer.
+    /// A live message's acknowledgement is no longer delayed.
     Released {
-        /// The connection's own name for what it waits for.
+        /// Tag of the request.
         tag: u64,
     },
-    /// A subscription change is visible to every node that may start a PUBLISH.
+    /// A subscription change is visible to every node that may accept a PUBLISH.
     Visible {
-        /// The connection's own name for what it waits for.
+        /// Tag of the request.
         tag: u64,
     },
-    /// The session was opened: what to send first.
+    /// The session was opened; contains the state to resume from.
     Resumed {
-        /// In flight, in original order.
+        /// In-flight packets, in their original order.
         resend: Vec<Resend>,
         /// Subscriptions of the session.
         subscriptions: Vec<(TopicFilter, Subscription)>,
-        /// QoS 2 ids of the client that it has not released.
+        /// Inbound QoS 2 packet ids awaiting PUBREL.
         awaiting_pubrel: Vec<PacketId>,
-        /// Subscriptions of whose retained messages something is left to read.
+        /// Subscriptions with an unfinished read of retained messages.
         unread: Vec<(TopicFilter, RetainedRest)>,
     },
-    /// A snapshot was installed: what is in flight, of which the connection sends what it has not.
+    /// A snapshot was installed. The connection sends any in-flight packets that it has missed.
     Resync {
-        /// In flight, in original order.
+        /// In-flight packets, in their original order.
         in_flight: Vec<Resend>,
     },
     /// A hosted session sends a PUBLISH.
@@ -64,7 +64,7 @@ pub(crate) enum Mail {
         packet_id: PacketId,
         /// The copy of the message.
         delivery: Delivery,
-        /// When it came, if a client of this node published it.
+        /// When the message arrived, if a client of this node published it.
         since: Option<Instant>,
     },
     /// A hosted session sends a PUBREL.
@@ -73,23 +73,23 @@ pub(crate) enum Mail {
         packet_id: PacketId,
         /// Reason Code of the PUBREL: 0x00 or 0x92.
         reason_code: ReasonCode,
-        /// Place in the order of PUBRECs.
+        /// Position in the order of PUBRECs.
         pubrec_position: Option<u64>,
     },
     /// A message on the live plane.
     Live {
         /// The copy of the message.
         delivery: Delivery,
-        /// When it came, if a client of this node published it.
+        /// When the message arrived, if a client of this node published it.
         since: Option<Instant>,
     },
-    /// A message for this member of a shared subscription, held elsewhere until it is settled.
+    /// A shared subscription message for this member. Its origin holds it until it is settled.
     LiveShared(Box<SharedDelivery>),
-    /// What became of a message that the connection published to a shared subscription.
+    /// The outcome of a message that the connection published to a shared subscription.
     Shared {
-        /// The connection's own name for what it waits for.
+        /// Tag of the request.
         tag: u64,
-        /// What became of it.
+        /// The outcome for one group.
         outcome: ShareResult,
     },
     /// Close the connection, for this reason.
@@ -97,8 +97,8 @@ pub(crate) enum Mail {
 }
 
 impl Mail {
-    /// What an effect means to the connection that it names; `None`: it names none. `since`: when
-    /// the message came that it is about, if a client of this node published it.
+    /// Converts an effect to mail, or returns `None` if the effect is not for a connection. `since`
+    /// is when the message arrived, if a client of this node published it.
     pub(crate) fn of(effect: Effect, since: Option<Instant>) -> Option<Self> {
         match effect {
             Effect::Resumed {
@@ -149,7 +149,7 @@ impl Mail {
         }
     }
 
-    /// How many of the things that the connection waits for this answers.
+    /// Returns how many of the connection's outstanding requests this mail completes.
     pub(crate) fn answers(&self) -> u64 {
         match self {
             Self::Answer { .. }
@@ -168,8 +168,8 @@ impl Mail {
         }
     }
 
-    /// It says what became of something that the client sent, or that nothing of that counts any
-    /// more.
+    /// Returns whether this mail reports the result of one of the client's packets, or closes the
+    /// connection.
     pub(crate) fn is_about_own_packets(&self) -> bool {
         match self {
             Self::Answer { .. }
@@ -188,7 +188,7 @@ impl Mail {
         }
     }
 
-    /// What it counts as a live message.
+    /// Returns this mail's contribution to the backlog of live messages.
     pub(crate) fn backlog(&self) -> Backlog {
         let body = match self {
             Self::Live { delivery, .. } => &delivery.body,
@@ -214,6 +214,6 @@ impl Mail {
 pub(crate) struct SharedDelivery {
     /// The member's copy of the message.
     pub(crate) delivery: Delivery,
-    /// Who holds the message.
+    /// The incarnation that holds the message.
     pub(crate) origin: SharedOrigin,
 }

@@ -1,10 +1,11 @@
-//! What other tasks hand to one connection.
+//! The mailbox through which other tasks send mail to one connection.
 //!
-//! Three kinds of mail have three bounds. Answers: one per command or packet that the connection
-//! sent, bounded by its Receive Maximum. Effects of a hosted session: bounded by its window. Live
-//! messages: bounded here, in number and bytes, together with those that the connection has taken
-//! and not sent yet; their senders never wait, and their publishers for a bounded time
-//! (`backlog.rs`).
+//! Each kind of mail has its own bound:
+//! - Responses: one per command or packet that the connection sent, bounded by Receive Maximum.
+//! - Effects of a hosted session: bounded by its window.
+//! - Live messages: bounded here by count and bytes, including those that the connection has taken
+//!   but not sent. Their senders never wait, and their publishers wait for a limited time
+//!   (`backlog.rs`).
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -28,31 +29,31 @@ use crate::metrics::count;
 
 pub(crate) use crate::delivery::mail::{Mail, SharedDelivery};
 
-/// Live messages that may wait for a connection although the node's budget is used up: one that
-/// keeps up has no more.
+/// Live messages that may be queued for a connection even when the node's budget is exhausted. A
+/// connection that keeps up does not exceed this.
 const KEEPS_UP_MESSAGES: usize = 16;
 
-/// What became of a live message.
+/// The result of queuing a live message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LiveOutcome {
-    /// It waits for the connection.
+    /// The message was queued.
     Taken,
-    /// It waits for a connection that lags behind: its publisher should not go on at this rate.
+    /// The message was queued, but the connection is lagging and the publisher should slow down.
     Lagging,
-    /// There is no room, for the reason that is counted: a QoS 0 message is dropped, at QoS 1 or 2
-    /// the connection is closed, one for a shared subscription goes to somebody else.
+    /// The mailbox or budget is full. A QoS 0 message is dropped, a QoS 1 or 2 message closes the
+    /// connection, and a shared subscription message goes to another member.
     Full(LossCause),
 }
 
 thread_local! {
-    /// Mailboxes to be told when the work under way on this thread is done; `None`: no such work.
+    /// Mailboxes to wake when the current batch on this thread ends; `None` outside a batch.
     static TO_WAKE: RefCell<Option<Vec<Arc<Mailbox>>>> = const { RefCell::new(None) };
 }
 
-/// Runs something that hands out mail, and tells the receivers afterwards: each wakes up once for
-/// all that is there, and writes it with one call.
+/// Runs `work` and defers mailbox wakeups until it returns, so that each receiver wakes once and
+/// writes all its mail in one call.
 pub(crate) fn waking_at_the_end<R>(work: impl FnOnce() -> R) -> R {
-    /// Tells them also when `work` panics.
+    /// Wakes the receivers even if `work` panics.
     struct Wake;
     impl Drop for Wake {
         fn drop(&mut self) {
@@ -70,7 +71,7 @@ pub(crate) fn waking_at_the_end<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Where other tasks put what they have for one connection.
+/// The queue of mail for one connection.
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     queue: Mutex<Queue>,
@@ -79,9 +80,9 @@ pub(crate) struct Mailbox {
     closed: Notify,
     limits: LiveLimits,
     pressure: Arc<Pressure>,
-    /// Bytes in the buffers of its connection's socket.
+    /// Bytes in the connection's socket buffers.
     buffered: AtomicUsize,
-    /// What went over that socket.
+    /// Byte counters of that socket.
     pub(crate) traffic: Traffic,
 }
 
@@ -90,7 +91,7 @@ struct Queue {
     mail: VecDeque<Mail>,
     /// Live messages that wait in `mail`.
     live: Backlog,
-    /// Live messages that the connection has taken and not sent.
+    /// Live messages that the connection has taken but not sent.
     behind: Backlog,
     flow: Flow,
     share: Share,
@@ -101,7 +102,7 @@ impl Queue {
         self.live.plus(self.behind)
     }
 
-    /// Counts what waits in the node's budget.
+    /// Charges the queued messages to the node's budget.
     fn count(&mut self) {
         let Backlog { messages, bytes } = self.waits();
         self.share.set(cost(messages, bytes));
@@ -128,12 +129,12 @@ impl Mailbox {
         }
     }
 
-    /// What it has in common with the other connections of the node.
+    /// Returns the state shared by all connections of the node.
     pub(crate) fn pressure(&self) -> &Arc<Pressure> {
         &self.pressure
     }
 
-    /// Hands over mail that is bounded by what the connection itself sent or by its window.
+    /// Queues mail that is bounded by the connection's own requests or by its window.
     pub(crate) fn push(self: &Arc<Self>, mail: Mail) {
         if matches!(mail, Mail::Close(_)) {
             self.closing.store(true, Ordering::Release);
@@ -150,8 +151,7 @@ impl Mailbox {
         }
     }
 
-    /// Its connection looks into the mailbox, now or when the work under way on this thread is
-    /// done.
+    /// Wakes the connection, either now or at the end of this thread's current batch.
     fn wake(self: &Arc<Self>) {
         TO_WAKE.with_borrow_mut(|to_wake| match to_wake {
             Some(to_wake) => to_wake.push(Arc::clone(self)),
@@ -159,8 +159,8 @@ impl Mailbox {
         });
     }
 
-    /// Hands over a live message of `bytes` if there is room. `since`: when it came, if a client of
-    /// this node published it.
+    /// Queues a live message of `bytes` if there is capacity. `since` is when it arrived, if a
+    /// client of this node published it.
     pub(crate) fn push_live(
         self: &Arc<Self>,
         delivery: Delivery,
@@ -175,8 +175,8 @@ impl Mailbox {
         outcome
     }
 
-    /// Hands over a message for this member of a shared subscription. Where it is full, another
-    /// member may not be.
+    /// Queues a shared subscription message. A full mailbox does not close the connection, because
+    /// another member may have capacity.
     pub(crate) fn push_shared(
         self: &Arc<Self>,
         shared: SharedDelivery,
@@ -212,7 +212,7 @@ impl Mailbox {
         }
     }
 
-    /// The node has memory for a further message, or the connection keeps up.
+    /// Returns whether the budget allows another message, or the connection is keeping up.
     fn is_affordable(&self, waits: Backlog, qos: Qos) -> bool {
         let budget = &self.pressure.budget;
         waits.messages < KEEPS_UP_MESSAGES
@@ -222,7 +222,7 @@ impl Mailbox {
             }
     }
 
-    /// Publishers should wait for this connection.
+    /// Returns whether publishers should wait for this connection.
     fn lags(&self, queue: &Queue) -> bool {
         let waits = queue.waits();
         let is_far_behind = waits.is_above_mark(&self.limits)
@@ -230,8 +230,8 @@ impl Mailbox {
         is_far_behind && !queue.flow.is_stuck()
     }
 
-    /// Holds up the acknowledgement of a message that was handed over; gives it back if the
-    /// connection has caught up, is stuck or gone.
+    /// Delays the acknowledgement of a queued message. Returns the hold if the connection has
+    /// caught up, is stuck, or has closed.
     pub(crate) fn hold(self: &Arc<Self>, hold: Hold) -> Result<(), Hold> {
         let is_first = {
             let mut queue = self.lock();
@@ -247,8 +247,8 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Takes everything that waits, behind what is in `into`. Returns how much of it counts as
-    /// waiting until `settle` says otherwise.
+    /// Appends all mail to `into`. Returns the backlog of the live messages taken, which stays
+    /// counted until `settle` is called.
     pub(crate) fn take(&self, into: &mut VecDeque<Mail>) -> Backlog {
         let mut queue = self.lock();
         if into.is_empty() {
@@ -261,7 +261,8 @@ impl Mailbox {
         taken
     }
 
-    /// Of all live messages that the connection has taken, so many are not sent yet.
+    /// Records that `behind` of the live messages taken are still unsent, and releases
+    /// acknowledgements accordingly.
     pub(crate) fn settle(&self, behind: Backlog) {
         let released = {
             let mut queue = self.lock();
@@ -274,7 +275,8 @@ impl Mailbox {
         release(released);
     }
 
-    /// Whether acknowledgements still wait for this connection; if it is stuck, no longer.
+    /// Releases all delayed acknowledgements if the connection is stuck. Returns whether it must be
+    /// checked again.
     pub(crate) fn look(&self, now: Instant) -> bool {
         let looked = {
             let mut queue = self.lock();
@@ -294,7 +296,7 @@ impl Mailbox {
         }
     }
 
-    /// Its connection is over: nobody waits for it, and nothing waits here.
+    /// Clears the backlog and releases all delayed acknowledgements when the connection ends.
     pub(crate) fn abandon(&self) {
         let released = {
             let mut queue = self.lock();
@@ -306,12 +308,12 @@ impl Mailbox {
         release(released);
     }
 
-    /// So many bytes are in the buffers of the connection's socket.
+    /// Sets the number of bytes in the connection's socket buffers.
     pub(crate) fn set_buffered(&self, bytes: usize) {
         self.buffered.store(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes that are kept on account of this connection.
+    /// Returns the bytes queued and buffered for this connection.
     pub(crate) fn held_bytes(&self) -> usize {
         let waits = self.lock().waits();
         waits
@@ -319,7 +321,7 @@ impl Mailbox {
             .saturating_add(self.buffered.load(Ordering::Relaxed))
     }
 
-    /// Waits until something may have arrived. Cancel-safe.
+    /// Waits until mail may have arrived. Cancel-safe.
     pub(crate) async fn arrived(&self) {
         let notified = self.arrived.notified();
         if self.lock().mail.is_empty() {
@@ -327,7 +329,7 @@ impl Mailbox {
         }
     }
 
-    /// Waits for a `Close`, for a connection that takes no other mail. Cancel-safe.
+    /// Waits for a `Close`, for a connection that is not processing other mail. Cancel-safe.
     pub(crate) async fn closing(&self) {
         loop {
             let notified = self.closed.notified();
@@ -338,7 +340,8 @@ impl Mailbox {
         }
     }
 
-    /// A `Close` was handed over: nothing more that the client sends may take effect.
+    /// Returns whether a `Close` was queued. After that, no further packet from the client may take
+    /// effect.
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
@@ -348,14 +351,15 @@ impl Mailbox {
     }
 }
 
-/// Not under the lock of a mailbox: it leads to another one.
+/// Releases acknowledgements. Must not be called under a mailbox lock, because it locks other
+/// mailboxes.
 fn release(holds: VecDeque<Hold>) {
     for hold in holds {
         hold.release();
     }
 }
 
-/// Waits until everything that the connection sent has been answered. `heard` sees what comes.
+/// Waits until all `outstanding` responses have arrived. Calls `on_mail` for each piece of mail.
 pub(crate) async fn drain(mailbox: &Mailbox, mut outstanding: u64, mut heard: impl FnMut(&Mail)) {
     let mut mail = VecDeque::new();
     loop {
@@ -419,8 +423,8 @@ mod tests {
         mailbox.push_live(delivery(qos), SIZE, None)
     }
 
-    /// A subscriber for which as many messages wait as its mark, its publisher, and `held`
-    /// acknowledgements that wait.
+    /// Returns a subscriber at its high-water mark and a publisher with `held` delayed
+    /// acknowledgements.
     fn lagging(held: u64, pressure: &Arc<Pressure>) -> (Arc<Mailbox>, Arc<Mailbox>) {
         let subscriber = mailbox(400, pressure);
         let publisher = mailbox(400, pressure);
@@ -435,7 +439,7 @@ mod tests {
         (subscriber, publisher)
     }
 
-    /// Tags of the acknowledgements that were held up and are no longer.
+    /// Returns the tags of the acknowledgements that were released.
     fn released(publisher: &Arc<Mailbox>) -> Vec<u64> {
         let mut mail = VecDeque::new();
         publisher.take(&mut mail);

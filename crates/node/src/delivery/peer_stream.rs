@@ -1,9 +1,9 @@
-//! The live plane's way out: one ordered, acknowledged stream from this incarnation to each
-//! incarnation of a peer.
+//! The sending side of the live plane: one ordered, acknowledged stream from this incarnation to
+//! each peer incarnation.
 //!
-//! Items keep until the peer has acknowledged them; a broken stream is opened again and goes on
-//! where the peer says it stopped. When the peer's incarnation ends, everything that waits for it
-//! is answered: its transient sessions are gone.
+//! Items are kept until the peer acknowledges them. A broken stream is reopened and resumes at the
+//! position that the peer reports. When the peer's incarnation ends, all waiters are notified,
+//! because its transient sessions no longer exist.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,16 +24,16 @@ use crate::delivery::incarnation::IncarnationId;
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::count;
 
-/// Bytes that may wait for one peer before publishers stop being read (G9).
+/// Bytes queued for one peer at which the node stops reading from publishers that send to it (G9).
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that wait although publishers that send to the peer are not read any more: each may have
-/// added one message of its own. From here on no publisher is read.
+/// Bytes queued for one peer at which the node stops reading from all publishers. The queue can get
+/// this large because each publisher may add one message before it is paused.
 const OVERFULL_BYTES: usize = 4 * WAITING_BYTES_MAX;
-/// Items handed to the transport and not yet written.
+/// Maximum number of items passed to the transport but not yet written.
 const STREAM_ITEMS_MAX: usize = 256;
-/// Pause before a broken stream is opened again.
+/// Delay before a broken stream is reopened.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How long the peer may take to answer the hello.
+/// How long the peer may take to respond to the hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The stream to one peer.
@@ -42,9 +42,9 @@ pub(crate) struct Link {
     peer: NodeId,
     queue: Mutex<Queue>,
     overfull: AtomicBool,
-    /// Something was queued, or the peer's incarnation changed.
+    /// Notified when an item is queued or the peer's incarnation changes.
     queued: Notify,
-    /// The queue fell below its bound.
+    /// Notified when items are removed from the queue.
     drained: Notify,
     bytes_sent: metrics::Counter,
 }
@@ -53,20 +53,20 @@ pub(crate) struct Link {
 struct Queue {
     /// The peer's incarnation that the items are for; `None` while it has none.
     to: Option<Incarnation>,
-    /// The newest incarnation of the peer that is over.
+    /// The newest incarnation of the peer that has ended.
     ended: Incarnation,
-    /// The newest incarnation of the peer that has welcomed a stream.
+    /// The newest incarnation of the peer that has accepted a stream.
     reached: Incarnation,
     last_sequence: u64,
     items: VecDeque<Waiting>,
     bytes: usize,
-    /// Received by the peer, which holds their acknowledgements up. Bounded by what publishers have
-    /// under way.
+    /// Items that the peer has received but whose acknowledgements it is delaying. Bounded by the
+    /// publishers' in-flight messages.
     held: BTreeMap<u64, LiveWaiter>,
 }
 
 impl Queue {
-    /// Nobody here needs to wait any longer.
+    /// Notifies every waiter in a queue that is being discarded.
     fn answer(self) {
         answer(self.items);
         for waiter in self.held.into_values() {
@@ -75,12 +75,12 @@ impl Queue {
     }
 }
 
-/// An item on its way to an incarnation of the peer.
+/// Identifies an item sent to an incarnation of the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
     /// The peer's incarnation that the item is for.
     pub(crate) to: Incarnation,
-    /// Its place in the stream.
+    /// Sequence number in the stream.
     sequence: u64,
 }
 
@@ -105,7 +105,7 @@ enum StreamError {
 }
 
 impl Link {
-    /// A link without a peer incarnation yet.
+    /// Creates a link that has no peer incarnation yet.
     pub(crate) fn new(peer: NodeId) -> Self {
         Self {
             peer,
@@ -117,10 +117,9 @@ impl Link {
         }
     }
 
-    /// A new incarnation of the peer began: everything for the older one is answered, and the new
-    /// stream begins with `first`: what the peer must know before anything else. Whatever was sent
-    /// before
-    /// `first` is called may be in it, what is sent later comes behind.
+    /// Switches to a new incarnation of the peer, and notifies all waiters for the old one. The new
+    /// stream starts with the items that `first` returns. These may include anything sent before
+    /// `first` is called; anything sent later follows them.
     pub(crate) fn restart(&self, to: Incarnation, first: impl FnOnce() -> Vec<ItemKind>) {
         let dropped = {
             let mut queue = self.lock();
@@ -145,7 +144,7 @@ impl Link {
         dropped.answer();
     }
 
-    /// That incarnation of the peer is over.
+    /// Discards the queue for an incarnation of the peer that has ended.
     pub(crate) fn end(&self, ended: Incarnation) {
         let dropped = {
             let mut queue = self.lock();
@@ -167,8 +166,8 @@ impl Link {
         dropped.answer();
     }
 
-    /// Queues an item; `waiter` is answered when the peer has received it, or at once if the peer
-    /// has no incarnation. Returns where the item is, unless the peer has no incarnation.
+    /// Queues an item and returns its position. `waiter` is notified when the peer has received it.
+    /// If the peer has no incarnation, notifies `waiter` immediately and returns `None`.
     pub(crate) fn send(
         &self,
         kind: ItemKind,
@@ -194,14 +193,14 @@ impl Link {
         None
     }
 
-    /// The newest item, unless the peer has no incarnation.
+    /// Returns the newest item's position, or `None` if the peer has no incarnation.
     pub(crate) fn newest(&self) -> Option<Sent> {
         let queue = self.lock();
         let sequence = queue.last_sequence;
         queue.to.map(|to| Sent { to, sequence })
     }
 
-    /// Waits until the peer has received an item, or that incarnation of it is over.
+    /// Waits until the peer has received an item, or that incarnation has ended.
     pub(crate) async fn received(&self, sent: Sent) {
         loop {
             let notified = self.drained.notified();
@@ -218,22 +217,23 @@ impl Link {
         }
     }
 
-    /// The peer's incarnation that items are for.
+    /// Returns the peer incarnation that items are sent to.
     pub(crate) fn peer_incarnation(&self) -> Option<Incarnation> {
         self.lock().to
     }
 
-    /// That incarnation of the peer, or a later one, has welcomed a stream.
+    /// Returns whether that incarnation of the peer, or a later one, has accepted a stream.
     pub(crate) fn has_reached(&self, incarnation: Incarnation) -> bool {
         self.lock().reached >= incarnation
     }
 
-    /// More waits than the bound: QoS 0 is dropped, QoS 1 and 2 wait with `ready`.
+    /// Returns whether the queue has reached its limit. QoS 0 messages are then dropped, and QoS 1
+    /// and 2 publishers wait with `ready`.
     pub(crate) fn is_full(&self) -> bool {
         self.lock().bytes >= WAITING_BYTES_MAX
     }
 
-    /// So much waits that nobody may add to it. Costs nothing to ask.
+    /// Returns whether the queue is so large that all publishers must pause. Takes no lock.
     pub(crate) fn is_overfull(&self) -> bool {
         self.overfull.load(Ordering::Relaxed)
     }
@@ -243,7 +243,7 @@ impl Link {
             .store(queue.bytes >= OVERFULL_BYTES, Ordering::Relaxed);
     }
 
-    /// Waits while more waits for the peer than the bound.
+    /// Waits until the queue is below its limit.
     pub(crate) async fn ready(&self) {
         loop {
             let notified = self.drained.notified();
@@ -254,7 +254,7 @@ impl Link {
         }
     }
 
-    /// Keeps a stream to the peer's current incarnation until the task is aborted.
+    /// Keeps a stream open to the peer's current incarnation until the task is aborted.
     pub(crate) async fn run(&self, from: IncarnationId, cluster: String, dialer: &Dialer) {
         let channel = dialer.channel(self.peer);
         loop {
@@ -272,7 +272,7 @@ impl Link {
             if let Err(error) = self.stream(channel.clone(), hello, to).await {
                 tracing::debug!(peer = %self.peer, %error, "live stream ended");
             }
-            // Who is released no longer reaches this node.
+            // Releases cannot arrive on a closed stream, so release all waiters now.
             let held = std::mem::take(&mut self.lock().held);
             for waiter in held.into_values() {
                 waiter.released();
@@ -281,7 +281,7 @@ impl Link {
         }
     }
 
-    /// One stream, from hello to its end.
+    /// Runs one stream from the hello until it ends.
     async fn stream(
         &self,
         channel: PeerChannel,
@@ -329,14 +329,14 @@ impl Link {
                         permit.send(LiveFrame { kind: Some(FrameKind::Item(item)) });
                     }
                 },
-                // Also while the transport is full: the peer's incarnation may have changed.
+                // Wake even while the transport is full: the peer's incarnation may have changed.
                 () = self.queued.notified() => {}
             }
         }
         Ok(())
     }
 
-    /// The next item to write. O(1): items are numbered without gaps.
+    /// Returns the next item to write. O(1), because sequence numbers have no gaps.
     fn next_after(&self, sent: u64) -> Option<LiveItem> {
         let queue = self.lock();
         let first = queue.items.front()?.item.sequence;
@@ -345,7 +345,8 @@ impl Link {
         queue.items.get(offset).map(|waiting| waiting.item.clone())
     }
 
-    /// The peer has everything up to `upto`, and holds up what is in `held`, in ascending order.
+    /// Handles the peer's acknowledgement of all items up to `upto`. `held` lists, in ascending
+    /// order, those whose publishers must keep waiting.
     fn acknowledged(&self, to: Incarnation, upto: u64, held: &[u64]) {
         let mut done = VecDeque::new();
         {
@@ -375,7 +376,7 @@ impl Link {
         answer(done);
     }
 
-    /// The peer holds these up no longer.
+    /// Notifies the waiters of items that the peer no longer delays.
     fn released(&self, to: Incarnation, released: &[u64]) {
         if released.is_empty() {
             return;
@@ -433,8 +434,7 @@ mod tests {
         ItemKind::Snapshot(AnnouncementSnapshot::default())
     }
 
-    /// Whoever waits for an item waits for those before it alone, and for no incarnation that is
-    /// over.
+    /// Waiting for an item depends only on earlier items, and ends with the peer's incarnation.
     #[tokio::test]
     async fn an_item_is_received_when_it_is_acknowledged_or_nobody_is_there() {
         let link = Link::new(NodeId(2));

@@ -1,4 +1,4 @@
-//! The streams of an incarnation to its peers. Nodes come while it serves.
+//! The streams from an incarnation to its peers. Peers can be added while it is serving.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::delivery::peer_stream::Link;
 pub(crate) struct Links(RwLock<Arc<BTreeMap<NodeId, Arc<Link>>>>);
 
 impl Links {
-    /// The stream to a peer.
+    /// Returns the stream to a peer.
     pub(crate) fn get(&self, peer: &NodeId) -> Option<Arc<Link>> {
         let links = self.0.read();
         links.get(peer).cloned()
     }
 
-    /// The streams to all peers, as they are now.
+    /// Returns a snapshot of the streams to all peers.
     pub(crate) fn all(&self) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
         Arc::clone(&self.0.read())
     }
 
-    /// Makes a link to each member but `own` that has none, and returns the new ones. A link to a node
-    /// that was removed stays: nothing is sent to a node without an incarnation.
+    /// Creates a link to each member other than `own` that has none, and returns the new links. The
+    /// link to a removed node is kept; nothing is sent to a node without an incarnation.
     pub(crate) fn follow(&self, members: &MemberTable, own: NodeId) -> Vec<Arc<Link>> {
         let mut links = self.0.write();
         let missing = members

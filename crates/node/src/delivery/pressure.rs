@@ -1,4 +1,4 @@
-//! Slow subscribers of one node, and what is done when all together hold too much.
+//! The buffer budget and the slow subscribers of one node.
 
 use std::sync::{Arc, Weak};
 
@@ -8,17 +8,17 @@ use tokio::time::Instant;
 use crate::delivery::budget::Budget;
 use crate::delivery::mailbox::Mailbox;
 
-/// What the connections of one node have in common.
+/// State shared by all connections of one node.
 #[derive(Debug)]
 pub(crate) struct Pressure {
-    /// The memory for what is on its way to and from clients.
+    /// The memory budget for data in transit to and from clients.
     pub(crate) budget: Arc<Budget>,
-    /// Connections for which acknowledgements wait. At most one entry each.
+    /// Connections that are delaying acknowledgements, at most one entry each.
     slow: Mutex<Vec<Weak<Mailbox>>>,
 }
 
 impl Pressure {
-    /// With a budget of that many bytes.
+    /// Creates the state with a budget of `budget_bytes`.
     pub(crate) fn new(budget_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             budget: Budget::new(budget_bytes),
@@ -26,13 +26,13 @@ impl Pressure {
         })
     }
 
-    /// Acknowledgements wait for this connection from now on.
+    /// Starts progress checks for a connection that is delaying acknowledgements.
     pub(crate) fn watch(&self, mailbox: &Arc<Mailbox>) {
         let mut slow = self.slow.lock();
         slow.push(Arc::downgrade(mailbox));
     }
 
-    /// Nobody waits any longer for those that take hardly anything.
+    /// Checks the slow subscribers, and releases the acknowledgements delayed by stuck ones.
     pub(crate) fn look(&self) {
         let slow = {
             let mut slow = self.slow.lock();

@@ -1,5 +1,4 @@
-//! What this node has taken from the live streams of its peers: each item once, over any number of
-//! streams.
+//! Deduplicates the items received on the peers' live streams, across any number of reconnects.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use parking_lot::Mutex;
 use raft_store::{Incarnation, NodeId};
 use tonic::Status;
 
-/// The last item taken from each peer incarnation by the current incarnation of this node.
+/// The last item that this node's current incarnation has processed from each peer incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedItems {
     /// (peer, its incarnation, this node's incarnation) → last sequence. One entry per peer.
@@ -15,8 +14,8 @@ pub(crate) struct ReceivedItems {
 }
 
 impl ReceivedItems {
-    /// The last item taken; 0 for a new pair of incarnations. `None`: a newer incarnation of the
-    /// peer is known.
+    /// Returns the sequence number of the last item processed, or 0 for a new pair of incarnations.
+    /// Returns `None` if a newer incarnation of the peer is known.
     pub(crate) fn begin(&self, peer: NodeId, from: Incarnation, to: Incarnation) -> Option<u64> {
         let mut last = self.last.lock();
         let known = last.entry(peer).or_insert((from, to, 0));
@@ -29,8 +28,9 @@ impl ReceivedItems {
         Some(known.2)
     }
 
-    /// Runs `take` for the item unless it was taken before. Items of one peer are taken one at a
-    /// time, also while an old stream of it is still being read. `None`: the stream is outdated.
+    /// Runs `take` for the item unless it is a duplicate. Items of one peer are processed one at a
+    /// time, even while an old stream is still being read. Fails if the stream is outdated, if an
+    /// item is missing, or if `take` fails.
     pub(crate) fn take(
         &self,
         peer: NodeId,

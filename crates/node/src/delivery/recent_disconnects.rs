@@ -1,5 +1,5 @@
-//! How clients' connections ended on this node, lately: what an operator asks about a device that is
-//! gone. A process is one node, and forgets it when it ends.
+//! The most recent disconnect of each client on this node, for troubleshooting offline devices. It
+//! is kept in process memory and lost on restart.
 
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
@@ -12,13 +12,13 @@ use crate::base::proto::query::LastEnd;
 use crate::base::timestamp::millis;
 use crate::metrics::causes::CloseCause;
 
-/// Clients that are remembered; of more, those that left first are forgotten.
+/// Maximum number of clients; the oldest disconnects are evicted first.
 const CLIENTS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).expect("not 0");
 
 static ENDS: LazyLock<Mutex<LruCache<String, LastEnd>>> =
     LazyLock::new(|| Mutex::new(LruCache::new(CLIENTS_MAX)));
 
-/// A client's connection has ended.
+/// Records that a client's connection has ended.
 pub(crate) fn note(client_id: &str, cause: CloseCause) {
     let end = LastEnd {
         at_ms: millis(SystemTime::now()),
@@ -28,7 +28,7 @@ pub(crate) fn note(client_id: &str, cause: CloseCause) {
     ends.put(client_id.to_owned(), end);
 }
 
-/// How the newest connection of a client ended that ended here.
+/// Returns the time and cause of the client's most recent disconnect from this node.
 pub(crate) fn of_client(client_id: &str) -> Option<LastEnd> {
     let ends = ENDS.lock();
     ends.peek(client_id).cloned()

@@ -1,4 +1,4 @@
-//! Who is connected to this node: connection → mailbox, and their subscriptions for the live plane.
+//! The connections of this node: their mailboxes and their subscriptions on the live plane.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,15 +25,15 @@ use crate::metrics::count::losses::{self, Direction, Loss};
 pub(crate) struct Registry {
     next_connection: AtomicU64,
     mailboxes: DashMap<ConnectionId, Arc<Mailbox>>,
-    /// Of those whose session is open.
+    /// Details of the connections whose session is open.
     facts: DashMap<ConnectionId, ConnectionFacts>,
     live: RwLock<LiveTable>,
-    /// Whose turn it is in a shared subscription; also names the messages for them.
+    /// Round-robin counter for shared subscriptions; also provides the ids of their messages.
     turn: AtomicU64,
-    /// Whose CONNECT waits for whom.
+    /// Orders the CONNECTs of each client.
     pub(crate) turns: Turns,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
-    /// How many: there are seldom any, and each message asks.
+    /// Number of fences. Every message checks it, and it is almost always 0.
     fence_count: AtomicUsize,
 }
 
@@ -49,14 +49,14 @@ struct LiveTable {
 struct LiveConnection {
     client_id: ClientId,
     user: Option<String>,
-    /// Its session lives in a shard: what is effectively QoS 1 or 2 comes from there.
+    /// Whether the session is hosted in a shard, which then delivers at effective QoS 1 and 2.
     hosted: bool,
     mailbox: Arc<Mailbox>,
 }
 
 impl LiveConnection {
-    /// What became of it if the message is for the live plane here; then it is in the mailbox, or
-    /// dropped.
+    /// Queues the message in the mailbox or drops it, and returns the outcome. Returns `None` if
+    /// the session's shard delivers it instead.
     fn deliver(
         &self,
         matched: Match<ConnectionId>,
@@ -90,14 +90,14 @@ impl LiveConnection {
                 losses::note(&loss, true);
                 Some(outcome)
             }
-            // What may be lost slows nobody down.
+            // QoS 0 messages may be dropped, so they never slow a publisher down.
             LiveOutcome::Lagging if qos == Qos::AtMostOnce => Some(LiveOutcome::Taken),
             LiveOutcome::Lagging | LiveOutcome::Taken => Some(outcome),
         }
     }
 
-    /// A message of `published` QoS for a shared subscription reaches this member by its node; what
-    /// a persistent session takes at QoS 1 or 2 comes from its shard.
+    /// Returns whether this member receives a shared subscription message through its node. A
+    /// hosted session receives effective QoS 1 and 2 from its shard instead.
     fn takes_shared(&self, published: Qos, granted: Qos) -> bool {
         !self.hosted || effective_qos(published, granted) == Qos::AtMostOnce
     }
@@ -110,14 +110,15 @@ pub(crate) struct LiveMessage<'a> {
     pub(crate) message: &'a Message,
     /// When it expires, by this node's clock.
     pub(crate) expires_at: Option<Timestamp>,
-    /// Under which version it was stored, if it is retained.
+    /// The version under which it was stored, if it is retained.
     pub(crate) retained_version: Option<u64>,
-    /// When it came, if a client of this node published it.
+    /// When it arrived, if a client of this node published it.
     pub(crate) since: Option<Instant>,
 }
 
 impl LiveMessage<'_> {
-    /// As the connections of this node hold it, once for all, and so it counts if it is large.
+    /// Creates the single copy that all local connections share. A large one is charged to the
+    /// budget.
     fn stored(&self, id: u64, budget: &Arc<Budget>) -> StoredMessage {
         let size = self.message.size();
         let message = if size < LARGE_BYTES {
@@ -135,12 +136,12 @@ impl LiveMessage<'_> {
     }
 }
 
-/// What became of a message on the live plane.
+/// The result of delivering a message on the live plane.
 #[derive(Debug, Default)]
 pub(crate) struct Delivered {
-    /// How many sessions here matched.
+    /// Number of local sessions that matched.
     pub(crate) matched: u32,
-    /// One that takes it at QoS 1 or 2 and lags behind; of several the one that waits for most.
+    /// The lagging QoS 1 or 2 subscriber with the largest backlog, if any.
     pub(crate) lagging: Option<Arc<Mailbox>>,
 }
 
@@ -165,14 +166,14 @@ impl Registry {
         id
     }
 
-    /// Forgets a connection and its subscriptions.
+    /// Removes a connection and its subscriptions.
     pub(crate) fn close(&self, connection: ConnectionId) {
         self.mailboxes.remove(&connection);
         self.facts.remove(&connection);
         self.leave(connection);
     }
 
-    /// Notes what operators may ask about an open connection.
+    /// Stores the details of an open connection for the admin API.
     pub(crate) fn describe(&self, connection: ConnectionId, facts: ConnectionFacts) {
         {
             let mut live = self.live.write();
@@ -183,14 +184,14 @@ impl Registry {
         self.facts.insert(connection, facts);
     }
 
-    /// What [`Self::describe`] noted of a connection.
+    /// Returns the details stored by [`Self::describe`].
     pub(crate) fn facts(&self, connection: ConnectionId) -> Option<ConnectionFacts> {
         self.facts
             .get(&connection)
             .map(|entry| entry.value().clone())
     }
 
-    /// The subscriptions of a connection, in the order of their filters.
+    /// Returns the subscriptions of a connection, ordered by filter.
     pub(crate) fn subscriptions(
         &self,
         connection: ConnectionId,
@@ -207,14 +208,14 @@ impl Registry {
             .collect()
     }
 
-    /// The mailbox of an open connection.
+    /// Returns the mailbox of an open connection.
     pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<Arc<Mailbox>> {
         self.mailboxes
             .get(&connection)
             .map(|entry| Arc::clone(entry.value()))
     }
 
-    /// Lets a connection take part in the live plane.
+    /// Adds a connection to the live plane.
     pub(crate) fn join(
         &self,
         connection: ConnectionId,
@@ -234,7 +235,7 @@ impl Registry {
         );
     }
 
-    /// Takes a connection out of the live plane.
+    /// Removes a connection from the live plane.
     pub(crate) fn leave(&self, connection: ConnectionId) {
         let mut live = self.live.write();
         live.router.remove(&connection);
@@ -262,7 +263,7 @@ impl Registry {
         replaced.is_some()
     }
 
-    /// The filters of a connection.
+    /// Returns the filters of a connection.
     pub(crate) fn filters(&self, connection: ConnectionId) -> BTreeSet<TopicFilter> {
         let live = self.live.read();
         let ordinary = live.router.subscriptions(&connection);
@@ -283,8 +284,8 @@ impl Registry {
         }
     }
 
-    /// Hands a message to every connected session here that takes it on the live plane. Never
-    /// waits.
+    /// Delivers a message to every local connected session that receives it on the live plane.
+    /// Never waits.
     pub(crate) fn deliver(
         &self,
         publisher: &ClientId,
@@ -323,8 +324,7 @@ impl Registry {
         delivered
     }
 
-    /// Subscriptions of sessions here that end with their connection: without wildcards, with, and
-    /// shared ones.
+    /// Counts the subscriptions of local transient sessions: exact, wildcard and shared.
     pub(crate) fn transient_subscriptions(&self) -> (usize, usize, usize) {
         let live = self.live.read();
         let transient = live.connections.iter();
@@ -340,7 +340,7 @@ impl Registry {
         (exact, wildcard, shared)
     }
 
-    /// Bytes that are kept on account of each connection.
+    /// Returns the bytes queued and buffered for each connection.
     pub(crate) fn held_bytes(&self) -> Vec<(usize, Arc<Mailbox>)> {
         let mailboxes = self.mailboxes.iter();
         mailboxes
@@ -348,7 +348,7 @@ impl Registry {
             .collect()
     }
 
-    /// Hands a message to one connected member of a group. Never waits.
+    /// Delivers a message to one connected member of a group. Never waits.
     pub(crate) fn deliver_shared(
         &self,
         filter: &Arc<TopicFilter>,
@@ -368,7 +368,7 @@ impl Registry {
         };
         let mut body = None;
         let mut outcome = SharedTaken::NoMember;
-        // From the one whose turn it is to the one before it.
+        // Try each member once, starting with the chosen one.
         let turns = members.iter().skip(first).chain(members.iter().take(first));
         for (member, subscription) in turns {
             let Some(connection) = live.connections.get(member) else {
@@ -407,7 +407,7 @@ impl Registry {
         outcome
     }
 
-    /// From now on live messages of older connections of this client are refused here.
+    /// Makes this node reject live messages from the client's connections older than `epoch`.
     pub(crate) fn fence(&self, client_id: ClientId, epoch: Epoch) {
         let mut fences = self.fences.lock();
         let fence = fences.entry(client_id).or_insert(epoch);
@@ -415,7 +415,7 @@ impl Registry {
         self.fence_count.store(fences.len(), Ordering::Release);
     }
 
-    /// Every fence that stands here.
+    /// Returns all active fences on this node.
     pub(crate) fn fences(&self) -> Vec<(ClientId, Epoch)> {
         let fences = self.fences.lock();
         let fences = fences.iter();
@@ -424,7 +424,7 @@ impl Registry {
             .collect()
     }
 
-    /// Lifts the fence of this epoch or of an older one.
+    /// Removes the client's fence unless it is newer than `epoch`.
     pub(crate) fn fence_end(&self, client_id: &ClientId, epoch: Epoch) {
         let mut fences = self.fences.lock();
         if fences.get(client_id).is_some_and(|fence| *fence <= epoch) {
@@ -433,7 +433,7 @@ impl Registry {
         self.fence_count.store(fences.len(), Ordering::Release);
     }
 
-    /// A live message of this connection must not be delivered any more.
+    /// Returns whether live messages from this connection must be rejected.
     pub(crate) fn is_fenced(&self, client_id: &ClientId, epoch: Epoch) -> bool {
         if self.fence_count.load(Ordering::Acquire) == 0 {
             return false;

@@ -1,8 +1,8 @@
-//! This node's route table, and what it has seen of subscription changes anywhere in the cluster.
+//! This node's route table, and the subscription changes that it has seen across the cluster.
 //!
-//! Entries of persistent sessions come from the effects of this node's own replicas, entries of
-//! transient sessions from the announcements of the nodes that own them. The table may name too
-//! many: whoever is asked matches again on its own subscriptions.
+//! Routes for persistent sessions come from the effects of the local replicas. Routes for transient
+//! sessions come from the announcements of the nodes that own them. The table may list extra
+//! targets, because each target matches the message against its own subscriptions again.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,22 +18,22 @@ use crate::delivery::seen::Seen;
 use crate::delivery::shared_choice::{Place, SharedRoute, SharedRoutes};
 
 thread_local! {
-    /// Room for the targets of one message; empty in between.
+    /// Reusable buffer for the targets of one message; empty between uses.
     static TARGETS: RefCell<Vec<RouteTarget>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Who must be asked about one message.
+/// The targets to which one message must be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     /// Shards, for effective QoS 1 and 2 of persistent sessions.
     pub(crate) shards: Vec<ShardId>,
     /// Nodes, for the live plane.
     pub(crate) nodes: Vec<NodeId>,
-    /// Groups of shared subscriptions, of each of which one member gets it.
+    /// Shared subscription groups; one member of each receives the message.
     pub(crate) shared: Vec<SharedRoute>,
 }
 
-/// What one node has announced.
+/// The announcements received from one node.
 #[derive(Debug, Default)]
 struct Announced {
     incarnation: Incarnation,
@@ -41,11 +41,11 @@ struct Announced {
     filters: Announcements,
 }
 
-/// Filters that a node's transient sessions need; each shared subscription with its members there,
-/// any other with 1.
+/// The filters of a node's transient sessions. The value is the node's member count for a shared
+/// subscription, and 1 for any other filter.
 pub(crate) type Announcements = BTreeMap<TopicFilter, u32>;
 
-/// Who must be asked about what.
+/// The routes of ordinary and shared subscriptions.
 #[derive(Debug, Default)]
 struct Tables {
     routes: RouteTable<RouteTarget>,
@@ -69,7 +69,8 @@ impl Tables {
         }
     }
 
-    /// A node announced `after` members of a filter, where there were `before`.
+    /// Applies a change from `before` to `after` in the member count that a node announces for a
+    /// filter.
     fn announced(&mut self, filter: &TopicFilter, node: NodeId, before: u32, after: u32) {
         let target = RouteTarget::Node(node);
         if filter.is_shared() {
@@ -89,18 +90,18 @@ impl Tables {
 #[derive(Debug)]
 pub(crate) struct RouteMap {
     tables: RwLock<Tables>,
-    /// How shared subscriptions are served, by this node's configuration.
+    /// The shared subscription strategies in this node's configuration.
     pub(crate) strategies: Strategies,
     announced: Mutex<BTreeMap<NodeId, Announced>>,
     /// Index of the newest entry applied, per shard.
     applied: Vec<AtomicU64>,
     seen: watch::Sender<Seen>,
-    /// This node has seen something, subscription change or not.
+    /// Notified after each applied entry and each announcement.
     news: Notify,
 }
 
 impl RouteMap {
-    /// Knows nothing yet of `shards` shards.
+    /// Creates an empty table for `shards` shards.
     pub(crate) fn new(shards: u16, strategies: Strategies) -> Self {
         let subscription_index = (0..shards).map(|shard| (ShardId(shard), 0)).collect();
         let seen = Seen {
@@ -117,7 +118,7 @@ impl RouteMap {
         }
     }
 
-    /// Whom to ask about a message of this client.
+    /// Returns the targets for a message from `publisher`.
     pub(crate) fn route(&self, publisher: &ClientId, message: &Message) -> Routes {
         let (topic, qos) = (&message.topic, message.qos);
         let affinity = |group: &TopicFilter| self.strategies.affinity(group, publisher, topic);
@@ -137,7 +138,7 @@ impl RouteMap {
                         routes.nodes.push(node);
                     }
                 }
-                // Of shared subscriptions alone.
+                // Used only by shared subscriptions.
                 RouteTarget::ConnectedShard(_) => {}
             }
         }
@@ -150,7 +151,7 @@ impl RouteMap {
         routes
     }
 
-    /// Another place for a message of a shared subscription, none of those tried.
+    /// Picks a target that is not in `tried` for a shared subscription message.
     pub(crate) fn shared_place(
         &self,
         filter: &TopicFilter,
@@ -162,7 +163,8 @@ impl RouteMap {
         tables.shared.place(filter, qos, tried, affinity)
     }
 
-    /// Takes the route changes of one applied entry; true if it has any.
+    /// Applies the route changes of one log entry. Returns whether the entry changes routes,
+    /// members or settings.
     pub(crate) fn take_routes<'a>(
         &self,
         effects: impl Iterator<Item = &'a Effect> + Clone,
@@ -190,8 +192,8 @@ impl RouteMap {
         changed
     }
 
-    /// All that follows from an entry was handed out here: from now on it counts as seen.
-    /// `changed`: it had route changes.
+    /// Marks an entry as seen after all its effects have been dispatched on this node. `changed` is
+    /// the result of [`Self::take_routes`].
     pub(crate) fn handed_out(&self, shard: ShardId, index: u64, changed: bool) {
         if let Some(applied) = self.applied.get(usize::from(shard.0)) {
             applied.store(index, Ordering::Release);
@@ -204,7 +206,7 @@ impl RouteMap {
         self.news.notify_waiters();
     }
 
-    /// Takes all that a node has announced. Ignored when something newer is known.
+    /// Replaces all announcements of a node, unless newer ones are already known.
     pub(crate) fn announced_all(
         &self,
         node: NodeId,
@@ -237,8 +239,8 @@ impl RouteMap {
         self.announcement_seen(node, position);
     }
 
-    /// Takes one announcement; 0 members: the filter is not needed any more. False: an announcement
-    /// before this one is missing.
+    /// Applies one announcement; 0 members removes the filter. Returns `false` if an earlier
+    /// announcement is missing.
     pub(crate) fn announced_one(
         &self,
         node: NodeId,
@@ -273,7 +275,7 @@ impl RouteMap {
         true
     }
 
-    /// What a node has announced, for a peer that lacks it.
+    /// Returns a node's announcements, for a peer that lacks them.
     pub(crate) fn announcements_of(
         &self,
         node: NodeId,
@@ -283,7 +285,7 @@ impl RouteMap {
         Some(((known.incarnation, known.number), known.filters.clone()))
     }
 
-    /// The transient sessions of an incarnation of a node are gone, and its routes with them.
+    /// Removes the routes of an ended incarnation, whose transient sessions no longer exist.
     pub(crate) fn incarnation_ended(&self, node: NodeId, incarnation: Incarnation) {
         let mut announced = self.announced.lock();
         let Some(known) = announced.get_mut(&node) else {
@@ -297,7 +299,7 @@ impl RouteMap {
         for (filter, members) in &filters {
             tables.announced(filter, node, *members, 0);
         }
-        // Every announcement of that incarnation counts as seen: it has no subscription any more.
+        // The incarnation has no subscriptions left, so all its announcements count as seen.
         *known = Announced {
             incarnation,
             number: u64::MAX,
@@ -314,12 +316,13 @@ impl RouteMap {
         self.news.notify_waiters();
     }
 
-    /// The newest subscription changes that this node has seen: what it lists in heartbeats.
+    /// Returns the newest subscription changes that this node has seen, as listed in heartbeats.
     pub(crate) fn listed(&self) -> Seen {
         self.seen.borrow().clone()
     }
 
-    /// Everything that this node has seen by now, subscription change or not.
+    /// Returns everything that this node has applied, including entries that change no
+    /// subscription.
     pub(crate) fn seen(&self) -> Seen {
         let mut seen = self.listed();
         for (shard, applied) in (0..).map(ShardId).zip(&self.applied) {
@@ -329,7 +332,7 @@ impl RouteMap {
         seen
     }
 
-    /// Waits until this node has seen what `needed` lists. Cancel-safe.
+    /// Waits until this node has seen everything in `needed`. Cancel-safe.
     pub(crate) async fn has_seen(&self, needed: &Seen) {
         self.until(|| self.seen().covers(needed)).await;
     }
@@ -345,7 +348,8 @@ impl RouteMap {
         }
     }
 
-    /// This node has announcements of that incarnation of a node (or of a later one).
+    /// Returns whether this node has the announcements of that incarnation of a node, or of a later
+    /// one.
     pub(crate) fn knows(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.seen
             .borrow()

@@ -1,4 +1,4 @@
-//! How far the nodes have seen the changes of subscriptions, and which connections wait for that.
+//! Tracks which subscription changes the nodes have seen, and the connections waiting for that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use raft_store::{Incarnation, NodeId, ShardId};
 use crate::delivery::incarnation::IncarnationId;
 use crate::delivery::mailbox::Mailbox;
 
-/// A change of subscriptions that other nodes must see.
+/// A subscription change that other nodes must see.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
-    /// Of a session in a shard: the entry's log index.
+    /// A change to a hosted session, identified by its log index.
     Shard(ShardId, u64),
-    /// Of a transient session: the announcement of this incarnation.
+    /// A change to a transient session, identified by its announcement number.
     Announcement(IncarnationId, u64),
 }
 
-/// What a node must have applied before an answered heartbeat counts.
+/// The changes that a node must have applied before a heartbeat response counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     /// Per shard: index of its newest subscription change.
@@ -28,8 +28,8 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Everything that `needed` lists is in `self`. A newer incarnation covers every announcement
-    /// of an older one: its transient sessions are gone.
+    /// Returns whether `self` includes everything in `needed`. A newer incarnation covers every
+    /// announcement of an older one, whose transient sessions no longer exist.
     pub(crate) fn covers(&self, needed: &Self) -> bool {
         let shards = needed.subscription_index.iter().all(|(shard, index)| {
             self.subscription_index
@@ -44,7 +44,7 @@ impl Seen {
         shards && nodes
     }
 
-    /// A change that is to be covered as well.
+    /// Extends the set to cover `change`.
     pub(crate) fn add(&mut self, change: Change) {
         match change {
             Change::Shard(shard, index) => {
@@ -59,26 +59,28 @@ impl Seen {
     }
 }
 
-/// The connections of one incarnation that wait until a change of theirs is visible. However many
-/// there are, only so many questions are under way, each for everything that had gathered (G9).
+/// The connections of one incarnation that are waiting for a change to become visible. The number
+/// of concurrent query rounds is limited, and each round covers all changes accumulated so far
+/// (G9).
 #[derive(Debug, Default)]
 pub(crate) struct AwaitingSeen {
     gathered: Mutex<Gathered>,
 }
 
-/// A connection's mailbox, and its own name for what it waits for.
+/// A connection's mailbox and the tag of its request.
 pub(crate) type VisibleWaiter = (Arc<Mailbox>, u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
-    /// The newest change in each shard, and the newest announcement: who has seen it has seen all.
+    /// The newest change in each shard and the newest announcement, which imply all earlier ones.
     pub(crate) needed: Seen,
     pub(crate) waiters: Vec<VisibleWaiter>,
     pub(crate) rounds: usize,
 }
 
 impl AwaitingSeen {
-    /// Everything that has gathered; `None`: nothing, and this round ends.
+    /// Takes the accumulated changes and waiters. If there are none, ends the round and returns
+    /// `None`.
     pub(crate) fn take(&self) -> Option<(Seen, Vec<VisibleWaiter>)> {
         let mut gathered = self.lock();
         if gathered.waiters.is_empty() {
@@ -89,7 +91,7 @@ impl AwaitingSeen {
         Some((needed, std::mem::take(&mut gathered.waiters)))
     }
 
-    /// Locks what gathers for the next round of questions.
+    /// Locks the changes and waiters accumulated for the next round.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Gathered> {
         self.gathered.lock()
     }

@@ -1,11 +1,11 @@
-//! One message for one member of a shared subscription (section 4.8.2).
+//! Delivers a message to one member of a shared subscription (section 4.8.2).
 //!
-//! A message of QoS 1 or 2 goes to a place: to a shard, whose answer settles it, or to the
-//! connections of a node. What went to a node is *held* here until the member there has
-//! acknowledged it; if the member or its node goes first, the message goes to another place.
-//! Whoever picks a place may be late: a place without a member says so, and the next one is asked.
+//! A QoS 1 or 2 message is offered to a target: a shard, whose response settles it, or the
+//! connections of a node. A message sent to a node is *held* here until the member has acknowledged
+//! it. If the member or its node goes away first, the message is offered to another target. Routes
+//! may be out of date, so a target without a member reports that, and the next one is tried.
 //!
-//! Nothing here waits; outcomes come from the place, in any order.
+//! Nothing in this module waits. Targets report outcomes in any order.
 
 use std::sync::{Arc, Weak};
 
@@ -28,27 +28,28 @@ use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 
-/// What a held message costs besides its own bytes.
+/// Memory cost of a held message in addition to its own size.
 const OVERHEAD_BYTES: usize = 128;
 
-/// A message on its way to one member.
+/// A message in transit to one member.
 #[derive(Debug)]
 pub(crate) struct SharedMessage {
     /// The client that published the message.
     publisher: ClientId,
-    /// Its connection, until a member has the message; then this node answers for it.
+    /// Epoch of the publisher's connection. Cleared once a member has the message and this node is
+    /// responsible for it.
     epoch: Option<Epoch>,
     /// Topic Filter of the shared subscription.
     filter: Arc<TopicFilter>,
-    /// The message, which pins no read buffer.
+    /// The message, detached from the read buffer.
     message: Message,
     /// When it expires, by this node's clock.
     expires_at: Option<Timestamp>,
-    /// The publisher, while it must be told.
+    /// The publisher, until it has been notified of the outcome.
     waiter: Option<SharedWaiter>,
-    /// Places that had no member.
+    /// Targets to which the message was already offered.
     tried: Vec<Place>,
-    /// A member had no room.
+    /// Whether a member's queue was full.
     full: bool,
 }
 
@@ -57,24 +58,24 @@ pub(crate) struct SharedMessage {
 pub(crate) struct SharedWaiter {
     /// Mailbox of the connection that waits.
     pub(crate) mailbox: Arc<Mailbox>,
-    /// Its own name for the publish.
+    /// Tag of the PUBLISH.
     pub(crate) tag: u64,
 }
 
-/// What became of a message for a shared subscription, as its publisher is told.
+/// The outcome of a shared subscription message, as reported to its publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ShareResult {
-    /// A member has it, or a shard or node answers for it.
+    /// A member has the message, or a shard or node is responsible for it.
     Placed,
     /// The group has no member.
     NoMember,
     /// Every member's queue is full.
     Full,
-    /// The publisher's connection was replaced, or this incarnation is over.
+    /// The publisher's connection was taken over, or this incarnation has ended.
     Refused(Refusal),
 }
 
-/// Names a held message to the node where its member is.
+/// Identifies a held message to the node where its member is connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SharedOrigin {
     /// The incarnation that holds it.
@@ -84,7 +85,8 @@ pub(crate) struct SharedOrigin {
 }
 
 impl SharedMessage {
-    /// A message that this node hands on by its own right: its publisher was acknowledged.
+    /// Creates a message for which this node is responsible, because its publisher has already been
+    /// acknowledged.
     pub(crate) fn owned(
         publisher: ClientId,
         filter: Arc<TopicFilter>,
@@ -103,7 +105,7 @@ impl SharedMessage {
         }
     }
 
-    /// A message that a connection publishes; `waiter` is told what became of it.
+    /// Creates a message published by a connection. `waiter` is notified of the outcome.
     pub(crate) fn published(
         publisher: ClientId,
         epoch: Epoch,
@@ -123,23 +125,24 @@ impl SharedMessage {
         }
     }
 
-    /// What it costs to keep.
+    /// Returns the memory cost of holding the message.
     pub(crate) fn bytes(&self) -> usize {
         self.message.size().saturating_add(OVERHEAD_BYTES)
     }
 
-    /// A member has it: from now on this node answers for it.
+    /// Records that a member has the message, which makes this node responsible for it. Returns the
+    /// waiter to notify.
     pub(crate) fn placed(&mut self) -> Option<SharedWaiter> {
         self.epoch = None;
         self.waiter.take()
     }
 
-    /// Ends the way of this message.
+    /// Reports the final outcome to the publisher, if it is waiting.
     fn finish(mut self, outcome: ShareResult) {
         tell(self.waiter.take(), outcome);
     }
 
-    /// There is nobody left to ask.
+    /// Drops the message after all targets have been tried.
     fn give_up(mut self) {
         let (outcome, reason) = if self.full {
             (ShareResult::Full, LossCause::QueueFull)
@@ -160,7 +163,7 @@ fn tell(waiter: Option<SharedWaiter>, outcome: ShareResult) {
 }
 
 impl LocalIncarnation {
-    /// Hands a message to `place`, or to the next one that has a member. Never waits.
+    /// Offers a message to `target`, or to the next target that has a member. Never waits.
     pub(crate) fn share(self: &Arc<Self>, mut shared: SharedMessage, place: Option<Place>) {
         let mut place = place;
         loop {
@@ -219,7 +222,7 @@ impl LocalIncarnation {
         self.propose(shard, &command, CommandWaiter::Shared(Box::new(offer)));
     }
 
-    /// To a connection of this node. Returned: there is none that takes it.
+    /// Offers a message to the local connections. Returns it if none accepts it.
     fn offer_here(self: &Arc<Self>, mut shared: SharedMessage) -> Option<SharedMessage> {
         let fenced = |epoch| self.registry.is_fenced(&shared.publisher, epoch);
         if shared.epoch.is_some_and(fenced) {
@@ -241,7 +244,8 @@ impl LocalIncarnation {
             return (taken != SharedTaken::Placed).then_some(shared);
         }
         let number = {
-            // Held before it is handed over: the member may be faster than this thread.
+            // Hold the message before delivering it: the member may respond before this thread
+            // continues.
             let mut held = self.held.lock();
             let number = held.next_number();
             shared.tried.shrink_to_fit();
@@ -270,8 +274,8 @@ impl LocalIncarnation {
         }
     }
 
-    /// To a connection of a peer, which says what became of it. Returned: the peer has no
-    /// incarnation.
+    /// Sends a message to a peer, which reports the outcome later. Returns the message if the peer
+    /// has no incarnation.
     fn offer_to_peer(&self, node: NodeId, shared: SharedMessage) -> Option<SharedMessage> {
         let Some(link) = self.links.get(&node) else {
             return Some(shared);
@@ -284,8 +288,8 @@ impl LocalIncarnation {
         let now = clock::timestamp();
         let left = |at: Timestamp| at.as_millis().saturating_sub(now.as_millis());
         let bytes = shared.message.size();
-        // The lock is kept while the item is queued, so that what is held knows which incarnation
-        // it went to before that incarnation can be declared over.
+        // Keep the lock while queuing the item, so that the held message records its target
+        // incarnation before that incarnation can be declared ended.
         let mut table = self.held.lock();
         let number = if held { table.next_number() } else { 0 };
         let item = LiveShared {
@@ -317,7 +321,7 @@ impl LocalIncarnation {
         tell(waiter, ShareResult::Placed);
     }
 
-    /// What a place says of a message that it was handed.
+    /// Handles the outcome that a node reports for a held message.
     pub(crate) fn on_shared(
         self: &Arc<Self>,
         number: u64,
@@ -339,14 +343,14 @@ impl LocalIncarnation {
             }
             SharedOutcomeKind::Unspecified | SharedOutcomeKind::NoMember => {}
             SharedOutcomeKind::Full => shared.full = true,
-            // Its member is gone; another one at the same place may not be.
+            // The member has disconnected, but the same target may have another one.
             SharedOutcomeKind::Returned => shared.tried.clear(),
         }
         self.share_again(shared);
     }
 
-    /// An incarnation of a node is over, and the members there with it. A QoS 2 message may have
-    /// been sent to one of them: nobody else must get it [MQTT-4.8.2-5].
+    /// Reassigns the messages held for an incarnation that has ended. A QoS 2 message may already
+    /// have been sent to a member there, so it must not go to another one [MQTT-4.8.2-5].
     pub(crate) fn on_shared_incarnation_ended(self: &Arc<Self>, node: NodeId, ended: Incarnation) {
         let back = self.held.lock().take_all(node, ended);
         self.held.drained.notify_waiters();
@@ -366,7 +370,7 @@ impl LocalIncarnation {
         self.share(shared, place);
     }
 
-    /// Tells the incarnation that holds a message what became of it here.
+    /// Reports the local outcome of a message to the incarnation that holds it.
     pub(crate) fn report_shared(self: &Arc<Self>, origin: SharedOrigin, kind: SharedOutcomeKind) {
         if origin.holder.node == self.id.node {
             if origin.holder == self.id {
@@ -386,17 +390,17 @@ impl LocalIncarnation {
     }
 }
 
-/// What a report counts for in a peer's queue.
+/// Size that an outcome report counts as in a peer's queue.
 const OUTCOME_BYTES: usize = 32;
 
-/// Whether a connection of this node took a message.
+/// Whether a local connection accepted a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SharedTaken {
-    /// A member took the message.
+    /// A member accepted the message.
     Placed,
-    /// There is none in the group that takes this QoS from a node.
+    /// No member of the group receives this QoS through its node.
     NoMember,
-    /// All that there are have full mailboxes.
+    /// All eligible members have full mailboxes.
     Full,
 }
 
@@ -408,7 +412,7 @@ pub(crate) struct ShardOffer {
 }
 
 impl ShardOffer {
-    /// Takes the shard's answer to the message.
+    /// Handles the shard's response to the offer.
     pub(crate) fn answered(self, response: &Response) {
         let Self { local, mut shared } = self;
         match response {
@@ -417,7 +421,7 @@ impl ShardOffer {
                     return shared.finish(ShareResult::Placed);
                 }
                 shared.full |= *rejected;
-                // Without its incarnation nobody waits for the message any more.
+                // If the incarnation has ended, no connection is waiting for the message.
                 if let Some(local) = local.upgrade() {
                     local.share_again(shared);
                 }
@@ -443,7 +447,7 @@ impl ShardOffer {
     }
 }
 
-/// An item of an outbox lane of this node, for a member of a shared subscription.
+/// An item in one of this node's outbox lanes, addressed to a member of a shared subscription.
 #[derive(Debug)]
 pub(crate) struct Claimed {
     local: Weak<LocalIncarnation>,
@@ -451,7 +455,8 @@ pub(crate) struct Claimed {
 }
 
 impl Claimed {
-    /// Asks the shard for the item: from its answer on this node answers for the message.
+    /// Claims the item from the shard. If the claim succeeds, this node is responsible for the
+    /// message.
     pub(crate) fn claim(
         local: &Arc<LocalIncarnation>,
         shard: ShardId,
@@ -467,7 +472,7 @@ impl Claimed {
         local.propose(shard, &command, CommandWaiter::Claim(Box::new(claimed)));
     }
 
-    /// Takes the shard's answer: if it gives the item up, this node hands the message to a member.
+    /// Handles the shard's response, and delivers the message to a member if the claim succeeded.
     pub(crate) fn answered(self, response: &Response) {
         if let (Response::Claimed { claimed: true }, Some(local)) = (response, self.local.upgrade())
         {
@@ -483,7 +488,7 @@ mod tests {
 
     use super::*;
 
-    /// From then on this node hands it on by its own right, whatever becomes of its publisher.
+    /// From then on this node forwards it regardless of what happens to the publisher.
     #[test]
     fn a_placed_message_is_this_nodes_own() {
         let message = Message {

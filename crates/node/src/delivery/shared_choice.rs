@@ -1,8 +1,8 @@
-//! Which place gets a message for a shared subscription: of each group, one shard or node that has
+//! Chooses the target of a shared subscription message: for each group, one shard or node that has
 //! members, as far as this node knows.
 //!
-//! It may name a place that has no member any more; whoever is asked says so, and another place is
-//! picked. No place is central to a group, so a busy group grows with its members.
+//! A chosen target may no longer have a member. It then reports that, and another one is picked. A
+//! group has no central coordinator, so its throughput scales with its members.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use codec::{Qos, TopicFilter, TopicName};
 use raft_store::{NodeId, RouteTarget, ShardId};
 use router::{Affinity, Members, SharedTable, choose};
 
-/// Who can be handed a message for one of its members.
+/// A shard or node that can deliver a message to one of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     /// A shard, for a persistent session granted QoS 1 or 2.
@@ -20,23 +20,23 @@ pub(crate) enum Place {
     Node(NodeId),
 }
 
-/// One group that a message is for.
+/// A group that matches a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SharedRoute {
-    /// The group: its filter with `$share/`.
+    /// The group's filter, including `$share/`.
     pub(crate) filter: Arc<TopicFilter>,
-    /// The place picked; `None`: there is none for this QoS.
+    /// The chosen target; `None` if there is none for this QoS.
     pub(crate) place: Option<Place>,
 }
 
-/// What decides between the places that could take a message.
+/// How to choose among the eligible targets.
 #[derive(Clone, Copy)]
 enum Choice {
     Turn(u64),
     Sticky(Affinity),
 }
 
-/// The groups, and per place how many members it has.
+/// The groups, with the number of members at each target.
 #[derive(Debug, Default)]
 pub(crate) struct SharedRoutes {
     table: SharedTable<RouteTarget, u32>,
@@ -44,7 +44,7 @@ pub(crate) struct SharedRoutes {
 }
 
 impl SharedRoutes {
-    /// More members of a group at a place.
+    /// Adds members of a group at a target.
     pub(crate) fn add(&mut self, filter: &TopicFilter, target: RouteTarget, members: u32) {
         let added = |count: &mut u32| *count = count.saturating_add(members);
         if self.table.update(&target, filter, added).is_none() && members > 0 {
@@ -52,7 +52,7 @@ impl SharedRoutes {
         }
     }
 
-    /// Fewer members of a group at a place.
+    /// Removes members of a group at a target.
     pub(crate) fn remove(&mut self, filter: &TopicFilter, target: RouteTarget, members: u32) {
         let left = self.table.update(&target, filter, |count| {
             *count = count.saturating_sub(members);
@@ -63,7 +63,8 @@ impl SharedRoutes {
         }
     }
 
-    /// The groups that a message is for, each with its place. `affinity` is asked for each group.
+    /// Returns the groups that match a message, each with its chosen target. Calls `affinity` once
+    /// per group.
     pub(crate) fn route(
         &self,
         topic: &TopicName,
@@ -80,7 +81,7 @@ impl SharedRoutes {
         routes
     }
 
-    /// Another place of a group, none of those tried.
+    /// Picks a target of a group that is not in `tried`.
     pub(crate) fn place(
         &self,
         filter: &TopicFilter,
@@ -105,9 +106,9 @@ fn counted(members: Members<'_, RouteTarget, u32>) -> Vec<(RouteTarget, u32)> {
         .collect()
 }
 
-/// The place of a message. At QoS 0 only connected members count. Above, connected ones come first,
-/// each with the same chance; persistent sessions that are offline are asked last (DESIGN section
-/// 6).
+/// Picks the target for a message. At QoS 0, only connected members count. At QoS 1 and 2,
+/// connected members come first, with equal probability, and offline persistent sessions are the
+/// last resort (DESIGN section 6).
 fn pick(
     members: &[(RouteTarget, u32)],
     qos: Qos,
@@ -156,7 +157,7 @@ fn pick_weighted(
     None
 }
 
-/// One name for each member behind a target: this node knows only how many they are.
+/// Returns a synthetic key for each member at a target, since this node knows only their number.
 fn seats((target, members): (RouteTarget, usize)) -> impl Iterator<Item = [u8; 8]> {
     let (kind, number) = match target {
         RouteTarget::Shard(shard) | RouteTarget::ConnectedShard(shard) => (1, shard.0),
@@ -178,7 +179,7 @@ mod tests {
     const NODE: RouteTarget = RouteTarget::Node(NodeId(1));
     const AT_MOST_ONCE: RouteTarget = RouteTarget::NodeAtMostOnce(NodeId(2));
 
-    /// Shares of 1,200 turns, in twelfths.
+    /// Returns each target's share of 1,200 picks, in twelfths.
     fn picked(members: &[(RouteTarget, u32)], qos: Qos, tried: &[Place]) -> BTreeMap<Place, u32> {
         let mut counts = BTreeMap::new();
         for turn in 0..1200 {

@@ -1,5 +1,5 @@
-//! Messages that this incarnation has handed to members of shared subscriptions, until they are
-//! settled.
+//! Messages that this incarnation has sent to members of shared subscriptions and holds until they
+//! are settled.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,17 @@ use tokio::sync::Notify;
 use crate::delivery::incarnation::IncarnationId;
 use crate::delivery::shared::SharedMessage;
 
-/// Messages held at most; then publishers to shared subscriptions are not read (G9).
+/// Number of held messages at which the node stops reading from publishers to shared subscriptions
+/// (G9).
 const HELD_MAX: usize = 65_536;
-/// Bytes held at most, as for what waits for a peer.
+/// The corresponding limit in bytes, equal to that of a peer's queue.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What this incarnation has handed to connections, here and on peers, and is not settled yet.
+/// The unsettled messages that this incarnation has sent to local and remote connections.
 #[derive(Debug, Default)]
 pub(crate) struct HeldShared {
     held: Mutex<Held>,
-    /// Fewer are held than the bound.
+    /// Notified when the table may have dropped below its limits.
     pub(crate) drained: Notify,
 }
 
@@ -31,35 +32,35 @@ pub(crate) struct Held {
     bytes: usize,
 }
 
-/// A message that a member was handed and has not acknowledged.
+/// A message that was sent to a member and is not yet acknowledged.
 #[derive(Debug)]
 pub(crate) struct HeldItem {
-    /// The message that the member was handed.
+    /// The message that was sent.
     pub(crate) shared: SharedMessage,
-    /// The incarnation of the node where it is.
+    /// The incarnation to which it was sent.
     pub(crate) at: IncarnationId,
 }
 
 impl Held {
-    /// Keeps a message under a number that `next_number` gave.
+    /// Stores a message under a number from `next_number`.
     pub(crate) fn insert(&mut self, number: u64, item: HeldItem) {
         self.bytes = self.bytes.saturating_add(item.shared.bytes());
         self.items.insert(number, item);
     }
 
-    /// A number that was never given before.
+    /// Allocates a number that has not been used before.
     pub(crate) fn next_number(&mut self) -> u64 {
         self.last_number = self.last_number.saturating_add(1);
         self.last_number
     }
 
-    /// The message of a number, if it is at `at`.
+    /// Returns the message with this number if it was sent to `at`.
     pub(crate) fn get_mut(&mut self, number: u64, at: IncarnationId) -> Option<&mut SharedMessage> {
         let item = self.items.get_mut(&number).filter(|item| item.at == at)?;
         Some(&mut item.shared)
     }
 
-    /// Takes back what is at `at`.
+    /// Removes and returns the message with this number if it was sent to `at`.
     fn take(&mut self, number: u64, at: IncarnationId) -> Option<SharedMessage> {
         self.items.get(&number).filter(|item| item.at == at)?;
         let item = self.items.remove(&number)?;
@@ -67,7 +68,7 @@ impl Held {
         Some(item.shared)
     }
 
-    /// Takes back everything that is at an incarnation of a node, or at an earlier one.
+    /// Removes and returns all messages sent to that incarnation of a node, or to an earlier one.
     pub(crate) fn take_all(&mut self, node: NodeId, ended: Incarnation) -> Vec<SharedMessage> {
         let at = |item: &HeldItem| item.at.node == node && item.at.incarnation <= ended;
         let numbers: Vec<(u64, IncarnationId)> = self
@@ -88,12 +89,12 @@ impl Held {
 }
 
 impl HeldShared {
-    /// More is held than the bound.
+    /// Returns whether the limit on count or bytes is reached.
     pub(crate) fn is_full(&self) -> bool {
         self.lock().is_full()
     }
 
-    /// Waits while more is held than the bound.
+    /// Waits until the table is below its limits.
     pub(crate) async fn ready(&self) {
         loop {
             let notified = self.drained.notified();
@@ -104,7 +105,7 @@ impl HeldShared {
         }
     }
 
-    /// Takes back what is at `at`.
+    /// Removes and returns the message with this number if it was sent to `at`.
     pub(crate) fn take(&self, number: u64, at: IncarnationId) -> Option<SharedMessage> {
         let taken = {
             let mut held = self.lock();
@@ -118,7 +119,7 @@ impl HeldShared {
         Some(taken)
     }
 
-    /// The table. Nothing may wait for it longer than for a queue.
+    /// Locks the table. Hold the lock no longer than it takes to queue an item.
     pub(crate) fn lock(&self) -> parking_lot::MutexGuard<'_, Held> {
         self.held.lock()
     }

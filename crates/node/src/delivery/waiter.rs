@@ -1,5 +1,5 @@
-//! Who waits for the answer to a command or for the receipt of a live message: a connection, by
-//! mail, or one task of the node.
+//! Waiters for a command's response or a live message's receipt: either a connection, notified by
+//! mail, or a task of the node.
 
 use std::sync::Arc;
 
@@ -13,22 +13,22 @@ use crate::delivery::shared::{Claimed, ShardOffer};
 /// Waits for the response to a command.
 #[derive(Debug)]
 pub(crate) enum CommandWaiter {
-    /// A connection, which knows the command by `tag`.
+    /// A connection, which identifies the command by `tag`.
     Connection {
         /// Mailbox of the connection that waits.
         mailbox: Arc<Mailbox>,
-        /// Its own name for the command.
+        /// Tag of the command.
         tag: u64,
-        /// When the PUBLISH came that the command hands on.
+        /// When the PUBLISH that the command forwards arrived.
         since: Option<Instant>,
     },
     /// A message for a member of a shared subscription in that shard.
     Shared(Box<ShardOffer>),
-    /// An item of an outbox that this node wants to hand to a member.
+    /// An outbox item that this node is claiming for a member.
     Claim(Box<Claimed>),
     /// A task that waits for the response.
     Task(oneshot::Sender<Response>),
-    /// Nobody waits for the answer.
+    /// The response is ignored.
     None,
 }
 
@@ -44,7 +44,7 @@ impl Waiter for CommandWaiter {
             }
             Self::Shared(offer) => offer.answered(&response),
             Self::Claim(claimed) => claimed.answered(&response),
-            // The task may have stopped waiting; then nobody needs the answer.
+            // The task may have stopped waiting, in which case the response is not needed.
             Self::Task(task) => drop(task.send(response)),
             Self::None => {}
         }
@@ -58,7 +58,7 @@ impl Waiter for CommandWaiter {
     }
 }
 
-/// Waits for a peer's receipt of a live message, or for a slow subscriber of it.
+/// Waits for a peer's receipt of a live message, or for a slow subscriber to catch up.
 #[derive(Debug)]
 pub(crate) struct LiveWaiter {
     mailbox: Arc<Mailbox>,
@@ -66,22 +66,23 @@ pub(crate) struct LiveWaiter {
 }
 
 impl LiveWaiter {
-    /// `tag` is the connection's own name for the publish.
+    /// Creates a waiter for the PUBLISH identified by `tag`.
     pub(crate) fn new(mailbox: Arc<Mailbox>, tag: u64) -> Self {
         Self { mailbox, tag }
     }
 
-    /// The peer has it, or its incarnation is over.
+    /// Reports that the peer has received the message, or that its incarnation has ended.
     pub(crate) fn received(self) {
         self.mailbox.push(Mail::Received { tag: self.tag });
     }
 
-    /// The peer has it, and holds its acknowledgement up: `released` follows.
+    /// Reports that the peer has received the message but is delaying the acknowledgement;
+    /// `released` follows.
     pub(crate) fn held(&self) {
         self.mailbox.push(Mail::Held { tag: self.tag });
     }
 
-    /// Its acknowledgement is held up no longer.
+    /// Reports that the acknowledgement is no longer delayed.
     pub(crate) fn released(self) {
         self.mailbox.push(Mail::Released { tag: self.tag });
     }

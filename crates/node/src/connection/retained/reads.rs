@@ -1,5 +1,5 @@
-//! Which retained messages one connection reads: for which subscriptions, how far it is, and what
-//! its session does not know of that yet. No socket, no shard.
+//! The state of a connection's retained message reads: their filters, their positions, and the
+//! positions not yet saved in the session. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,75 +10,77 @@ use tokio::time::Instant;
 
 use crate::delivery::mail::Mail;
 
-/// One filter whose retained messages are wanted.
+/// A filter whose retained messages are to be read.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
     pub(super) filter: TopicFilter,
     pub(super) granted: Qos,
     pub(super) identifier: Option<SubscriptionIdentifier>,
-    /// What is left of it.
+    /// The position from which reading continues.
     pub(super) rest: RetainedRest,
-    /// The session is to know what is left. Not if a later SUBSCRIBE reads all of it again.
+    /// Whether the position is saved in the session. Cleared if a later SUBSCRIBE rereads the whole
+    /// filter.
     pub(super) is_told: bool,
-    /// An earlier connection of the session has begun it.
+    /// Whether an earlier connection of the session started this read.
     pub(super) is_resumed: bool,
 }
 
-/// What a session is told of what is left to read, by filter; `None`: nothing.
+/// Read positions to save in the session, by filter; `None` marks a finished filter.
 pub(super) type Rests = BTreeMap<TopicFilter, Option<RetainedRest>>;
 
-/// The reads of one connection, one after the other.
+/// The reads of one connection, which run sequentially.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedReads {
     pub(super) reads: VecDeque<Read>,
-    /// SUBSCRIBEs that will read, from before their subscription can match.
+    /// Number of SUBSCRIBEs with an unfinished read, counted from before their subscriptions can
+    /// match.
     pub(super) expected: usize,
-    /// Newest version of each retained message that came live meanwhile.
+    /// Newest version of each retained message that was delivered live during the reads.
     pub(super) noted: BTreeMap<TopicName, u64>,
-    /// How many may be noted before this node's replicas are asked; doubled where that did not
-    /// help.
+    /// Size of `live_versions` at which it is pruned against the local replicas. Set to twice the
+    /// size that remains after pruning.
     pub(super) noted_max: usize,
-    /// Others have their turn before the read goes on.
+    /// Whether the read has yielded to other tasks.
     pub(super) paused: bool,
-    /// What is left to read, where the hosted session has not been told.
+    /// Positions that are not yet saved in the hosted session.
     pub(super) untold: Rests,
 }
 
-/// What the answer to a barrier means for the reads.
+/// The effect of a barrier response on the reads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Barrier {
-    /// No read waits for one of this name.
+    /// No read is waiting for this tag.
     Unknown,
-    /// Its read waits for others.
+    /// The read is still waiting for other barriers.
     OneOfSeveral,
-    /// The read of this SUBSCRIBE may begin.
+    /// The read of the SUBSCRIBE with this tag can start.
     Last(u64),
 }
 
-/// One read: what one SUBSCRIBE asked for.
+/// The read for one SUBSCRIBE.
 #[derive(Debug)]
 pub(super) struct Read {
     /// The tag of its SUBSCRIBE.
     pub(super) tag: u64,
     pub(super) filters: VecDeque<Wanted>,
-    /// Barriers that are not answered, by their names.
+    /// Barriers still awaiting a response, by tag.
     pub(super) barriers: BTreeMap<u64, ShardId>,
-    /// When the SUBACK leaves although they are not; `None`: it has left.
+    /// When to send SUBACK even if barriers are pending; `None` once that has happened.
     pub(super) suback_by: Option<Instant>,
-    /// Of each shard, from 0 on, the newest version that is read; 0 where no barrier was asked for.
+    /// The newest version to read, indexed by shard; 0 for shards without a barrier.
     pub(super) newest: Vec<u64>,
-    /// A page is on its way to the session's shard.
+    /// Whether a page is in flight to the session's shard.
     pub(super) delivering: bool,
-    /// Copies at QoS 0 of that page. They leave when the session knows what is left behind them, so
-    /// that none is sent twice.
+    /// QoS 0 copies of that page. They are sent after the session has saved the position behind
+    /// them, so that none is sent twice.
     pub(super) at_most_once: Vec<RetainedCopy>,
-    /// The session's shard takes notes until it hears of the end.
+    /// Whether the session's shard tracks this read and must be notified when it ends.
     pub(super) noted_by_shard: bool,
 }
 
 impl Wanted {
-    /// What a SUBSCRIBE wants to read of one filter before it is known whether it existed; `None`:
-    /// nothing in either case.
+    /// Returns the read for a subscription, before it is known whether the subscription already
+    /// existed. Returns `None` if nothing would be read in either case.
     pub(crate) fn of(filter: &TopicFilter, subscription: &Subscription) -> Option<Self> {
         let reads = match subscription.options.retain_handling {
             RetainHandling::Send | RetainHandling::SendIfNew => !filter.is_shared(),
@@ -94,7 +96,7 @@ impl Wanted {
         })
     }
 
-    /// What an earlier connection has left.
+    /// Returns the read that an earlier connection left unfinished.
     pub(super) fn left(
         filter: TopicFilter,
         rest: RetainedRest,
@@ -110,8 +112,9 @@ impl Wanted {
         }
     }
 
-    /// Whether it is still read when a new SUBSCRIBE reads `again`. What an earlier connection has
-    /// left is not: many clients subscribe each time they connect, and get all of it now.
+    /// Returns whether to continue this read when a new SUBSCRIBE rereads the filters in `again`. A
+    /// resumed read is dropped, because many clients subscribe on every connect and then receive
+    /// everything anyway.
     pub(crate) fn outlasts(&mut self, again: &BTreeSet<&TopicFilter>) -> bool {
         let is_repeated = again.contains(&self.filter);
         self.is_told &= !is_repeated;
@@ -129,22 +132,22 @@ impl Wanted {
 }
 
 impl RetainedReads {
-    /// SUBSCRIBEs that have not read everything.
+    /// Returns the number of SUBSCRIBEs with an unfinished read.
     pub(crate) fn len(&self) -> usize {
         self.reads.len().max(self.expected)
     }
 
-    /// A read goes on as soon as others had their turn.
+    /// Returns whether a read has yielded and can continue immediately.
     pub(crate) fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// A SUBSCRIBE will read: what comes live from now on is noted.
+    /// Announces a read. Versions of live messages are recorded from now on.
     pub(crate) fn expect(&mut self) {
         self.expected = self.expected.saturating_add(1);
     }
 
-    /// That SUBSCRIBE has read everything, or reads nothing after all.
+    /// Ends an announced read, whether it finished or had nothing to read.
     pub(super) fn done(&mut self) {
         self.expected = self.expected.saturating_sub(1);
         if self.expected == 0 {
@@ -153,7 +156,7 @@ impl RetainedReads {
         }
     }
 
-    /// A barrier was answered: its shard had this version.
+    /// Records a barrier response with the shard's newest retained version.
     pub(crate) fn barrier_answered(&mut self, tag: u64, version: u64) -> Barrier {
         for read in &mut self.reads {
             let Some(shard) = read.barriers.remove(&tag) else {
@@ -171,13 +174,13 @@ impl RetainedReads {
         Barrier::Unknown
     }
 
-    /// When the next SUBACK leaves although a shard has not answered.
+    /// Returns when the next SUBACK must be sent even if a shard has not responded.
     pub(crate) fn suback_by(&self) -> Option<Instant> {
         let mut waiting = self.reads.iter().filter(|read| !read.barriers.is_empty());
         waiting.find_map(|read| read.suback_by)
     }
 
-    /// It is time for that one: the tag of its SUBSCRIBE.
+    /// Clears that deadline and returns the tag of its SUBSCRIBE.
     pub(super) fn take_overdue(&mut self) -> Option<u64> {
         let mut waiting = self.reads.iter_mut();
         waiting.find_map(|read| {
@@ -186,7 +189,8 @@ impl RetainedReads {
         })
     }
 
-    /// Takes mail that comes when the connection is over, and is only counted.
+    /// Records barrier responses in mail that is otherwise skipped because the connection is
+    /// ending.
     pub(crate) fn heard_late(&mut self, mail: &Mail) {
         if let Mail::Answer {
             tag,
@@ -198,7 +202,7 @@ impl RetainedReads {
         }
     }
 
-    /// Nothing more is read for these filters.
+    /// Cancels the reads for these filters.
     pub(crate) fn forget(&mut self, filters: &BTreeSet<&TopicFilter>) {
         for read in &mut self.reads {
             read.filters
@@ -207,7 +211,7 @@ impl RetainedReads {
         self.untold.retain(|filter, _| !filters.contains(filter));
     }
 
-    /// A new SUBSCRIBE reads all of these again.
+    /// Updates existing reads when a new SUBSCRIBE rereads these filters from the start.
     pub(crate) fn repeat(&mut self, filters: &BTreeSet<&TopicFilter>) {
         for read in &mut self.reads {
             read.filters.retain_mut(|wanted| wanted.outlasts(filters));
@@ -215,7 +219,7 @@ impl RetainedReads {
         self.untold.retain(|filter, _| !filters.contains(filter));
     }
 
-    /// The first filter of the first read goes on there, or is read to its end.
+    /// Advances the first filter of the first read to `next`, or finishes it if `next` is `None`.
     pub(super) fn go_on(&mut self, next: Option<(ShardId, Option<TopicName>)>) {
         let Some(read) = self.reads.front_mut() else {
             return;
@@ -245,8 +249,8 @@ impl RetainedReads {
 }
 
 impl Read {
-    /// Every barrier is answered. What an earlier connection has begun keeps to the barriers of
-    /// that one: what is newer came live to the session.
+    /// Starts the read after all barriers have completed. A resumed filter keeps the barriers of
+    /// the earlier connection, because the session has already received newer versions live.
     fn begin(&mut self, untold: &mut Rests) {
         for wanted in &mut self.filters {
             if !wanted.rest.newest.is_empty() {
@@ -365,7 +369,7 @@ mod tests {
         assert!(reads.untold.is_empty());
     }
 
-    /// The session keeps that everything is to be read again, not how far the first read is.
+    /// The session must keep the position of the later read, which starts from the beginning.
     #[test]
     fn a_read_that_a_later_one_repeats_is_not_told_of() {
         let mut reads = RetainedReads::default();

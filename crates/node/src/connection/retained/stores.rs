@@ -1,4 +1,4 @@
-//! Retained messages of the client on their way into their shards.
+//! Stores the client's retained messages in their shards.
 
 use codec::{Message, PacketId};
 use raft_store::{Command, model::command};
@@ -8,8 +8,8 @@ use crate::connection::pending::ParkedPublish;
 use crate::metrics::causes::LossCause;
 
 impl Connection {
-    /// Stores a retained message in its topic's shard; `hand_on` follows the answer, and until then
-    /// only further retained messages are taken from the client.
+    /// Stores a retained message in its topic's shard. `forward` is called when the shard responds;
+    /// until then, only further retained PUBLISHes are accepted from the client.
     pub(in crate::connection) fn set_retained(
         &mut self,
         packet_id: Option<PacketId>,
@@ -33,10 +33,10 @@ impl Connection {
         self.command(shard, tag, &command);
     }
 
-    /// The topic's shard has stored the message, or has no room for it.
+    /// Handles the shard's response: the stored version, or `None` if the retained store is full.
     pub(in crate::connection) fn on_retained_answer(&mut self, tag: u64, version: Option<u64>) {
         self.parked.answered(tag, version);
-        // Shards answer in any order; subscribers see that of the client.
+        // Shards respond in any order, but subscribers must see the publisher's order.
         while let Some((parked, version)) = self.parked.next_answered() {
             let ParkedPublish {
                 packet_id,

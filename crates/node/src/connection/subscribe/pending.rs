@@ -7,7 +7,7 @@ use session::Subscription;
 
 use crate::connection::retained::Wanted;
 
-/// What waits for a SUBACK or UNSUBACK, by tag.
+/// Requests waiting for a SUBACK or UNSUBACK, by tag.
 #[derive(Debug, Default)]
 pub(crate) struct PendingSubscriptions {
     pub(super) pending: BTreeMap<u64, Pending>,
@@ -18,35 +18,34 @@ pub(super) enum Pending {
     Subscribe {
         packet_id: PacketId,
         reason_codes: Vec<ReasonCode>,
-        /// Its SUBACK waits only for those before it.
+        /// Whether the SUBACK is ready and waits only for earlier ones.
         is_due: bool,
         /// Accepted and not yet in this node's live table.
         accepted: Vec<(TopicFilter, Subscription)>,
         /// Filters whose retained messages are to be read; `None`: no read was announced.
         wanted: Option<Vec<Wanted>>,
     },
-    /// Subscriptions of an earlier connection, of whose retained messages something is left to
-    /// read.
+    /// Subscriptions whose retained read an earlier connection left unfinished.
     Earlier { wanted: Vec<Wanted> },
     Unsubscribe {
-        /// `None`: the broker ends the subscriptions itself.
+        /// `None` if the broker removes the subscriptions on its own initiative.
         packet_id: Option<PacketId>,
         filters: Vec<TopicFilter>,
     },
 }
 
 impl PendingSubscriptions {
-    /// How many are under way.
+    /// Returns the number of requests in progress.
     pub(super) fn len(&self) -> usize {
         self.pending.len()
     }
 
-    /// None is under way.
+    /// Returns whether no request is in progress.
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// The next SUBACK, if it is due.
+    /// Removes and returns the next SUBACK if it is ready.
     pub(super) fn take_due(&mut self) -> Option<(PacketId, Vec<ReasonCode>)> {
         let mut pending = self.pending.iter();
         let (tag, next) = pending.find(|(_, it)| matches!(it, Pending::Subscribe { .. }))?;
@@ -64,7 +63,7 @@ impl PendingSubscriptions {
         }
     }
 
-    /// What is to be read when its subscriptions are visible.
+    /// Returns the retained reads that are waiting for their subscriptions to become visible.
     pub(super) fn wanted(&mut self) -> impl Iterator<Item = &mut Vec<Wanted>> {
         self.pending
             .values_mut()
@@ -75,7 +74,7 @@ impl PendingSubscriptions {
             })
     }
 
-    /// Filters under way that were accepted.
+    /// Returns the number of filters that are accepted but not yet applied.
     pub(super) fn accepted(&self) -> usize {
         let accepted = |pending: &Pending| match pending {
             Pending::Subscribe { accepted, .. } => accepted.len(),
