@@ -59,9 +59,9 @@ use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::lease::LeaseState;
 use crate::connection::client::Client;
-use crate::connection::drain::Leaving;
+use crate::connection::drain::DrainState;
 use crate::connection::end::End;
-use crate::connection::expected_acks::OwedAcks;
+use crate::connection::expected_acks::ExpectedAcks;
 use crate::connection::inbox::Unsent;
 use crate::connection::keep_alive::wait_until;
 use crate::connection::order::EarlierMessages;
@@ -69,19 +69,19 @@ use crate::connection::pending::{ParkedPublishes, PendingPublishes};
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::reauthentication::Reauthentication;
 use crate::connection::retained::RetainedReads;
-use crate::connection::session_store::SessionPlace;
-use crate::connection::shared_member::Handed;
+use crate::connection::session_store::SessionStore;
+use crate::connection::shared_member::UnsettledShared;
 use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{InboundAliases, OutboundAliases};
 use crate::connection::wire::Wire;
 use crate::delivery::connect_order::Turn;
-use crate::delivery::former_wills::{FormerWillsOut, out as former_wills_out};
+use crate::delivery::former_wills::{FormerWillsDelivered, wait_for_wills};
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mailbox::{Mail, Mailbox, waking_at_the_end};
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::Tally;
-use lifecycle::Unanswered;
+use lifecycle::SentWithoutReceipt;
 
 pub(crate) use connect::accept;
 
@@ -94,9 +94,9 @@ const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
 /// Bytes read ahead while the node has no lease.
 const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
 /// How often a connection polls an exhausted buffer budget.
-const MEMORY_LOOK: Duration = Duration::from_millis(50);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a connection polls a lost lease, or earlier messages that it is waiting for.
-const LEASE_LOOK: Duration = Duration::from_millis(50);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One client's open connection.
 #[derive(Debug)]
@@ -109,7 +109,7 @@ pub(crate) struct Connection {
     /// Receives mail from other tasks.
     mailbox: Arc<Mailbox>,
     /// The session, either in its shard or in local memory.
-    place: SessionPlace,
+    session_store: SessionStore,
     /// Inbound PUBLISHes that are not yet acknowledged.
     publishes: PendingPublishes,
     /// SUBSCRIBEs and UNSUBSCRIBEs that are not yet acknowledged.
@@ -119,19 +119,19 @@ pub(crate) struct Connection {
     parked: ParkedPublishes,
     /// Pending wills of the client's earlier connections. This connection publishes nothing until
     /// they have been delivered.
-    former_wills: Option<FormerWillsOut>,
+    former_wills: Option<FormerWillsDelivered>,
     /// Messages that the connection's first QoS 2 PUBLISH must not overtake.
     earlier_messages: EarlierMessages,
     /// Retained messages being read for new subscriptions.
     retained: RetainedReads,
     /// Shared subscription messages that the session has not yet settled.
-    handed: Handed,
+    unsettled_shared: UnsettledShared,
     /// The next tag to allocate. A tag matches a response to its request.
     next_tag: u64,
     /// Number of responses and receipts still expected.
     outstanding: u64,
     /// The last message sent to each peer without requesting a receipt.
-    unanswered: Unanswered,
+    without_receipt: SentWithoutReceipt,
     /// Topic Aliases defined by the client, up to the broker's Topic Alias Maximum.
     inbound_aliases: InboundAliases,
     /// Topic Aliases defined by the broker, up to the lower of the client's and the broker's Topic
@@ -140,23 +140,23 @@ pub(crate) struct Connection {
     /// The shard or peer whose queue was full when this connection last added to it.
     waits_for: Option<Destination>,
     /// The acknowledgement expected from the client for each outbound message.
-    owed: OwedAcks,
+    owed: ExpectedAcks,
     /// Deliveries that were not sent (too large or denied), to be completed as if acknowledged.
     discarded: VecDeque<Acknowledgement>,
     /// Whether ACL rules may deny some messages that match the client's subscriptions.
-    holds_back: bool,
+    filters_deliveries: bool,
     /// The re-authentication in progress, if any.
     reauthentication: Option<Box<Reauthentication>>,
     had_capacity: bool,
     /// The connection's progress in a node drain.
-    leaving: Leaving,
+    drain_state: DrainState,
     /// Per-client rate limits; `None` if unlimited.
     rates: Option<Box<ClientRates>>,
     last_packet: Instant,
     /// When bytes last arrived from the client, even if they did not complete a packet.
     last_bytes: Instant,
     /// Whether the next packet in the input buffer is incomplete.
-    lacks_bytes: bool,
+    is_packet_incomplete: bool,
     /// Makes later CONNECTs of this client wait until the packets that arrived with this CONNECT
     /// have been processed.
     turn: Option<Turn>,
@@ -180,11 +180,12 @@ pub(crate) struct Connection {
 impl Connection {
     /// Creates a connection for a session that is already open.
     fn new(
-        (broker, local): (Arc<Broker>, Arc<LocalIncarnation>),
+        broker: Arc<Broker>,
+        local: Arc<LocalIncarnation>,
         wire: Wire,
         client: Client,
         mailbox: Arc<Mailbox>,
-        place: SessionPlace,
+        session_store: SessionStore,
     ) -> Self {
         let topic_alias_max = broker.config.mqtt.topic_alias_maximum;
         let topic_alias_max = client.topic_alias_maximum.min(topic_alias_max);
@@ -195,30 +196,30 @@ impl Connection {
             wire,
             client,
             mailbox,
-            place,
+            session_store,
             publishes: PendingPublishes::default(),
             subscriptions: PendingSubscriptions::default(),
             parked: ParkedPublishes::default(),
             former_wills: None,
             earlier_messages: EarlierMessages::Unknown,
             retained: RetainedReads::default(),
-            handed: Handed::new(),
+            unsettled_shared: UnsettledShared::new(),
             next_tag: 1,
             outstanding: 0,
-            unanswered: Unanswered::new(),
+            without_receipt: SentWithoutReceipt::new(),
             inbound_aliases: InboundAliases::default(),
             outbound_aliases: OutboundAliases::new(topic_alias_max),
             waits_for: None,
-            owed: OwedAcks::default(),
+            owed: ExpectedAcks::default(),
             discarded: VecDeque::new(),
-            holds_back: false,
+            filters_deliveries: false,
             reauthentication: None,
             had_capacity: true,
-            leaving: Leaving::No,
+            drain_state: DrainState::No,
             rates,
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
-            lacks_bytes: false,
+            is_packet_incomplete: false,
             turn: None,
             mail: VecDeque::new(),
             unsent: Unsent::default(),
@@ -239,22 +240,28 @@ impl Connection {
 
     /// Proposes a command under `tag`. The response arrives by mail.
     fn command(&mut self, shard: ShardId, tag: u64, command: &Command) {
-        self.command_within(Duration::ZERO, shard, tag, command);
+        self.command_with_delay(Duration::ZERO, shard, tag, command);
     }
 
     /// Proposes a command that may be delayed by up to `max_delay` to share a batch with others.
-    fn command_within(&mut self, patience: Duration, shard: ShardId, tag: u64, command: &Command) {
-        let hands_on = matches!(
+    fn command_with_delay(
+        &mut self,
+        max_delay: Duration,
+        shard: ShardId,
+        tag: u64,
+        command: &Command,
+    ) {
+        let forwards = matches!(
             command,
             Command::Publish(_) | Command::ReceiveExactlyOnce(_)
         );
         let waiter = CommandWaiter::Connection {
             mailbox: Arc::clone(&self.mailbox),
             tag,
-            since: hands_on.then_some(self.arrived),
+            since: forwards.then_some(self.arrived),
         };
         self.outstanding = self.outstanding.saturating_add(1);
-        self.local.propose_within(patience, shard, command, waiter);
+        self.local.propose_within(max_delay, shard, command, waiter);
         self.wait_if_full(Destination::Shard(shard));
     }
 
@@ -272,13 +279,13 @@ impl Connection {
         // A drain may have started before this connection was opened.
         stage.mark_changed();
         let mut access = self.broker.dispatch.access.subscribe();
-        self.see_access(&mut access);
+        self.check_policy_is_current(&mut access);
         let deadline = sleep_until(self.deadline());
         tokio::pin!(deadline);
         loop {
             let worked = waking_at_the_end(|| self.work(&mut lease, &mut access));
             self.tally.tell(&mut self.wire.packets_sent);
-            let end = worked.err().or_else(|| self.end_of_leave());
+            let end = worked.err().or_else(|| self.end_of_drain());
             if let Some(end) = end.or_else(|| self.end_of_input()) {
                 return end;
             }
@@ -302,7 +309,7 @@ impl Connection {
                 && is_input_affordable
                 && paused_until.is_none()
                 && !self.wire.has_ended
-                && self.has_room_for_input();
+                && self.has_input_capacity();
             let read_bytes_max = self.read_bytes_max();
             let suback_by = self.retained.suback_by();
             tokio::select! {
@@ -315,20 +322,20 @@ impl Connection {
                 () = wait_until(paused_until), if paused_until.is_some() => self.last_packet = Instant::now(),
                 () = self.mailbox.arrived(), if wants_mail => {}
                 () = self.mailbox.closing(), if !wants_mail => {}
-                () = former_wills_out(&mut self.former_wills) => self.former_wills = None,
+                () = wait_for_wills(&mut self.former_wills) => self.former_wills = None,
                 () = tokio::task::yield_now(), if self.retained.is_paused() => {}
                 () = wait_until(suback_by), if held && suback_by.is_some() => self.acknowledge_unread(),
                 () = self.broker.capacity(&self.local, self.waits_for),
                     if wants_packets && !has_capacity => {}
-                () = async { sleep(MEMORY_LOOK).await }, if !is_input_affordable => {}
+                () = async { sleep(MEMORY_POLL_INTERVAL).await }, if !is_input_affordable => {}
                 // A lease that expired and was renewed immediately sends no notification.
-                () = async { sleep(LEASE_LOOK).await }, if !held || self.waits_for_earlier_messages() => {}
+                () = async { sleep(LEASE_POLL_INTERVAL).await }, if !held || self.waits_for_earlier_messages() => {}
                 // The senders live as long as the broker.
                 _ = lease.changed() => {}
-                leaving = self.leaving.next(&self.broker.drain, &mut stage) => self.leave(leaving),
+                drain_state = self.drain_state.next(&self.broker.drain, &mut stage) => self.leave(drain_state),
                 _ = access.changed() => access.mark_changed(),
                 () = &mut deadline => {
-                    if !reads && self.has_room_for_output() {
+                    if !reads && self.has_output_capacity() {
                         // The client may have sent packets that this node is not reading.
                         self.last_packet = Instant::now();
                     }
@@ -358,7 +365,7 @@ impl Connection {
         // Apply a reloaded policy before processing anything else.
         if access.has_changed().unwrap_or(false) {
             let policy = Arc::clone(&access.borrow_and_update());
-            self.take_access(policy)?;
+            self.apply_policy(policy)?;
         }
         if self.wants_mail(self.broker.lease.is_held()) {
             self.take_mail()?;
@@ -377,23 +384,23 @@ impl Connection {
     /// Returns whether to process mail: the output buffer has space and the node holds its lease,
     /// or the connection is closing.
     fn wants_mail(&self, held: bool) -> bool {
-        self.mailbox.is_closing() || (self.has_room_for_output() && held)
+        self.mailbox.is_closing() || (self.has_output_capacity() && held)
     }
 
     /// Returns whether to process packets: the output buffer has space, and the next packet does
     /// not have to wait for earlier work.
     fn wants_packets(&self) -> bool {
-        self.has_room_for_output()
+        self.has_output_capacity()
             && (self.parked.is_empty() || self.next_may_join_parked())
             && !self.waits_for_wills()
             && !self.waits_for_earlier_messages()
-            && self.place.is_resumed()
+            && self.session_store.is_resumed()
             && !self.has_many_subscribes()
             && !(self.publishes.is_full(&self.broker.config) && self.next_must_wait())
     }
 
     /// Returns whether the output buffer is below its high-water mark.
-    fn has_room_for_output(&self) -> bool {
+    fn has_output_capacity(&self) -> bool {
         let waits = self.wire.output.len();
         waits < OUT_BYTES_HIGH_TIGHT
             || (waits < OUT_BYTES_HIGH && !self.broker.pressure.budget.is_tight())
@@ -406,7 +413,7 @@ impl Connection {
     }
 
     /// Limits read-ahead while the node has no lease, because the input is not processed then.
-    fn has_room_for_input(&self) -> bool {
+    fn has_input_capacity(&self) -> bool {
         self.wire.input.len() < INPUT_BYTES_UNPROCESSED_MAX || self.broker.lease.is_held()
     }
 
@@ -420,7 +427,7 @@ impl Connection {
     }
 
     fn take_packets(&mut self) -> Result<(), End> {
-        self.lacks_bytes = false;
+        self.is_packet_incomplete = false;
         while !self.check_earlier_messages() && self.wants_packets() {
             // Store the result so that the select loop waits for the same condition.
             self.had_capacity = self.has_capacity();
@@ -436,7 +443,7 @@ impl Connection {
             let packet = match self.wire.decoder.decode(&mut self.wire.input) {
                 Ok(Some(packet)) => packet,
                 Ok(None) => {
-                    self.lacks_bytes = true;
+                    self.is_packet_incomplete = true;
                     return Ok(());
                 }
                 Err(error) => match self.wire.decoder.take_oversized_publish() {
@@ -478,7 +485,7 @@ impl Connection {
             | Packet::Unsuback(_)
             | Packet::Pingresp => Err(End::violation(
                 ReasonCode::ProtocolError,
-                "a packet that a client must not send here [MQTT-3.1.0-2]",
+                "unexpected second CONNECT or server-only packet [MQTT-3.1.0-2]",
             )),
         }
     }

@@ -12,14 +12,14 @@ use raft_store::Acknowledgement;
 use tokio::time::Instant;
 
 /// Delay for acknowledgements that complete a delivery: PUBACK, PUBCOMP, and PUBREC with an error.
-const LAST_STEP: Duration = Duration::from_millis(50);
+const FINAL_ACK_DELAY: Duration = Duration::from_millis(50);
 /// Delay for PUBREC. It is shorter because the client, which has the message, is waiting for
 /// PUBREL.
-const MIDDLE_STEP: Duration = Duration::from_millis(5);
+const PUBREC_DELAY: Duration = Duration::from_millis(5);
 
 /// Tracks the delayed acknowledgements of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Patience {
+pub(super) struct AckDelay {
     /// Maximum number of messages in flight to the client.
     window: usize,
     /// Number of acknowledgements that may still be waiting.
@@ -28,7 +28,7 @@ pub(super) struct Patience {
     until: Option<Instant>,
 }
 
-impl Patience {
+impl AckDelay {
     pub(super) fn new(window: u16) -> Self {
         Self {
             window: usize::from(window),
@@ -38,7 +38,7 @@ impl Patience {
 
     /// Returns how long `acknowledgements` may be delayed, given that `owed` other messages are
     /// still unacknowledged.
-    pub(super) fn of(
+    pub(super) fn delay_for(
         &mut self,
         acknowledgements: &[Acknowledgement],
         owed: usize,
@@ -52,13 +52,13 @@ impl Patience {
             self.waiting = 0;
             return Duration::ZERO;
         }
-        let is_middle = |step: &Acknowledgement| matches!(step, Acknowledgement::Pubrec(_, reason_code) if !reason_code.is_error());
-        let patience = match acknowledgements.iter().any(is_middle) {
-            true => MIDDLE_STEP,
-            false => LAST_STEP,
+        let awaits_pubrel = |ack: &Acknowledgement| matches!(ack, Acknowledgement::Pubrec(_, code) if !code.is_error());
+        let delay = match acknowledgements.iter().any(awaits_pubrel) {
+            true => PUBREC_DELAY,
+            false => FINAL_ACK_DELAY,
         };
-        self.until = self.until.max(Some(now + patience));
-        patience
+        self.until = self.until.max(Some(now + delay));
+        delay
     }
 }
 
@@ -69,20 +69,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_acknowledgement_waits_only_while_the_client_has_room_for_more() {
+    fn an_acknowledgement_is_delayed_only_while_half_the_window_is_free() {
         let puback = [Acknowledgement::Puback(PacketId::MIN)];
         let pubrec = [Acknowledgement::Pubrec(PacketId::MIN, ReasonCode::Success)];
         let now = Instant::now();
-        assert_eq!(Patience::new(1).of(&puback, 0, now), Duration::ZERO);
-        let mut patience = Patience::new(4);
-        assert_eq!(patience.of(&puback, 0, now), LAST_STEP);
-        assert_eq!(patience.of(&pubrec, 0, now), MIDDLE_STEP);
+        assert_eq!(AckDelay::new(1).delay_for(&puback, 0, now), Duration::ZERO);
+        let mut ack_delay = AckDelay::new(4);
+        assert_eq!(ack_delay.delay_for(&puback, 0, now), FINAL_ACK_DELAY);
+        assert_eq!(ack_delay.delay_for(&pubrec, 0, now), PUBREC_DELAY);
         // Two are already waiting; a third would leave less than half of the window.
-        assert_eq!(patience.of(&puback, 0, now), Duration::ZERO);
-        assert_eq!(patience.of(&puback, 2, now), Duration::ZERO);
-        assert_eq!(patience.of(&puback, 1, now), LAST_STEP);
+        assert_eq!(ack_delay.delay_for(&puback, 0, now), Duration::ZERO);
+        assert_eq!(ack_delay.delay_for(&puback, 2, now), Duration::ZERO);
+        assert_eq!(ack_delay.delay_for(&puback, 1, now), FINAL_ACK_DELAY);
         // By then the delayed acknowledgement has been proposed.
-        let later = now + LAST_STEP;
-        assert_eq!(patience.of(&puback, 1, later), LAST_STEP);
+        let later = now + FINAL_ACK_DELAY;
+        assert_eq!(ack_delay.delay_for(&puback, 1, later), FINAL_ACK_DELAY);
     }
 }

@@ -44,10 +44,14 @@ pub(super) fn check_will(rights: &Rights, connect: &Connect) -> Result<(), Refus
 /// Returns the effective Keep Alive. Server Keep Alive applies only to MQTT 5.0 clients
 /// [MQTT-3.2.2-21].
 pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
-    let asked = connect.keep_alive_s;
+    let requested = connect.keep_alive_s;
     match max {
-        Some(max) if connect.version == ProtocolVersion::V5 && (asked == 0 || asked > max) => max,
-        Some(_) | None => asked,
+        Some(max)
+            if connect.version == ProtocolVersion::V5 && (requested == 0 || requested > max) =>
+        {
+            max
+        }
+        Some(_) | None => requested,
     }
 }
 

@@ -51,13 +51,18 @@ impl Connection {
         if publish.qos > mqtt.max_qos {
             return Err(End::violation(
                 ReasonCode::QosNotSupported,
-                "a PUBLISH above the Maximum QoS of CONNACK [MQTT-3.2.2-11]",
+                format!(
+                    "PUBLISH QoS {} exceeds the server's Maximum QoS of {} [MQTT-3.2.2-11]",
+                    publish.qos.as_u8(),
+                    mqtt.max_qos.as_u8()
+                ),
             ));
         }
         if publish.retain && !mqtt.retain_available {
             return Err(End::violation(
                 ReasonCode::RetainNotSupported,
-                "a retained PUBLISH although CONNACK said Retain Available 0 [MQTT-3.2.2-14]",
+                "retained messages are disabled on this server; publish without the RETAIN flag \
+                 [MQTT-3.2.2-14]",
             ));
         }
         Ok(())
@@ -78,7 +83,7 @@ impl Connection {
     /// Rejects a message but keeps the connection open, because a disconnected client would resend
     /// it on every reconnect. An MQTT 5.0 publisher gets the reason in PUBACK or PUBREC. At QoS 0
     /// and before 5.0, the protocol cannot report it.
-    pub(super) fn turn_down(
+    pub(super) fn reject_message(
         &mut self,
         packet_id: Option<PacketId>,
         qos: Qos,
@@ -100,7 +105,7 @@ impl Connection {
         let topic = self.topic_of(publish)?;
         self.check_publish(publish)?;
         let refusal = LossCause::UserProperties;
-        self.turn_down(publish.packet_id, publish.qos, &topic, refusal);
+        self.reject_message(publish.packet_id, publish.qos, &topic, refusal);
         Ok(())
     }
 
@@ -110,14 +115,14 @@ impl Connection {
     }
 
     /// Returns whether a message must be rejected because it needs storage and disk space is low.
-    pub(super) fn has_no_room_for(&self, qos: Qos, retain: bool) -> bool {
+    pub(super) fn lacks_disk_space_for(&self, qos: Qos, retain: bool) -> bool {
         (qos != Qos::AtMostOnce || retain) && self.broker.disk.is_short()
     }
 
     /// Rejects a message because disk space is low. An MQTT 5.0 client gets a reason code. An older
     /// client that expects an acknowledgement can only be disconnected (DESIGN section 7); it
     /// resends the message, and space may be available by then.
-    pub(super) fn refuse_for_want_of_room(
+    pub(super) fn reject_for_low_disk_space(
         &mut self,
         packet_id: Option<PacketId>,
         message: &Message,
@@ -127,7 +132,7 @@ impl Connection {
             return Err(End::closed(CloseCause::Disk));
         }
         let refusal = LossCause::Disk;
-        self.turn_down(packet_id, message.qos, &message.topic, refusal);
+        self.reject_message(packet_id, message.qos, &message.topic, refusal);
         Ok(())
     }
 }
@@ -175,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_is_looked_at_only_where_that_is_asked_for() {
+    fn the_payload_format_is_validated_only_if_configured() {
         let bad = will(Qos::AtMostOnce, b"\xFF", Some(PayloadFormat::Utf8));
         let mut config = Config::default().mqtt;
         assert_eq!(code(&config, &bad), None);

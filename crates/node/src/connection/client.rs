@@ -12,7 +12,7 @@ use crate::access::acl::Rights;
 use crate::cluster::broker::Broker;
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Identity;
-use crate::delivery::connection_status::ConnectionFacts;
+use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::incarnation::{LocalIncarnation, fence};
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
@@ -63,7 +63,7 @@ impl Client {
     /// Fences the client's former connections (those not yet recorded as closed): all other shards
     /// and all nodes reject their in-flight commands and messages from now on. This connection's
     /// own commands and messages follow in the same streams, so older ones cannot overtake them.
-    pub(super) fn put_up_fences(&self, local: &LocalIncarnation) {
+    pub(super) fn fence_former_connections(&self, local: &LocalIncarnation) {
         let command = Command::Fence {
             client_id: self.client_id.clone(),
             epoch: self.epoch,
@@ -95,8 +95,8 @@ impl Client {
     }
 
     /// Returns the details that the admin API reports. Called right after the session is opened.
-    pub(super) fn facts(&self) -> ConnectionFacts {
-        ConnectionFacts {
+    pub(super) fn facts(&self) -> ConnectionDetails {
+        ConnectionDetails {
             client_id: self.client_id.clone(),
             address: self.origin.address.to_string(),
             listener: self.origin.listener.as_ref().to_owned(),
@@ -110,15 +110,15 @@ impl Client {
 
     /// Records that a message published by this client was rejected.
     pub(super) fn message_refused(&self, topic: &TopicName, reason: LossCause) {
-        self.note_loss(topic, reason, Direction::FromClient);
+        self.record_loss(topic, reason, Direction::FromClient);
     }
 
     /// Records that a message for this client was dropped.
     pub(super) fn message_dropped(&self, topic: &TopicName, reason: LossCause) {
-        self.note_loss(topic, reason, Direction::ToClient);
+        self.record_loss(topic, reason, Direction::ToClient);
     }
 
-    fn note_loss(&self, topic: &TopicName, reason: LossCause, direction: Direction) {
+    fn record_loss(&self, topic: &TopicName, reason: LossCause, direction: Direction) {
         count::dropped(reason);
         let loss = Loss {
             client_id: self.client_id.as_str(),

@@ -20,7 +20,7 @@ use crate::connection::login::{self, Login};
 use crate::connection::negotiated::{Negotiated, assigned_client_id};
 use crate::connection::reason_string;
 use crate::connection::refusal::{refuse, refuse_malformed};
-use crate::connection::session_store::{HostedSession, SessionPlace};
+use crate::connection::session_store::{HostedSession, SessionStore};
 use crate::connection::wire::Wire;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -63,7 +63,7 @@ pub(crate) async fn accept(
             principal
         }
         Err(Failure::Gone) => {
-            wire.farewell().await;
+            wire.shutdown().await;
             return None;
         }
         Err(Failure::Refused(refused)) => {
@@ -105,11 +105,11 @@ async fn first_packet(
             if wire.has_no_memory() {
                 count::connection_rejected(&origin.listener, RejectCause::BuffersFull);
             }
-            wire.farewell().await;
+            wire.shutdown().await;
             wire.close().await;
         }
         Err(_) => {
-            tracing::debug!(address = %origin.address, "no CONNECT in time");
+            tracing::debug!(address = %origin.address, "timed out waiting for CONNECT");
             count::connection_rejected(&origin.listener, RejectCause::ConnectTimeout);
         }
         Ok(Err(error)) => refuse_malformed(wire, origin, &error).await,
@@ -167,19 +167,19 @@ async fn open(
     }
     let shard = broker.shard_of(&negotiated.client_id);
     let is_discarded = connect.clean_start && broker.knows(&negotiated.client_id);
-    let (sender, mut answer) = oneshot::channel();
+    let (sender, mut receiver) = oneshot::channel();
     let owner = admitted.principal.user.clone();
     let command = negotiated.connect_command(connect, holder, owner);
     let command = Command::Connect(Box::new(command));
     local.propose(shard, &command, CommandWaiter::Task(sender));
-    let response = response(&broker, &local, &mut answer).await;
+    let response = response(&broker, &local, &mut receiver).await;
     let opened = match Opened::of(response.as_ref()) {
         Ok(opened) => opened,
         Err(refused) => {
             local.registry.close(connection);
             refuse(wire, connect, &origin, refused).await;
             if response.is_none() {
-                close_when_open(&local, shard, negotiated.client_id.clone(), answer).await;
+                close_when_open(&local, shard, negotiated.client_id.clone(), receiver).await;
             }
             return None;
         }
@@ -216,11 +216,11 @@ async fn open(
 async fn response(
     broker: &Broker,
     local: &LocalIncarnation,
-    answer: &mut oneshot::Receiver<Response>,
+    receiver: &mut oneshot::Receiver<Response>,
 ) -> Option<Response> {
-    let in_time = timeout(broker.config.mqtt.connect_timeout, answer);
-    let answered = local.ended.run_until_cancelled(in_time).await;
-    answered?.ok()?.ok()
+    let in_time = timeout(broker.config.mqtt.connect_timeout, receiver);
+    let result = local.ended.run_until_cancelled(in_time).await;
+    result?.ok()?.ok()
 }
 
 fn will_topic(connect: &Connect) -> Option<TopicName> {
@@ -289,9 +289,9 @@ async fn begin(
         arrival,
     } = request;
     let turns = &local.registry.turns;
-    turns.note_opened(client.client_id.clone(), client.epoch);
+    turns.record_opened(client.client_id.clone(), client.epoch);
     if opened.formers {
-        client.put_up_fences(&local);
+        client.fence_former_connections(&local);
     }
     let former_wills = former_wills::before_connack(&broker, &local, &client, &mailbox).await;
     if !arrival.is_served_by(&broker, &local).await {
@@ -300,11 +300,11 @@ async fn begin(
         client.record_closed(&broker, &local, &End::never_open());
         return refuse(wire, &connect, &client.origin, UNAVAILABLE).await;
     }
-    let place = if opened.hosted {
+    let session_store = if opened.hosted {
         let window = negotiated.limits.window(negotiated.receive_maximum);
-        SessionPlace::Hosted(HostedSession::new(window))
+        SessionStore::Hosted(HostedSession::new(window))
     } else {
-        SessionPlace::Transient(Box::new(negotiated.transient_session()))
+        SessionStore::Transient(Box::new(negotiated.transient_session()))
     };
     local.registry.join(
         client.holder.connection,
@@ -329,7 +329,7 @@ async fn begin(
     );
     // CONNECT is no longer needed. It holds the password and pins the read buffer.
     drop((connect, negotiated));
-    let mut connection = Connection::new((broker, local), wire, client, mailbox, place);
+    let mut connection = Connection::new(broker, local, wire, client, mailbox, session_store);
     connection.turn = arrival.turn;
     connection.former_wills = former_wills;
     Some(connection)
@@ -341,10 +341,10 @@ async fn close_when_open(
     local: &LocalIncarnation,
     shard: ShardId,
     client_id: ClientId,
-    answer: oneshot::Receiver<Response>,
+    receiver: oneshot::Receiver<Response>,
 ) {
-    let answer = local.ended.run_until_cancelled(answer).await;
-    if let Some(Ok(Response::Connected { epoch, .. })) = answer {
+    let receiver = local.ended.run_until_cancelled(receiver).await;
+    if let Some(Ok(Response::Connected { epoch, .. })) = receiver {
         let command = Command::Disconnect(command::Disconnect {
             client_id,
             epoch,

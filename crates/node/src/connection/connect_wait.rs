@@ -31,11 +31,11 @@ const OVERTAKEN: Refused = Refused::of(RejectCause::Takeover);
 
 /// No client abandons a connection attempt sooner than this. A client that closes its side earlier
 /// has finished sending.
-const GIVES_UP_AFTER: Duration = Duration::from_millis(500);
+const CLIENT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// How often a waiting CONNECT polls the lease. A lease that expired and was renewed immediately
 /// sends no notification.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timing of a received CONNECT.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl Arrival {
         let local = self.served(broker).await?;
         if let Some(client_id) = client_id {
             self.turn = Some(Turn::take(&local, client_id).await);
-            if wire.look() && self.is_overtaken(broker, &local, client_id).await {
+            if wire.read_available() && self.is_overtaken(broker, &local, client_id).await {
                 return Err(OVERTAKEN);
             }
         }
@@ -117,7 +117,7 @@ impl Arrival {
             if now >= self.deadline || !broker.lease.is_expected() {
                 return Err(UNAVAILABLE);
             }
-            let until = self.deadline.min(now + LOOK);
+            let until = self.deadline.min(now + POLL_INTERVAL);
             // The sender lives as long as the broker.
             drop(timeout_at(until, lease.changed()).await);
         }
@@ -131,10 +131,10 @@ impl Arrival {
         local: &LocalIncarnation,
         client_id: &ClientId,
     ) -> bool {
-        if !self.is_old && self.accepted.elapsed() < GIVES_UP_AFTER {
+        if !self.is_old && self.accepted.elapsed() < CLIENT_TIMEOUT_MIN {
             return false;
         }
-        if !knows_all(broker, local, client_id).await {
+        if !catch_up_replica(broker, local, client_id).await {
             return true;
         }
         let shard = broker.shards.shard(broker.shard_of(client_id));
@@ -154,11 +154,11 @@ impl Arrival {
 
 /// Waits until the local replica has applied everything committed so far. Returns `false` on
 /// timeout.
-async fn knows_all(broker: &Broker, local: &LocalIncarnation, client_id: &ClientId) -> bool {
-    let (sender, answer) = oneshot::channel();
+async fn catch_up_replica(broker: &Broker, local: &LocalIncarnation, client_id: &ClientId) -> bool {
+    let (sender, receiver) = oneshot::channel();
     let shard = broker.shard_of(client_id);
     local.propose(shard, &Command::Barrier, CommandWaiter::Task(sender));
-    let answered = timeout(broker.config.mqtt.connect_timeout, answer);
-    let answered = local.ended.run_until_cancelled(answered).await;
-    matches!(answered, Some(Ok(Ok(_))))
+    let result = timeout(broker.config.mqtt.connect_timeout, receiver);
+    let result = local.ended.run_until_cancelled(result).await;
+    matches!(result, Some(Ok(Ok(_))))
 }

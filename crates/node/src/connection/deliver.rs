@@ -13,9 +13,9 @@ use session::{Body, Delivery, DropCause, Input, Output, Resend, StoredMessage, S
 
 use crate::base::clock;
 use crate::connection::Connection;
-use crate::connection::drain::Leaving;
+use crate::connection::drain::DrainState;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 use crate::trace;
@@ -38,23 +38,23 @@ impl Connection {
                 .registry
                 .subscribe(connection, filter, subscription);
         }
-        if let SessionPlace::Hosted(hosted) = &mut self.place {
+        if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.is_resumed = true;
             hosted.resend = resend.into();
             hosted.awaiting_pubrel.extend(awaiting_pubrel);
             hosted.subscriptions = subscriptions.len();
         }
-        self.read_on(subscriptions, unread);
+        self.resume_retained_reads(subscriptions, unread);
         // These were granted on another connection, possibly under different ACL rules.
         self.recheck_subscriptions(subscriptions.iter().map(|(filter, _)| filter));
-        self.send_again();
+        self.resend_in_flight();
     }
 
     /// Sends the packets of log entries that this node skipped by installing a snapshot. None of
     /// them was sent on this connection before, so none is a duplicate.
     pub(super) fn on_resync(&mut self, in_flight: Vec<Resend>) {
         for missed in in_flight {
-            let SessionPlace::Hosted(hosted) = &self.place else {
+            let SessionStore::Hosted(hosted) = &self.session_store else {
                 return;
             };
             match missed {
@@ -82,10 +82,10 @@ impl Connection {
     }
 
     /// Resends in-flight packets as far as the client's Receive Maximum allows [MQTT-4.4.0-1].
-    fn send_again(&mut self) {
+    fn resend_in_flight(&mut self) {
         loop {
             let receive_maximum = usize::from(self.client.receive_maximum);
-            let SessionPlace::Hosted(hosted) = &mut self.place else {
+            let SessionStore::Hosted(hosted) = &mut self.session_store else {
                 return;
             };
             let full = hosted.resent.len() >= receive_maximum;
@@ -116,7 +116,7 @@ impl Connection {
 
     /// Sends a new message of a hosted session.
     pub(super) fn on_send(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery) {
-        if let SessionPlace::Hosted(hosted) = &mut self.place {
+        if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.sent_position = hosted.sent_position.max(position);
         }
         self.send_hosted(packet_id, delivery, Transmission::First);
@@ -129,7 +129,9 @@ impl Connection {
         reason_code: ReasonCode,
         pubrec_position: Option<u64>,
     ) {
-        if let (SessionPlace::Hosted(hosted), Some(position)) = (&mut self.place, pubrec_position) {
+        if let (SessionStore::Hosted(hosted), Some(position)) =
+            (&mut self.session_store, pubrec_position)
+        {
             hosted.pubrel_position = hosted.pubrel_position.max(position);
         }
         self.send_pubrel(packet_id, reason_code);
@@ -146,17 +148,17 @@ impl Connection {
             // The session has ended, and a `Close` will follow.
             tracing::debug!(
                 packet_id = packet_id.get(),
-                "the body of a delivery is gone"
+                "message body not found; skipping delivery"
             );
             return;
         };
-        self.note_version(&stored);
+        self.record_live_version(&stored);
         let now = match stored.expires_at {
             Some(_) => self.shard_time(),
             None => Timestamp::ZERO,
         };
         let waited_s = stored.waited_s(now);
-        self.send_publish(Some(packet_id), delivery, (&stored, waited_s), transmission);
+        self.send_publish(Some(packet_id), delivery, &stored, waited_s, transmission);
     }
 
     fn shard_time(&self) -> Timestamp {
@@ -180,15 +182,15 @@ impl Connection {
             return Ok(());
         };
         let stored = Arc::clone(stored);
-        self.note_version(&stored);
-        match &mut self.place {
-            SessionPlace::Transient(session) if delivery.qos != Qos::AtMostOnce => {
+        self.record_live_version(&stored);
+        match &mut self.session_store {
+            SessionStore::Transient(session) if delivery.qos != Qos::AtMostOnce => {
                 let mut outputs = std::mem::take(&mut self.outputs);
                 session.apply(self.now, Input::Deliver(delivery), &mut outputs);
-                self.carry_out(outputs)
+                self.apply_outputs(outputs)
             }
             // A QoS 0 delivery does not change the session.
-            SessionPlace::Hosted(_) | SessionPlace::Transient(_) => {
+            SessionStore::Hosted(_) | SessionStore::Transient(_) => {
                 self.send_at_most_once(&delivery);
                 Ok(())
             }
@@ -213,17 +215,12 @@ impl Connection {
                 None => 0,
             };
             let stored = Arc::clone(stored);
-            self.send_publish(
-                packet_id,
-                delivery,
-                (&stored, waited_s),
-                Transmission::First,
-            );
+            self.send_publish(packet_id, delivery, &stored, waited_s, Transmission::First);
         }
     }
 
     /// Executes the outputs of a transient session.
-    pub(super) fn carry_out(&mut self, mut outputs: Vec<Output>) -> Result<(), End> {
+    pub(super) fn apply_outputs(&mut self, mut outputs: Vec<Output>) -> Result<(), End> {
         for output in outputs.drain(..) {
             match output {
                 Output::Send {
@@ -269,7 +266,8 @@ impl Connection {
         &mut self,
         packet_id: Option<PacketId>,
         delivery: &Delivery,
-        (stored, waited_s): (&StoredMessage, u32),
+        stored: &StoredMessage,
+        waited_s: u32,
         transmission: Transmission,
     ) {
         if !self.may_receive(&stored.message.topic) {
@@ -321,7 +319,8 @@ impl Connection {
         }
         let (qos, topic_form) = (header.qos, header.topic_form);
         if let Err(error) = encode_publish(&header, message, version, &mut self.wire.output) {
-            tracing::error!(client_id = self.client.client_id.as_str(), %error, "not encoded");
+            let client_id = self.client.client_id.as_str();
+            tracing::error!(client_id, %error, "failed to encode PUBLISH");
             return;
         }
         self.outbound_aliases.sent(&message.topic, topic_form);
@@ -383,26 +382,26 @@ impl Connection {
     /// Queues an acknowledgement for the shard, or applies it to the transient session.
     fn acknowledge(&mut self, acknowledgement: Acknowledgement) -> Result<(), End> {
         trace::taken(self.client.client_id.as_str(), acknowledgement);
-        match &mut self.place {
-            SessionPlace::Hosted(hosted) => {
+        match &mut self.session_store {
+            SessionStore::Hosted(hosted) => {
                 hosted.acknowledgements.push(acknowledgement);
                 let completed = completed_id(acknowledgement);
                 if completed.is_some_and(|packet_id| hosted.resent.remove(&packet_id)) {
-                    self.send_again();
+                    self.resend_in_flight();
                 }
                 Ok(())
             }
-            SessionPlace::Transient(session) => {
+            SessionStore::Transient(session) => {
                 let mut outputs = std::mem::take(&mut self.outputs);
                 session.apply(self.now, input(acknowledgement), &mut outputs);
-                self.carry_out(outputs)
+                self.apply_outputs(outputs)
             }
         }
     }
 
     /// Proposes all queued acknowledgements to the shard as one command.
     pub(super) fn propose_acknowledgements(&mut self) {
-        let SessionPlace::Hosted(hosted) = &mut self.place else {
+        let SessionStore::Hosted(hosted) = &mut self.session_store else {
             return;
         };
         if hosted.acknowledgements.is_empty() {
@@ -410,9 +409,11 @@ impl Connection {
         }
         let acknowledgements = std::mem::take(&mut hosted.acknowledgements);
         let owed = self.owed.len();
-        let patience = match self.leaving {
-            Leaving::No => hosted.patience.of(&acknowledgements, owed, self.arrived),
-            Leaving::At(_) | Leaving::Finishing(_) | Leaving::Over => Duration::ZERO,
+        let max_delay = match self.drain_state {
+            DrainState::No => hosted
+                .ack_delay
+                .delay_for(&acknowledgements, owed, self.arrived),
+            DrainState::At(_) | DrainState::Finishing(_) | DrainState::Over => Duration::ZERO,
         };
         let command = Command::Acknowledge {
             client_id: self.client.client_id.clone(),
@@ -420,7 +421,7 @@ impl Connection {
             acknowledgements,
         };
         let tag = self.tag();
-        self.command_within(patience, self.client.shard, tag, &command);
+        self.command_with_delay(max_delay, self.client.shard, tag, &command);
     }
 }
 

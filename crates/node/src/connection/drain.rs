@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep_until};
 use crate::cluster::drain::{Drain, Stage};
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::metrics::causes::CloseCause;
 
 /// How long a client has to acknowledge outstanding messages. The next node resends the rest.
-const FINISH_WITHIN: Duration = Duration::from_secs(1);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection's progress in a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leaving {
+pub(super) enum DrainState {
     /// The connection is not being drained.
     No,
     /// The connection serves normally until this time.
@@ -31,7 +31,7 @@ pub(super) enum Leaving {
     Over,
 }
 
-impl Leaving {
+impl DrainState {
     /// Waits for a timer or a change of drain stage, and returns the next state. Cancel-safe.
     pub(super) async fn next(self, drain: &Drain, stage: &mut watch::Receiver<Stage>) -> Self {
         let until = match self {
@@ -43,7 +43,7 @@ impl Leaving {
             _ = stage.changed() => {}
             () = wait_until(until) => {
                 return match self {
-                    Self::At(_) => Self::Finishing(Instant::now() + FINISH_WITHIN),
+                    Self::At(_) => Self::Finishing(Instant::now() + FINISH_TIMEOUT),
                     Self::No | Self::Finishing(_) | Self::Over => Self::Over,
                 };
             }
@@ -70,24 +70,24 @@ async fn wait_until(instant: Option<Instant>) {
 
 impl Connection {
     /// Sets the drain state. When the time is up, input that has already arrived is still read.
-    pub(super) fn leave(&mut self, leaving: Leaving) {
-        self.leaving = leaving;
-        if leaving == Leaving::Over {
-            self.wire.look();
+    pub(super) fn leave(&mut self, drain_state: DrainState) {
+        self.drain_state = drain_state;
+        if drain_state == DrainState::Over {
+            self.wire.read_available();
         }
     }
 
     /// Returns whether the connection is finishing open handshakes and must not start new ones.
     pub(super) fn is_finishing(&self) -> bool {
-        matches!(self.leaving, Leaving::Finishing(_))
+        matches!(self.drain_state, DrainState::Finishing(_))
     }
 
     /// Returns the reason to close if the drained connection has finished or run out of time.
-    pub(super) fn end_of_leave(&self) -> Option<End> {
-        let is_over = match self.leaving {
-            Leaving::No | Leaving::At(_) => false,
-            Leaving::Finishing(_) => self.has_finished(),
-            Leaving::Over => true,
+    pub(super) fn end_of_drain(&self) -> Option<End> {
+        let is_over = match self.drain_state {
+            DrainState::No | DrainState::At(_) => false,
+            DrainState::Finishing(_) => self.has_finished(),
+            DrainState::Over => true,
         };
         is_over.then(|| End::Closed {
             reason_code: self.broker.leave_reason(),
@@ -98,12 +98,12 @@ impl Connection {
 
     fn has_finished(&self) -> bool {
         self.outstanding == 0
-            && self.has_taken_all()
+            && self.has_processed_input()
             && self.publishes.is_empty()
             && self.wire.output.is_empty()
-            && match &self.place {
-                SessionPlace::Transient(session) => session.inflight_len() == 0,
-                SessionPlace::Hosted(hosted) => {
+            && match &self.session_store {
+                SessionStore::Transient(session) => session.inflight_len() == 0,
+                SessionStore::Hosted(hosted) => {
                     let shard = self.broker.shards.shard(self.client.shard);
                     let oldest = shard.and_then(|shard| {
                         shard.with_machine(|machine| {
@@ -124,7 +124,7 @@ mod tests {
     use crate::config::Config;
 
     /// Returns the state after `from` when the drain reaches `stage` before any timer expires.
-    async fn next(from: Leaving, stage: Stage) -> Leaving {
+    async fn next(from: DrainState, stage: Stage) -> DrainState {
         let drain = Drain::new(Config::default().shutdown, TaskTracker::new());
         let (sender, mut stages) = watch::channel(Stage::Serving);
         sender.send_replace(stage);
@@ -137,36 +137,40 @@ mod tests {
 
     /// Skipped messages are resent only on a new connection.
     #[tokio::test]
-    async fn a_connection_that_has_begun_to_leave_leaves_also_when_the_drain_is_called_off() {
+    async fn a_finishing_connection_closes_even_if_the_drain_is_canceled() {
         let since = Instant::now();
-        for from in [Leaving::Finishing(later()), Leaving::Over] {
+        for from in [DrainState::Finishing(later()), DrainState::Over] {
             let stages = [Stage::Serving, Stage::Announced, Stage::Closed];
             for stage in stages.into_iter().chain([Stage::Leaving { since }]) {
                 assert_eq!(next(from, stage).await, from, "{stage:?}");
             }
-            assert_eq!(next(from, Stage::Drained).await, Leaving::Over);
+            assert_eq!(next(from, Stage::Drained).await, DrainState::Over);
         }
     }
 
     /// No message has been skipped yet.
     #[tokio::test]
-    async fn a_connection_whose_turn_has_not_come_stays_when_the_drain_is_called_off() {
-        let from = Leaving::At(later());
-        assert_eq!(next(from, Stage::Serving).await, Leaving::No);
+    async fn a_scheduled_connection_stays_open_if_the_drain_is_canceled() {
+        let from = DrainState::At(later());
+        assert_eq!(next(from, Stage::Serving).await, DrainState::No);
         let since = Instant::now();
         assert_eq!(next(from, Stage::Leaving { since }).await, from);
-        let told = next(Leaving::No, Stage::Leaving { since }).await;
-        assert_eq!(told, Leaving::At(since), "the first goes at once");
+        let scheduled = next(DrainState::No, Stage::Leaving { since }).await;
+        assert_eq!(
+            scheduled,
+            DrainState::At(since),
+            "the first connection closes immediately"
+        );
     }
 
     #[tokio::test]
-    async fn each_step_takes_its_time() {
+    async fn each_state_advances_when_its_timer_expires() {
         let drain = Drain::new(Config::default().shutdown, TaskTracker::new());
         let (_sender, mut stages) = watch::channel(Stage::Serving);
         let now = Instant::now();
-        let turn = Leaving::At(now).next(&drain, &mut stages).await;
-        assert!(matches!(turn, Leaving::Finishing(until) if until >= now + FINISH_WITHIN));
-        let over = Leaving::Finishing(now).next(&drain, &mut stages).await;
-        assert_eq!(over, Leaving::Over);
+        let turn = DrainState::At(now).next(&drain, &mut stages).await;
+        assert!(matches!(turn, DrainState::Finishing(until) if until >= now + FINISH_TIMEOUT));
+        let over = DrainState::Finishing(now).next(&drain, &mut stages).await;
+        assert_eq!(over, DrainState::Over);
     }
 }

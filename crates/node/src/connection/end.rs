@@ -33,7 +33,7 @@ pub(super) enum End {
     },
     /// The broker closes the connection and discards the will, because the client is banned or no
     /// longer authorized to publish it.
-    Expelled(CloseCause),
+    Revoked(CloseCause),
     /// This incarnation of the node has ended and can no longer record anything.
     IncarnationOver,
 }
@@ -62,7 +62,7 @@ impl End {
         match self {
             Self::ClientGone | Self::Disconnected { .. } => None,
             Self::Closed { reason_code, .. } => Some(*reason_code),
-            Self::Expelled(cause) => Some(cause.row().reason_code),
+            Self::Revoked(cause) => Some(cause.row().reason_code),
             Self::IncarnationOver => Some(ReasonCode::UseAnotherServer),
         }
     }
@@ -75,7 +75,7 @@ impl End {
             } => rule,
             Self::Closed { cause, .. } => cause.row().text,
             Self::ClientGone | Self::Disconnected { .. } => "",
-            Self::Expelled(cause) => cause.row().text,
+            Self::Revoked(cause) => cause.row().text,
             Self::IncarnationOver => CloseCause::NodeDown.row().text,
         }
     }
@@ -88,7 +88,7 @@ impl End {
                 session_expiry_interval_s,
                 ending,
             } => (*session_expiry_interval_s, *ending),
-            Self::Expelled(_) => (None, Ending::Normal),
+            Self::Revoked(_) => (None, Ending::Normal),
             Self::ClientGone | Self::Closed { .. } | Self::IncarnationOver => {
                 (None, Ending::Abnormal)
             }
@@ -114,7 +114,7 @@ impl End {
     pub(super) fn cause(&self) -> CloseCause {
         match self {
             Self::ClientGone | Self::Disconnected { .. } => CloseCause::Client,
-            Self::Closed { cause, .. } | Self::Expelled(cause) => *cause,
+            Self::Closed { cause, .. } | Self::Revoked(cause) => *cause,
             Self::IncarnationOver => CloseCause::NodeDown,
         }
     }
@@ -122,12 +122,12 @@ impl End {
     /// Logs the end once, and counts a protocol violation. Ordinary disconnects, keep alive
     /// timeouts and takeovers are logged only at debug level.
     pub(super) fn log(&self, client: &Client) {
-        self.tell(client);
+        self.emit_event(client);
         let client_id = client.client_id.as_str();
         let address = client.origin.address;
         let cause = self.cause().row().label;
         match self {
-            Self::ClientGone => tracing::debug!(client_id, %address, "client gone"),
+            Self::ClientGone => tracing::debug!(client_id, %address, "connection lost"),
             Self::Disconnected { .. } => {
                 tracing::debug!(client_id, %address, "client disconnected");
             }
@@ -136,7 +136,7 @@ impl End {
                 cause: CloseCause::KeepAlive | CloseCause::Takeover,
                 rule: None,
                 ..
-            } => tracing::debug!(client_id, %address, cause, "client gone"),
+            } => tracing::debug!(client_id, %address, cause, "connection lost"),
             Self::Closed {
                 reason_code,
                 rule: Some(rule),
@@ -145,7 +145,7 @@ impl End {
                 tracing::warn!(client_id, %address, ?reason_code, rule, "protocol violation");
                 count::violation(*reason_code);
             }
-            Self::Closed { .. } | Self::Expelled(_) => {
+            Self::Closed { .. } | Self::Revoked(_) => {
                 let reason_code = self.reason_code().unwrap_or(ReasonCode::UnspecifiedError);
                 tracing::info!(client_id, %address, ?reason_code, cause, "connection closed");
             }
@@ -154,7 +154,7 @@ impl End {
     }
 
     /// Emits an admin event if the connection was kicked or taken over.
-    fn tell(&self, client: &Client) {
+    fn emit_event(&self, client: &Client) {
         let kind = match self {
             Self::Closed {
                 cause: CloseCause::Takeover,
@@ -165,7 +165,7 @@ impl End {
                 ..
             } => "client_kicked",
             Self::Closed { .. }
-            | Self::Expelled(_)
+            | Self::Revoked(_)
             | Self::ClientGone
             | Self::Disconnected { .. }
             | Self::IncarnationOver => return,
@@ -194,7 +194,8 @@ impl Connection {
         if interval.is_some_and(|s| s > 0) && self.client.session_expiry_interval_s == 0 {
             return End::violation(
                 ReasonCode::ProtocolError,
-                "Session Expiry Interval raised from 0 by DISCONNECT (section 3.14.2.2.2)",
+                "DISCONNECT cannot set a non-zero Session Expiry Interval if it was 0 in CONNECT \
+                 (section 3.14.2.2.2)",
             );
         }
         let max = self.broker.config.mqtt.session_expiry_max_s;

@@ -10,7 +10,7 @@ use crate::access::policy::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::access::scram::{self, Exchange, Step};
 use crate::cluster::broker::Broker;
-use crate::connection::reason_string::Audience;
+use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 
@@ -79,7 +79,7 @@ fn begin(policy: &AccessPolicy, method: &Utf8) -> Result<Exchange, Failure> {
     let unknown = Failure::refused(RejectCause::AuthenticationMethod);
     match &policy.scram {
         Some(scram) if method.as_str() == scram::METHOD => scram.begin().map_err(|error| {
-            tracing::error!(%error, "cannot begin an exchange");
+            tracing::error!(%error, "failed to start SCRAM exchange");
             Failure::refused(RejectCause::Internal)
         }),
         Some(_) | None => Err(unknown),
@@ -98,7 +98,7 @@ async fn exchange_packets(
             Step::Continue(challenge) => {
                 let auth = auth(ReasonCode::ContinueAuthentication, method, challenge);
                 let auth = Packet::Auth(auth);
-                if !Audience::of(connect).takes(&auth) {
+                if !Recipient::of(connect).takes(&auth) {
                     // [MQTT-3.1.2-24]
                     return Err(Failure::refused(RejectCause::MaximumPacketSize));
                 }
@@ -118,7 +118,7 @@ async fn exchange_packets(
             }
         }
         data = match wire.next_packet().await {
-            Ok(Some(Packet::Auth(auth))) => answer_of(auth, method).ok_or(PROTOCOL)?,
+            Ok(Some(Packet::Auth(auth))) => response_data(auth, method).ok_or(PROTOCOL)?,
             Ok(None | Some(Packet::Disconnect(_))) => return Err(Failure::Gone),
             // Nothing else may be sent before CONNACK [MQTT-3.1.2-30].
             Ok(Some(_)) => return Err(PROTOCOL),
@@ -134,7 +134,7 @@ async fn exchange_packets(
 
 /// Returns the Authentication Data of a client's response, or `None` if the AUTH does not continue
 /// the exchange with the same method [MQTT-4.12.0-3, -5].
-pub(super) fn answer_of(auth: Auth, method: &Utf8) -> Option<Option<Bytes>> {
+pub(super) fn response_data(auth: Auth, method: &Utf8) -> Option<Option<Bytes>> {
     let continues = auth.reason_code == ReasonCode::ContinueAuthentication
         && auth.authentication_method.as_ref() == Some(method);
     // Methods treat absent and empty data alike.

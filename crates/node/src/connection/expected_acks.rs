@@ -13,7 +13,7 @@ use crate::connection::end::End;
 
 /// The next acknowledgement expected for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Owed {
+enum ExpectedAck {
     Puback,
     Pubrec,
     /// PUBREC was received; a duplicate PUBREC is allowed.
@@ -22,15 +22,15 @@ enum Owed {
 
 /// Expected acknowledgements by packet id, one per message in flight.
 #[derive(Debug, Default)]
-pub(super) struct OwedAcks(BTreeMap<PacketId, Owed>);
+pub(super) struct ExpectedAcks(BTreeMap<PacketId, ExpectedAck>);
 
-impl OwedAcks {
+impl ExpectedAcks {
     /// Records a sent PUBLISH. If `is_repeated`, the client may already have acknowledged it on the
     /// previous connection.
     pub(super) fn sent(&mut self, packet_id: PacketId, qos: Qos, is_repeated: bool) {
         let owed = match qos {
-            Qos::ExactlyOnce => Owed::Pubrec,
-            Qos::AtMostOnce | Qos::AtLeastOnce => Owed::Puback,
+            Qos::ExactlyOnce => ExpectedAck::Pubrec,
+            Qos::AtMostOnce | Qos::AtLeastOnce => ExpectedAck::Puback,
         };
         if is_repeated {
             self.0.entry(packet_id).or_insert(owed);
@@ -47,7 +47,7 @@ impl OwedAcks {
     /// Records a sent PUBREL.
     pub(super) fn pubrel_sent(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
         if reason_code == ReasonCode::Success {
-            self.0.insert(packet_id, Owed::Pubcomp);
+            self.0.insert(packet_id, ExpectedAck::Pubcomp);
         }
     }
 
@@ -60,24 +60,28 @@ impl OwedAcks {
             return Ok(());
         };
         match (packet, *owed) {
-            (PacketType::Pubrec, Owed::Pubrec | Owed::Pubcomp) if !ack.reason_code.is_error() => {
-                *owed = Owed::Pubcomp;
+            (PacketType::Pubrec, ExpectedAck::Pubrec | ExpectedAck::Pubcomp)
+                if !ack.reason_code.is_error() =>
+            {
+                *owed = ExpectedAck::Pubcomp;
             }
-            (PacketType::Puback, Owed::Puback)
-            | (PacketType::Pubrec, Owed::Pubrec | Owed::Pubcomp)
-            | (PacketType::Pubcomp, Owed::Pubcomp) => {
+            (PacketType::Puback, ExpectedAck::Puback)
+            | (PacketType::Pubrec, ExpectedAck::Pubrec | ExpectedAck::Pubcomp)
+            | (PacketType::Pubcomp, ExpectedAck::Pubcomp) => {
                 self.0.remove(&ack.packet_id);
             }
             (_, owed) => {
                 let (due, rule) = match owed {
-                    Owed::Puback => ("PUBACK", "MQTT-4.3.2-4"),
-                    Owed::Pubrec => ("PUBREC", "MQTT-4.3.3-8"),
-                    Owed::Pubcomp => ("PUBCOMP", "MQTT-4.3.3-11"),
+                    ExpectedAck::Puback => ("PUBACK", "MQTT-4.3.2-4"),
+                    ExpectedAck::Pubrec => ("PUBREC", "MQTT-4.3.3-8"),
+                    ExpectedAck::Pubcomp => ("PUBCOMP", "MQTT-4.3.3-11"),
                 };
                 let id = ack.packet_id.get();
                 return Err(End::violation(
                     ReasonCode::ProtocolError,
-                    format!("{packet} for message {id}, whose {due} is due [{rule}]"),
+                    format!(
+                        "unexpected {packet} for packet identifier {id}: expected {due} [{rule}]"
+                    ),
                 ));
             }
         }
@@ -91,13 +95,13 @@ mod tests {
 
     const ID: PacketId = PacketId::MIN;
 
-    fn is_refused(owed: &mut OwedAcks, packet: PacketType, reason_code: ReasonCode) -> bool {
+    fn is_refused(owed: &mut ExpectedAcks, packet: PacketType, reason_code: ReasonCode) -> bool {
         owed.received(packet, &Ack::new(ID, reason_code)).is_err()
     }
 
     /// [MQTT-4.3.2-4] [MQTT-4.3.3-8] [MQTT-4.3.3-11]
     #[test]
-    fn only_what_is_due_is_taken() {
+    fn only_the_expected_acknowledgement_is_accepted() {
         use PacketType::{Puback, Pubcomp, Pubrec};
         let ok = ReasonCode::Success;
         let at_least_once = [(Puback, [Pubrec, Pubcomp])];
@@ -106,10 +110,10 @@ mod tests {
             (Qos::AtLeastOnce, at_least_once.as_slice()),
             (Qos::ExactlyOnce, exactly_once.as_slice()),
         ] {
-            let mut owed = OwedAcks::default();
+            let mut owed = ExpectedAcks::default();
             owed.sent(ID, qos, false);
-            for (due, wrong) in steps {
-                for packet in wrong {
+            for (due, unexpected) in steps {
+                for packet in unexpected {
                     assert!(is_refused(&mut owed, *packet, ok), "{qos:?} {packet}");
                 }
                 assert!(!is_refused(&mut owed, *due, ok), "{qos:?} {due}");
@@ -123,8 +127,8 @@ mod tests {
 
     /// [MQTT-4.3.3-4]
     #[test]
-    fn a_pubrec_may_come_again_and_may_refuse() {
-        let mut owed = OwedAcks::default();
+    fn a_pubrec_may_be_repeated_or_carry_an_error() {
+        let mut owed = ExpectedAcks::default();
         owed.sent(ID, Qos::ExactlyOnce, false);
         for reason_code in [
             ReasonCode::Success,
@@ -139,8 +143,8 @@ mod tests {
     /// The client may have acknowledged the message on its previous connection, or before the
     /// resend.
     #[test]
-    fn what_is_sent_again_does_not_undo_a_pubrec() {
-        let mut owed = OwedAcks::default();
+    fn a_resent_publish_does_not_undo_a_pubrec() {
+        let mut owed = ExpectedAcks::default();
         owed.pubrel_sent(ID, ReasonCode::Success);
         owed.sent(ID, Qos::ExactlyOnce, true);
         assert!(!is_refused(

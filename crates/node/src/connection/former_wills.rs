@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use codec::PacketType;
 use tokio::time::sleep;
 
 use crate::cluster::broker::Broker;
 use crate::cluster::former_wills::PATIENCE;
 use crate::connection::Connection;
 use crate::connection::client::Client;
-use crate::delivery::former_wills::FormerWillsOut;
+use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 
@@ -19,8 +20,6 @@ use crate::delivery::mailbox::Mailbox;
 /// commits) and the detection of a node killed with `kill -9`. A client that only subscribes should
 /// not wait longer.
 const CONNACK_WAIT: Duration = Duration::from_millis(500);
-/// Packet type of PUBLISH in a first byte.
-const PUBLISH: u8 = 3;
 
 /// Waits briefly for earlier wills before CONNACK. If they are still pending, returns a handle that
 /// the connection must wait on before it publishes.
@@ -29,25 +28,28 @@ pub(super) async fn before_connack(
     local: &LocalIncarnation,
     client: &Client,
     mailbox: &Mailbox,
-) -> Option<FormerWillsOut> {
-    let patience = broker.config.cluster.node_down_after * PATIENCE;
-    let connection = (client.shard, &client.client_id, client.epoch);
-    let mut out = local
-        .former_wills
-        .wait(&broker.shards, connection, patience)?;
-    let is_out = tokio::select! {
+) -> Option<FormerWillsDelivered> {
+    let max_wait = broker.config.cluster.node_down_after * PATIENCE;
+    let mut out = local.former_wills.wait(
+        &broker.shards,
+        client.shard,
+        &client.client_id,
+        client.epoch,
+        max_wait,
+    )?;
+    let is_delivered = tokio::select! {
         () = out.wait() => true,
         // A newer connection has taken over.
         () = mailbox.closing() => false,
         () = local.ended.cancelled() => false,
         () = sleep(CONNACK_WAIT) => false,
     };
-    if is_out {
+    if is_delivered {
         return None;
     }
     tracing::debug!(
         client_id = client.client_id.as_str(),
-        "publishes when its former will is out"
+        "delaying publishes until the previous connection's will is delivered"
     );
     Some(out)
 }
@@ -55,7 +57,6 @@ pub(super) async fn before_connack(
 impl Connection {
     /// Returns whether the next packet is a PUBLISH that must wait for an earlier will.
     pub(super) fn waits_for_wills(&self) -> bool {
-        let first = self.wire.input.first();
-        self.former_wills.is_some() && first.is_some_and(|byte| byte >> 4 == PUBLISH)
+        self.former_wills.is_some() && self.wire.peek().packet_type() == Some(PacketType::Publish)
     }
 }

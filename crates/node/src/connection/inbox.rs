@@ -5,7 +5,7 @@ use raft_store::{Refusal, Response};
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::retained::Barrier;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::connection::shared_member::return_mail;
 use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mail;
@@ -18,29 +18,29 @@ const MAIL_KEPT_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
     /// Messages that are not yet processed.
-    in_hand: Backlog,
+    unprocessed: Backlog,
     /// The total last reported to the mailbox, including the session's queue.
-    told: Backlog,
+    reported: Backlog,
 }
 
 impl Unsent {
     /// Adds messages taken from the mailbox, which continues to count them.
     fn taken(&mut self, taken: Backlog) {
-        self.in_hand = self.in_hand.plus(taken);
-        self.told = self.told.plus(taken);
+        self.unprocessed = self.unprocessed.plus(taken);
+        self.reported = self.reported.plus(taken);
     }
 
     /// Removes messages that were sent, queued by the session, or dropped.
     fn passed(&mut self, passed: Backlog) {
-        self.in_hand = self.in_hand.minus(passed);
+        self.unprocessed = self.unprocessed.minus(passed);
     }
 
     /// Returns the total, including the session's queue, if it changed since the last report.
     fn changed(&mut self, queued: Backlog) -> Option<Backlog> {
-        let unsent = self.in_hand.plus(queued);
-        let is_news = unsent != self.told;
-        self.told = unsent;
-        is_news.then_some(unsent)
+        let unsent = self.unprocessed.plus(queued);
+        let has_changed = unsent != self.reported;
+        self.reported = unsent;
+        has_changed.then_some(unsent)
     }
 }
 
@@ -58,21 +58,21 @@ impl Connection {
         let mut result = Ok(());
         while let Some(piece) = mail.pop_front() {
             // Keep counting after the connection has ended: `drain` waits for the rest.
-            self.outstanding = self.outstanding.saturating_sub(piece.answers());
+            self.outstanding = self.outstanding.saturating_sub(piece.completed_requests());
             self.unsent.passed(piece.backlog());
-            let has_room = self.has_room_for_output();
+            let has_capacity = self.has_output_capacity();
             // Nothing is sent or acknowledged without the lease. A closing connection also skips
             // mail when its output buffer is full.
             let counts = matches!(piece, Mail::Close(_))
-                || (held && (has_room || !self.mailbox.is_closing()));
+                || (held && (has_capacity || !self.mailbox.is_closing()));
             if result.is_ok() && counts {
                 result = self.on_mail(piece);
             } else {
-                self.retained.heard_late(&piece);
+                self.retained.record_late_barrier(&piece);
                 return_mail(&self.local, piece);
             }
             // Keep the rest until the client has read its output, unless the connection is closing.
-            if result.is_ok() && !self.has_room_for_output() && !self.mailbox.is_closing() {
+            if result.is_ok() && !self.has_output_capacity() && !self.mailbox.is_closing() {
                 break;
             }
         }
@@ -84,12 +84,12 @@ impl Connection {
 
     /// Processes only the results of the client's own packets. Other mail is returned or dropped,
     /// because the client has disconnected.
-    pub(super) fn take_answers(&mut self) -> Result<(), End> {
+    pub(super) fn take_responses(&mut self) -> Result<(), End> {
         let mut mail = std::mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
         let mut result = Ok(());
         for piece in mail {
-            self.outstanding = self.outstanding.saturating_sub(piece.answers());
+            self.outstanding = self.outstanding.saturating_sub(piece.completed_requests());
             if result.is_ok() && piece.is_about_own_packets() {
                 result = self.on_mail(piece);
             } else {
@@ -101,12 +101,12 @@ impl Connection {
 
     /// Reports the number of unsent live messages and the socket buffer sizes to the mailbox.
     pub(super) fn settle(&mut self) {
-        let queued = match &self.place {
-            SessionPlace::Transient(session) => Backlog {
+        let queued = match &self.session_store {
+            SessionStore::Transient(session) => Backlog {
                 messages: session.queue_len(),
                 bytes: usize::try_from(session.queue_bytes()).unwrap_or(usize::MAX),
             },
-            SessionPlace::Hosted(_) => Backlog::default(),
+            SessionStore::Hosted(_) => Backlog::default(),
         };
         if let Some(behind) = self.unsent.changed(queued) {
             self.mailbox.settle(behind);
@@ -121,7 +121,7 @@ impl Connection {
                 tag,
                 index,
                 response,
-            } => self.on_answer(tag, index, &response),
+            } => self.on_response(tag, index, &response),
             Mail::Received { tag } | Mail::Released { tag } => {
                 self.publishes.received(tag);
                 Ok(())
@@ -184,22 +184,22 @@ impl Connection {
         }
     }
 
-    fn on_answer(&mut self, tag: u64, index: u64, response: &Response) -> Result<(), End> {
+    fn on_response(&mut self, tag: u64, index: u64, response: &Response) -> Result<(), End> {
         match response {
             Response::Refused(refusal) => {
                 if *refusal == Refusal::Malformed {
-                    tracing::error!(tag, index, "a shard could not read a command of this node");
+                    tracing::error!(tag, index, "shard rejected a command as malformed");
                 }
                 self.on_refused(*refusal)
             }
             Response::Subscribed { .. } | Response::Unsubscribed { .. } => {
-                self.on_subscription_answer(tag, index, response);
+                self.on_subscription_response(tag, index, response);
                 Ok(())
             }
             Response::RetainedDelivered { dropped } => self.on_retained_delivered(tag, *dropped),
             Response::RetainedSet { version } => {
-                match self.retained.barrier_answered(tag, *version) {
-                    Barrier::Unknown => return self.on_publish_answer(tag, index, response),
+                match self.retained.barrier_completed(tag, *version) {
+                    Barrier::Unknown => return self.on_publish_response(tag, index, response),
                     Barrier::OneOfSeveral => {}
                     Barrier::Last(subscribe) => self.acknowledge_subscribe(subscribe),
                 }
@@ -214,7 +214,7 @@ impl Connection {
             | Response::RetainedFull
             | Response::Claimed { .. }
             | Response::TookOutbox { .. }
-            | Response::Released { .. } => self.on_publish_answer(tag, index, response),
+            | Response::Released { .. } => self.on_publish_response(tag, index, response),
         }
     }
 

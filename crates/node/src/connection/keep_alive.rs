@@ -51,12 +51,12 @@ impl Connection {
         if keep_alive_s == 0 {
             return Instant::now() + NO_DEADLINE;
         }
-        let patience = Duration::from_millis(keep_alive_s.saturating_mul(1500));
+        let idle_timeout = Duration::from_millis(keep_alive_s.saturating_mul(1500));
         let unfinished = u64::try_from(self.wire.input.len()).unwrap_or(u64::MAX);
         let earned =
             Duration::from_millis(unfinished.saturating_mul(1000) / PACKET_BYTES_PER_S_MIN);
         let since = self.last_bytes.min(self.last_packet + earned);
-        since.max(self.last_packet) + patience
+        since.max(self.last_packet) + idle_timeout
     }
 }
 

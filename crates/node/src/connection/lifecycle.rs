@@ -12,7 +12,7 @@ use raft_store::{Ending, NodeId};
 
 use super::Connection;
 use crate::connection::end::End;
-use crate::connection::retained::leave_unread;
+use crate::connection::retained::save_final_positions;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mail::Mail;
 use crate::delivery::mailbox::{Mailbox, drain};
@@ -23,21 +23,21 @@ use crate::metrics::count;
 
 /// Maximum number of reads, 64 KiB each, spent searching for the DISCONNECT of a client that was
 /// taken over.
-const LOOKS_MAX: usize = 16;
+const READS_MAX: usize = 16;
 
 /// The last item sent to each peer without requesting a receipt.
-pub(super) type Unanswered = BTreeMap<NodeId, Sent>;
+pub(super) type SentWithoutReceipt = BTreeMap<NodeId, Sent>;
 
 impl Connection {
     /// Serves the client until the connection ends, then records its end.
     pub(crate) async fn serve(mut self: Box<Self>) {
         let end = self.run().await;
         // Boxed so that this future does not take up memory for the lifetime of the connection.
-        Box::pin(self.part(end)).await;
+        Box::pin(self.close(end)).await;
     }
 
     /// Sends DISCONNECT if appropriate, closes the socket, and records the end.
-    async fn part(mut self: Box<Self>, end: End) {
+    async fn close(mut self: Box<Self>, end: End) {
         if end != End::IncarnationOver {
             // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
             self.propose_acknowledgements();
@@ -46,7 +46,7 @@ impl Connection {
                 proposer.hurry();
             }
         }
-        self.acknowledge_the_rest(&end).await;
+        self.send_final_acks(&end).await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
         recent_disconnects::note(self.client.client_id.as_str(), end.cause());
@@ -62,10 +62,10 @@ impl Connection {
             mut wire,
             client,
             mailbox,
-            place,
+            session_store,
             outstanding,
             mut retained,
-            unanswered,
+            without_receipt,
             ..
         } = *self;
         if let Some(reason_code) = end.reason_code()
@@ -73,40 +73,40 @@ impl Connection {
         {
             let disconnect = Packet::Disconnect(Disconnect::new(reason_code));
             client
-                .audience()
-                .tell(&mut wire, disconnect, end.explanation());
+                .recipient()
+                .send_with_reason(&mut wire, disconnect, end.explanation());
         }
-        place.leave(&local);
+        session_store.leave(&local);
         // Runs concurrently with closing the socket, because the client's next connection may be
         // waiting for this one's will.
         let recorded = async {
             if end == End::IncarnationOver || local.ended.is_cancelled() {
                 return;
             }
-            let heard = |mail: &Mail| retained.heard_late(mail);
-            let settled = settled(&local, &mailbox, outstanding, unanswered, heard);
+            let on_mail = |mail: &Mail| retained.record_late_barrier(mail);
+            let settled = settled(&local, &mailbox, outstanding, without_receipt, on_mail);
             local.ended.run_until_cancelled(settled).await;
-            leave_unread(&client, &local, &mut retained);
+            save_final_positions(&client, &local, &mut retained);
             client.record_closed(&broker, &local, &recorded_end);
         };
-        let parted = async {
-            wire.farewell().await;
+        let closed = async {
+            wire.shutdown().await;
             wire.close().await;
         };
-        tokio::join!(parted, recorded);
+        tokio::join!(closed, recorded);
     }
 
     /// Records a message that was sent to a peer without requesting a receipt.
-    pub(super) fn sent_unanswered(&mut self, peer: NodeId, sent: Option<Sent>) {
+    pub(super) fn sent_without_receipt(&mut self, peer: NodeId, sent: Option<Sent>) {
         if let Some(sent) = sent {
-            self.unanswered.insert(peer, sent);
+            self.without_receipt.insert(peer, sent);
         }
     }
 
     /// Records that a shared subscription message was sent to `node`.
     pub(super) fn shared_with(&mut self, node: NodeId) {
         let newest = self.local.links.get(&node).and_then(|link| link.newest());
-        self.sent_unanswered(node, newest);
+        self.sent_without_receipt(node, newest);
         self.wait_if_full(Destination::Peer(node));
     }
 
@@ -121,9 +121,9 @@ impl Connection {
                 ..
             }
         ) {
-            for _ in 0..LOOKS_MAX {
+            for _ in 0..READS_MAX {
                 let had = self.wire.input.len();
-                self.wire.look();
+                self.wire.read_available();
                 let has_more = self.wire.input.len() > had;
                 let wire = &mut self.wire;
                 while let Ok(Some(packet)) = wire.decoder.decode(&mut wire.input) {
@@ -151,11 +151,11 @@ async fn settled(
     local: &LocalIncarnation,
     mailbox: &Mailbox,
     outstanding: u64,
-    unanswered: Unanswered,
-    heard: impl FnMut(&Mail),
+    without_receipt: SentWithoutReceipt,
+    on_mail: impl FnMut(&Mail),
 ) {
-    drain(mailbox, outstanding, heard).await;
-    for (peer, sent) in unanswered {
+    drain(mailbox, outstanding, on_mail).await;
+    for (peer, sent) in without_receipt {
         if let Some(link) = local.links.get(&peer) {
             link.received(sent).await;
         }

@@ -62,8 +62,8 @@ pub(super) fn method(
     if origin.certificate_identity.is_some() {
         return Ok(LoginMethod::Certificate);
     }
-    let shows_something = claimed(connect).is_some() || connect.password.is_some();
-    if shows_something && policy.checks_passwords() {
+    let has_credentials = claimed(connect).is_some() || connect.password.is_some();
+    if has_credentials && policy.checks_passwords() {
         let password = connect.password.as_deref().unwrap_or_default();
         let is_token = policy.tokens.is_some() && jwt::is_token(password);
         return Ok(if is_token {
@@ -165,14 +165,14 @@ impl Login<'_> {
             client_id: connect.client_id.as_str(),
         };
         if !throttle.admits_device(device, Instant::now()) {
-            return Err(TOO_MANY);
+            return Err(THROTTLED);
         }
         let outcome = enhanced_auth::authenticate(broker, policy, wire, connect).await;
         match &outcome {
-            Ok(proof) => note(broker, origin, Some(&proof.identity.user), true),
+            Ok(proof) => record_attempt(broker, origin, Some(&proof.identity.user), true),
             Err(Failure::Refused(refused)) if refused.cause == RejectCause::Authentication => {
                 throttle.device_failed(device, Instant::now());
-                note(broker, origin, claimed, false);
+                record_attempt(broker, origin, claimed, false);
             }
             Err(Failure::Refused(_) | Failure::Gone) => {}
         }
@@ -228,17 +228,17 @@ impl Login<'_> {
             let is_same = user.is_none_or(|user| user == verified.user.as_str());
             is_same
                 .then_some(verified)
-                .ok_or("its sub is not the user name of CONNECT")
+                .ok_or("the sub claim does not match the user name in CONNECT")
         });
         if let Ok(verified) = &verified {
-            note(broker, origin, Some(verified.user.as_str()), true);
+            record_attempt(broker, origin, Some(verified.user.as_str()), true);
         } else if logins.refused.add(digest) {
             // Tokens cannot be guessed, so the failure is not counted against the user.
-            note(broker, origin, None, false);
+            record_attempt(broker, origin, None, false);
         }
         let verified = verified.map_err(|problem| {
             let (client_id, address) = (connect.client_id.as_str(), origin.address);
-            tracing::info!(client_id, user, %address, problem, "token not taken");
+            tracing::info!(client_id, user, %address, problem, "JWT rejected");
             bad
         })?;
         let left = verified.expires_at.duration_since(now).unwrap_or_default();
@@ -280,19 +280,19 @@ impl Login<'_> {
             return Err(bad);
         }
         check_throttle(broker, origin, user)?;
-        let fitting = match line {
+        let matching = match line {
             Some(line) if logins.accepted.has(&digest) => Some(line),
             _ if user.is_some() && connect.password.is_some() => self.hash().await?,
             _ => None,
         };
-        let Some(line) = fitting else {
+        let Some(line) = matching else {
             // Count concurrent attempts with the same password only once.
             if logins.refused.add(digest) {
-                note(broker, origin, user, false);
+                record_attempt(broker, origin, user, false);
             }
             return Err(bad);
         };
-        note(broker, origin, user, true);
+        record_attempt(broker, origin, user, true);
         logins.accepted.add(digest);
         let principal = Principal {
             user: connect.username.as_ref().map(Utf8::detached),
@@ -322,26 +322,29 @@ impl Login<'_> {
         let password = connect.password.as_deref().unwrap_or_default();
         let (client_id, address) = (connect.client_id.as_str(), origin.address.ip().to_string());
         // The response may depend on any of these, so all are part of the cache key.
-        let asked = [user.unwrap_or_default(), client_id, &address].join("\0");
-        let digest = broker.logins.digest(&asked, None, Some(password));
-        let question = Question {
+        let cache_key = [user.unwrap_or_default(), client_id, &address].join("\0");
+        let digest = broker.logins.digest(&cache_key, None, Some(password));
+        let request = Question {
             user: user.unwrap_or_default().to_owned(),
             password: String::from_utf8_lossy(password).into_owned(),
             client_id: client_id.to_owned(),
             address,
         };
-        let answer = Arc::clone(service).ask(digest, question).await;
-        let admission = answer.map_err(|away| {
-            tracing::warn!(client_id, user, reason = %away, "auth.http gives no answer: the client is to try again");
+        let response = Arc::clone(service).ask(digest, request).await;
+        let admission = response.map_err(|error| {
+            tracing::warn!(
+                client_id, user, reason = %error,
+                "auth.http is unavailable; rejecting the connection"
+            );
             Failure::refused(RejectCause::AuthenticationService)
         })?;
         let Some(admission) = admission else {
             if broker.logins.refused.add(digest) {
-                note(broker, origin, user, false);
+                record_attempt(broker, origin, user, false);
             }
             return Err(Failure::refused(RejectCause::Password));
         };
-        note(broker, origin, user, true);
+        record_attempt(broker, origin, user, true);
         let expires_at = admission.expires_at.map(|at| {
             let left = at.duration_since(SystemTime::now()).unwrap_or_default();
             until(left)
@@ -368,8 +371,8 @@ impl Login<'_> {
         // Only the wait for a permit has a timeout; a started hash always completes. Under
         // overload, clients that wait too long are rejected and the others are admitted at the full
         // rate.
-        let patience = broker.config.mqtt.connect_timeout / 2;
-        let turn = timeout(patience, hashing.acquire_owned())
+        let max_wait = broker.config.mqtt.connect_timeout / 2;
+        let turn = timeout(max_wait, hashing.acquire_owned())
             .await
             .map_err(|_elapsed| Failure::refused(RejectCause::LoginQueue))?
             .map_err(internal)?;
@@ -385,7 +388,7 @@ impl Login<'_> {
             fits
         });
         computed.await.map_err(|error| {
-            tracing::error!(%error, "a password was not checked");
+            tracing::error!(%error, "failed to verify password");
             Failure::refused(RejectCause::Internal)
         })
     }
@@ -418,7 +421,7 @@ fn by_certificate(origin: &Origin) -> Result<(Principal, Option<Proof>), Failure
 }
 
 /// Rejection for a throttled client, whose credentials are not checked.
-const TOO_MANY: Failure = Failure::refused(RejectCause::LoginFailures);
+const THROTTLED: Failure = Failure::refused(RejectCause::LoginFailures);
 
 /// Rejects an address or user with too many recent failures.
 ///
@@ -429,16 +432,16 @@ fn check_throttle(broker: &Broker, origin: &Origin, user: Option<&str>) -> Resul
     if broker.logins.throttle.admits(source, user, Instant::now()) {
         return Ok(());
     }
-    Err(TOO_MANY)
+    Err(THROTTLED)
 }
 
 /// Records the result of an attempt in the login throttle.
-fn note(broker: &Broker, origin: &Origin, user: Option<&str>, succeeded: bool) {
+fn record_attempt(broker: &Broker, origin: &Origin, user: Option<&str>, succeeded: bool) {
     let source = origin.address.ip();
     let throttle = &broker.logins.throttle;
     if !succeeded {
         if throttle.failed(source, user, Instant::now()) {
-            tracing::warn!(%source, "many failed logins: further ones are refused for a while");
+            tracing::warn!(%source, "too many failed logins; throttling further attempts");
         }
     } else if let Some(user) = user {
         throttle.succeeded(source, user);

@@ -16,7 +16,7 @@ use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::connection::admission::keep_alive;
 use crate::connection::enhanced_auth::{Identity, Proof};
-use crate::connection::reason_string::{self, Audience};
+use crate::connection::reason_string::{self, Recipient};
 use crate::metrics::causes::RejectCause;
 
 /// The parameters requested in CONNECT, limited by this node's configuration.
@@ -88,7 +88,7 @@ impl Negotiated {
     /// properties can be omitted to make it smaller.
     pub(super) fn check_connack(&self, broker: &Broker, connect: &Connect) -> Result<(), Refused> {
         let connack = self.connack(broker, connect, true);
-        if Audience::of(connect).takes(&Packet::Connack(Box::new(connack))) {
+        if Recipient::of(connect).takes(&Packet::Connack(Box::new(connack))) {
             return Ok(());
         }
         Err(Refused::of(RejectCause::MaximumPacketSize))

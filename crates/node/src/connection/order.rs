@@ -8,7 +8,7 @@
 use raft_store::{Machine, OutboxMarks};
 
 use crate::connection::Connection;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 
 /// Messages of the client's earlier connections that a QoS 2 PUBLISH could overtake.
 #[derive(Debug)]
@@ -57,11 +57,11 @@ impl Connection {
                 .has_forwarded(marks)
                 .then_some(EarlierMessages::Arrived);
         }
-        let pending = match self.place {
-            SessionPlace::Transient(_) => machine
+        let pending = match self.session_store {
+            SessionStore::Transient(_) => machine
                 .outbox_marks(client_id)
                 .map(EarlierMessages::InOutbox),
-            SessionPlace::Hosted(_) => machine
+            SessionStore::Hosted(_) => machine
                 .has_transient_former(client_id)
                 .then_some(EarlierMessages::InFlight),
         };

@@ -11,7 +11,7 @@ use crate::base::clock;
 use crate::config::Config;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::shared::ShareResult;
 use crate::metrics::causes::LossCause;
 use crate::metrics::{count, sums};
@@ -19,7 +19,7 @@ use crate::trace;
 
 /// Bytes of in-flight PUBLISHes at which a connection stops reading. This bounds how far one
 /// publisher can push a slow subscriber beyond its high-water mark.
-const UNDER_WAY_BYTES_MAX: usize = 1024 * 1024;
+const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
 
 /// PUBLISHes and PUBRELs of one connection that are not acknowledged yet.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl ParkedPublishes {
     /// Returns whether the per-client limit on count or bytes is reached.
     pub(super) fn is_full(&self, config: &Config) -> bool {
         self.publishes.len() >= usize::from(config.mqtt.receive_maximum)
-            || self.bytes >= UNDER_WAY_BYTES_MAX
+            || self.bytes >= IN_FLIGHT_BYTES_MAX
     }
 
     /// Adds a PUBLISH whose message is being stored.
@@ -96,7 +96,7 @@ impl ParkedPublishes {
     }
 
     /// Records the shard's response for the PUBLISH with this tag.
-    pub(super) fn answered(&mut self, tag: u64, version: Option<u64>) {
+    pub(super) fn record_response(&mut self, tag: u64, version: Option<u64>) {
         let mut publishes = self.publishes.iter_mut();
         if let Some(publish) = publishes.find(|publish| publish.tag == tag) {
             publish.stored = Some(version);
@@ -104,7 +104,7 @@ impl ParkedPublishes {
     }
 
     /// Removes and returns the oldest PUBLISH if its shard has responded.
-    pub(super) fn next_answered(&mut self) -> Option<(ParkedPublish, Option<u64>)> {
+    pub(super) fn pop_completed(&mut self) -> Option<(ParkedPublish, Option<u64>)> {
         let version = self.publishes.front()?.stored?;
         let publish = self.publishes.pop_front()?;
         self.bytes = self.bytes.saturating_sub(publish.message.size());
@@ -130,15 +130,15 @@ impl PendingPublish {
     /// Records that the queue of a session, or of every member of a shared subscription, was full.
     /// If `report` is set, a QoS 1 publisher gets an error. A QoS 2 publisher does not, because its
     /// retry would duplicate the message for subscribers that already have it.
-    pub(super) fn found_full_queue(&mut self, tells: bool) {
+    pub(super) fn found_full_queue(&mut self, report: bool) {
         count::dropped(LossCause::QueueFull);
-        if tells && self.qos == Qos::AtLeastOnce {
+        if report && self.qos == Qos::AtLeastOnce {
             self.refused = Some(LossCause::QueueFull);
         }
     }
 
     /// Records one of the expected responses.
-    pub(super) fn answered(&mut self) {
+    pub(super) fn record_response(&mut self) {
         self.awaited = self.awaited.saturating_sub(1);
     }
 }
@@ -152,8 +152,8 @@ impl Drop for PendingPublishes {
 impl PendingPublishes {
     /// Returns whether the per-client limit on count or bytes is reached.
     pub(super) fn is_full(&self, config: &Config) -> bool {
-        let under_way = self.publishes.len().saturating_add(self.releases.len());
-        under_way >= usize::from(config.mqtt.receive_maximum) || self.bytes >= UNDER_WAY_BYTES_MAX
+        let in_flight = self.publishes.len().saturating_add(self.releases.len());
+        in_flight >= usize::from(config.mqtt.receive_maximum) || self.bytes >= IN_FLIGHT_BYTES_MAX
     }
 
     /// Returns whether no PUBLISH or PUBREL is in flight.
@@ -176,14 +176,14 @@ impl PendingPublishes {
     }
 
     /// Removes and returns the oldest PUBLISH if all of its responses have arrived.
-    pub(super) fn next_answered(&mut self) -> Option<PendingPublish> {
-        let answered = self
+    pub(super) fn pop_completed(&mut self) -> Option<PendingPublish> {
+        let completed = self
             .publishes
             .pop_front_if(|publish| publish.awaited == 0)?;
-        self.bytes = self.bytes.saturating_sub(answered.bytes);
+        self.bytes = self.bytes.saturating_sub(completed.bytes);
         sums::publishes_over(1);
-        count::acknowledged(answered.qos, answered.since.elapsed());
-        Some(answered)
+        count::acknowledged(completed.qos, completed.since.elapsed());
+        Some(completed)
     }
 
     /// Records that a peer has a subscriber for the message and is delaying the acknowledgement.
@@ -197,7 +197,7 @@ impl PendingPublishes {
     /// incarnation has ended.
     pub(super) fn received(&mut self, tag: u64) {
         if let Some(publish) = self.find(tag) {
-            publish.answered();
+            publish.record_response();
             publish.matched = true;
         }
     }
@@ -208,13 +208,13 @@ impl PendingPublishes {
         &mut self,
         tag: u64,
         outcome: ShareResult,
-        tells: bool,
+        report: bool,
     ) -> Result<(), Refusal> {
         if let Some(publish) = self.find(tag) {
-            publish.answered();
+            publish.record_response();
             publish.matched |= outcome == ShareResult::Placed;
             if outcome == ShareResult::Full {
-                publish.found_full_queue(tells);
+                publish.found_full_queue(report);
             }
         }
         match outcome {
@@ -237,7 +237,11 @@ impl PendingPublishes {
         }
         Err(End::violation(
             ReasonCode::ProtocolError,
-            "PUBREL for a QoS 1 message, whose PUBACK is due [MQTT-4.3.2-4]",
+            format!(
+                "unexpected PUBREL for packet identifier {}: the message has QoS 1 and is \
+                 completed by PUBACK [MQTT-4.3.2-4]",
+                packet_id.get()
+            ),
         ))
     }
 
@@ -256,7 +260,7 @@ impl Connection {
     /// code.
     pub(super) fn refuse_publish(&mut self, packet_id: PacketId, qos: Qos, cause: LossCause) {
         if self.client.version == ProtocolVersion::V5
-            && let SessionPlace::Transient(session) = &mut self.place
+            && let SessionStore::Transient(session) = &mut self.session_store
         {
             // No PUBREL follows a PUBREC with an error [MQTT-4.3.3-4].
             let now = clock::timestamp();
@@ -271,14 +275,14 @@ impl Connection {
 
     /// Sends the PUBACKs and PUBRECs that are due, in the order of the PUBLISHes.
     pub(super) fn acknowledge_publishes(&mut self) {
-        while let Some(publish) = self.publishes.next_answered() {
+        while let Some(publish) = self.publishes.pop_completed() {
             let reason_code = match (publish.refused, publish.matched) {
                 (Some(cause), _) => cause.row().reason_code,
                 (None, true) => ReasonCode::Success,
                 (None, false) => ReasonCode::NoMatchingSubscribers,
             };
-            let told = || format!("{reason_code:?}");
-            trace::answered(self.client.client_id.as_str(), publish.packet_id, told);
+            let detail = || format!("{reason_code:?}");
+            trace::answered(self.client.client_id.as_str(), publish.packet_id, detail);
             let ack = Ack::new(publish.packet_id, self.for_version(reason_code));
             let packet = match publish.qos {
                 Qos::ExactlyOnce => Packet::Pubrec(ack),
@@ -286,7 +290,9 @@ impl Connection {
             };
             if let Some(cause) = publish.refused {
                 let text = cause.row().text;
-                self.client.audience().tell(&mut self.wire, packet, text);
+                self.client
+                    .recipient()
+                    .send_with_reason(&mut self.wire, packet, text);
             } else {
                 self.wire.send(&packet, self.client.version);
             }

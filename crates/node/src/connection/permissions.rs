@@ -15,7 +15,7 @@ impl Connection {
     /// Returns whether the ACL rules allow the client to receive messages on `topic`. The rules are
     /// evaluated only if they may deny part of a subscription.
     pub(super) fn may_receive(&self, topic: &TopicName) -> bool {
-        !self.holds_back
+        !self.filters_deliveries
             || count::acl_check(AclAction::Receive, self.client.rights.may_receive(topic))
     }
 }

@@ -13,7 +13,7 @@ use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::pending::PendingPublish;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::delayed_acks::Hold;
 use crate::delivery::incarnation::Destination;
 use crate::delivery::registry::LiveMessage;
@@ -32,15 +32,15 @@ impl Connection {
         self.tally.received(publish.qos);
         let topic = self.topic_of(&publish)?;
         self.check_publish(&publish)?;
-        if self.is_left_to_others(publish.qos) {
+        if self.is_skipped_by_drain(publish.qos) {
             return Ok(());
         }
         // Do not reject the duplicate of a message accepted under earlier ACL rules. The client
         // would reuse a packet id that its session still holds.
         let was_taken = publish.qos == Qos::ExactlyOnce
-            && (publish.packet_id).is_some_and(|id| self.place.holds_for_pubrel(id));
+            && (publish.packet_id).is_some_and(|id| self.session_store.holds_for_pubrel(id));
         if !was_taken && let Some(refusal) = self.refusal(&topic) {
-            self.turn_down(publish.packet_id, publish.qos, &topic, refusal);
+            self.reject_message(publish.packet_id, publish.qos, &topic, refusal);
             return Ok(());
         }
         let packet_id = publish.packet_id;
@@ -48,28 +48,28 @@ impl Connection {
         if let (Qos::ExactlyOnce, Some(packet_id)) = (message.qos, packet_id)
             && !self.is_first(packet_id)?
         {
-            self.answer_repeat(packet_id, message);
+            self.acknowledge_duplicate(packet_id, message);
             return Ok(());
         }
         if !self.accepts_payload(&message) {
             let refusal = LossCause::PayloadFormat;
-            self.turn_down(packet_id, message.qos, &message.topic, refusal);
+            self.reject_message(packet_id, message.qos, &message.topic, refusal);
             return Ok(());
         }
         trace::received(self.client.client_id.as_str(), packet_id, &message);
-        if self.has_no_room_for(message.qos, message.retain) {
-            return self.refuse_for_want_of_room(packet_id, &message);
+        if self.lacks_disk_space_for(message.qos, message.retain) {
+            return self.reject_for_low_disk_space(packet_id, &message);
         }
         if message.retain {
             self.set_retained(packet_id, message);
         } else {
-            self.hand_on(packet_id, message, None);
+            self.forward(packet_id, message, None);
         }
         Ok(())
     }
 
     /// Forwards a new message to every shard and node that may have a subscriber.
-    pub(super) fn hand_on(
+    pub(super) fn forward(
         &mut self,
         packet_id: Option<PacketId>,
         message: Message,
@@ -80,8 +80,8 @@ impl Connection {
             .dispatch
             .routes
             .route(&self.client.client_id, &message);
-        match (message.qos, packet_id, &self.place) {
-            (Qos::ExactlyOnce, Some(packet_id), SessionPlace::Hosted(_)) => {
+        match (message.qos, packet_id, &self.session_store) {
+            (Qos::ExactlyOnce, Some(packet_id), SessionStore::Hosted(_)) => {
                 self.receive_exactly_once(packet_id, message, routes, retained_version);
             }
             (Qos::AtLeastOnce | Qos::ExactlyOnce, Some(packet_id), _) => {
@@ -101,7 +101,7 @@ impl Connection {
             return publish.topic.clone().ok_or_else(|| {
                 End::violation(
                     ReasonCode::ProtocolError,
-                    "no topic and no alias [MQTT-3.3.2-1]",
+                    "PUBLISH has neither a Topic Name nor a Topic Alias [MQTT-3.3.2-1]",
                 )
             });
         };
@@ -109,7 +109,10 @@ impl Connection {
         if alias.get() > max {
             return Err(End::violation(
                 ReasonCode::TopicAliasInvalid,
-                "alias above our Topic Alias Maximum [MQTT-3.3.2-9]",
+                format!(
+                    "Topic Alias {alias} exceeds the server's Topic Alias Maximum of {max} \
+                     [MQTT-3.3.2-9]"
+                ),
             ));
         }
         if let Some(topic) = &publish.topic {
@@ -119,7 +122,10 @@ impl Connection {
         self.inbound_aliases.topic(alias).cloned().ok_or_else(|| {
             End::violation(
                 ReasonCode::ProtocolError,
-                "unknown topic alias (section 3.3.2.3.4)",
+                format!(
+                    "Topic Alias {alias} is not defined on this connection; send it with a Topic \
+                     Name first (section 3.3.2.3.4)"
+                ),
             )
         })
     }
@@ -138,10 +144,12 @@ impl Connection {
         let (awaited_live, matched_here) =
             self.send_live(message, &routes.nodes, Some(tag), retained_version);
         let groups = self.send_shared(message, routes.shared, Some(tag));
-        let asked = u32::try_from(routes.shards.len()).unwrap_or(u32::MAX);
+        let shard_count = u32::try_from(routes.shards.len()).unwrap_or(u32::MAX);
         self.publishes.begin(PendingPublish {
             bytes: message.size(),
-            awaited: asked.saturating_add(awaited_live).saturating_add(groups),
+            awaited: shard_count
+                .saturating_add(awaited_live)
+                .saturating_add(groups),
             matched: matched_here,
             ..PendingPublish::new(tag, packet_id, message.qos)
         });
@@ -242,7 +250,7 @@ impl Connection {
                 .then_some(Destination::Peer(*node))
                 .or(self.waits_for);
             if tag.is_none() {
-                self.sent_unanswered(*node, sent);
+                self.sent_without_receipt(*node, sent);
             }
         }
         self.outstanding = self.outstanding.saturating_add(u64::from(remote));
@@ -285,7 +293,7 @@ impl Connection {
         routes: Routes,
         retained_version: Option<u64>,
     ) {
-        if let SessionPlace::Hosted(hosted) = &mut self.place {
+        if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.awaiting_pubrel.insert(packet_id);
         }
         let tag = self.tag();
@@ -317,9 +325,9 @@ impl Connection {
     /// Returns whether a QoS 2 PUBLISH is a new message. A transient session records the packet id
     /// here and keeps it until PUBREL.
     fn is_first(&mut self, packet_id: PacketId) -> Result<bool, End> {
-        let session = match &mut self.place {
-            SessionPlace::Hosted(_) => return Ok(!self.place.holds_for_pubrel(packet_id)),
-            SessionPlace::Transient(session) => session,
+        let session = match &mut self.session_store {
+            SessionStore::Hosted(_) => return Ok(!self.session_store.holds_for_pubrel(packet_id)),
+            SessionStore::Transient(session) => session,
         };
         let mut outputs = Vec::new();
         session.apply(
@@ -336,8 +344,8 @@ impl Connection {
     /// Acknowledges a duplicate QoS 2 PUBLISH, after the PUBLISHes in flight. The duplicate is not
     /// forwarded again and does not overwrite a newer retained message. For a hosted session, the
     /// shard makes the final decision.
-    fn answer_repeat(&mut self, packet_id: PacketId, message: Message) {
-        if matches!(self.place, SessionPlace::Hosted(_)) {
+    fn acknowledge_duplicate(&mut self, packet_id: PacketId, message: Message) {
+        if matches!(self.session_store, SessionStore::Hosted(_)) {
             self.receive_exactly_once(packet_id, message, Routes::default(), None);
             // The original recipients are no longer known, so never report No Matching Subscribers.
             self.publishes.last_matched();
@@ -351,7 +359,7 @@ impl Connection {
     }
 
     /// Handles the response to a `Publish`, `ReceiveExactlyOnce`, `SetRetained` or `Release`.
-    pub(super) fn on_publish_answer(
+    pub(super) fn on_publish_response(
         &mut self,
         tag: u64,
         index: u64,
@@ -360,32 +368,32 @@ impl Connection {
         let client_id = self.client.client_id.as_str();
         match response {
             Response::Published { matched, rejected } => {
-                let tells = self.broker.tells_of_full_queues();
+                let report = self.broker.tells_of_full_queues();
                 if let Some(publish) = self.publishes.find(tag) {
-                    let stored = || format!("log entry {index}, for {matched} sessions");
+                    let stored = || format!("log entry {index}, matched sessions: {matched}");
                     trace::stored(client_id, publish.packet_id, stored);
-                    publish.answered();
+                    publish.record_response();
                     publish.matched |= *matched > 0;
                     if *rejected {
-                        publish.found_full_queue(tells);
+                        publish.found_full_queue(report);
                     }
                 }
                 Ok(())
             }
             Response::Received { .. } => {
                 if let Some(publish) = self.publishes.find(tag) {
-                    let stored = || format!("log entry {index}, on its way to all shards");
+                    let stored = || format!("log entry {index}, queued for forwarding");
                     trace::stored(client_id, publish.packet_id, stored);
-                    publish.answered();
+                    publish.record_response();
                 }
                 Ok(())
             }
             Response::RetainedSet { version } => {
-                self.on_retained_answer(tag, Some(*version));
+                self.on_retained_response(tag, Some(*version));
                 Ok(())
             }
             Response::RetainedFull => {
-                self.on_retained_answer(tag, None);
+                self.on_retained_response(tag, None);
                 Ok(())
             }
             Response::ReceiveMaximumExceeded => Err(receive_maximum_exceeded()),
@@ -410,8 +418,8 @@ impl Connection {
     /// Handles PUBREL. PUBCOMP is sent once the packet id has been released [MQTT-4.3.3-11].
     pub(super) fn on_pubrel(&mut self, ack: &Ack) -> Result<(), End> {
         let packet_id = ack.packet_id;
-        let reason_code = match &mut self.place {
-            SessionPlace::Hosted(hosted) => {
+        let reason_code = match &mut self.session_store {
+            SessionStore::Hosted(hosted) => {
                 if !hosted.awaiting_pubrel.remove(&packet_id) {
                     self.publishes.check_pubrel(packet_id)?;
                 }
@@ -425,7 +433,7 @@ impl Connection {
                 self.command(self.client.shard, tag, &command);
                 return Ok(());
             }
-            SessionPlace::Transient(session) => {
+            SessionStore::Transient(session) => {
                 let mut outputs = Vec::new();
                 session.apply(
                     clock::timestamp(),
@@ -462,6 +470,7 @@ impl Connection {
 fn receive_maximum_exceeded() -> End {
     End::violation(
         ReasonCode::ReceiveMaximumExceeded,
-        "more QoS 2 messages than our Receive Maximum allows [MQTT-3.3.4-7]",
+        "QoS 2 messages in flight exceed the server's Receive Maximum; wait for PUBCOMP before \
+         sending more [MQTT-3.3.4-7]",
     )
 }

@@ -1,6 +1,7 @@
 //! Per-client rate limits. The broker stops reading from a client that exceeds them, which applies
 //! TCP backpressure. No message is lost and the client is not disconnected.
 
+use codec::PacketType;
 use tokio::time::Instant;
 
 use crate::base::token_bucket::TokenBucket;
@@ -12,8 +13,6 @@ use crate::metrics::count;
 /// A client over its byte rate is read again when it has earned 1/20 of a second's allowance.
 /// Reading each byte as soon as it is allowed would cost one system call per byte.
 const SLICES_PER_SECOND: u64 = 20;
-/// Packet type of PUBLISH in a first byte.
-const PUBLISH: u8 = 3;
 
 /// The token buckets of one client.
 #[derive(Debug)]
@@ -39,9 +38,9 @@ impl ClientRates {
 
     /// Returns when the next packet may be processed if it is a PUBLISH over the limit, otherwise
     /// `None`.
-    fn publish_at(&mut self, first_byte: Option<u8>, now: Instant) -> Option<Instant> {
+    fn publish_at(&mut self, next: Option<PacketType>, now: Instant) -> Option<Instant> {
         let bucket = self.publishes.as_mut()?;
-        let is_publish = first_byte.is_some_and(|byte| byte >> 4 == PUBLISH);
+        let is_publish = next == Some(PacketType::Publish);
         (is_publish && bucket.available(now) == 0).then(|| bucket.ready_at(1))
     }
 
@@ -53,8 +52,8 @@ impl ClientRates {
     }
 
     /// Returns when both limits allow the next read, and counts the start of each pause.
-    fn paused_until(&mut self, first_byte: Option<u8>, now: Instant) -> Option<Instant> {
-        let publish_at = self.publish_at(first_byte, now);
+    fn paused_until(&mut self, next: Option<PacketType>, now: Instant) -> Option<Instant> {
+        let publish_at = self.publish_at(next, now);
         let bytes_at = self.bytes_at(now);
         let until = publish_at.max(bytes_at);
         if until.is_some() && !self.is_paused {
@@ -76,16 +75,16 @@ const SLICE_BYTES_MAX: u64 = 64 * 1024;
 impl Connection {
     /// Returns when reading resumes if the client has exceeded a rate limit.
     pub(super) fn paused_until(&mut self) -> Option<Instant> {
-        let first_byte = self.wire.input.first().copied();
+        let next = self.wire.peek().packet_type();
         let rates = self.rates.as_mut()?;
-        rates.paused_until(first_byte, Instant::now())
+        rates.paused_until(next, Instant::now())
     }
 
     /// Returns whether the next packet is a PUBLISH that would exceed the publish rate.
     pub(super) fn is_publish_early(&mut self) -> bool {
-        let first_byte = self.wire.input.first().copied();
+        let next = self.wire.peek().packet_type();
         let rates = self.rates.as_mut();
-        rates.is_some_and(|rates| rates.publish_at(first_byte, Instant::now()).is_some())
+        rates.is_some_and(|rates| rates.publish_at(next, Instant::now()).is_some())
     }
 
     /// Counts a PUBLISH against the client's publish rate.
@@ -130,7 +129,7 @@ mod tests {
         assert!(ClientRates::new(&limits, now).is_none());
         limits.publish_rate = 1;
         let mut rates = ClientRates::new(&limits, now).unwrap();
-        let (publish, puback) = (Some(0x32), Some(0x40));
+        let (publish, puback) = (Some(PacketType::Publish), Some(PacketType::Puback));
         assert_eq!(rates.paused_until(publish, now), None);
         assert!(rates.publishes.as_mut().unwrap().take_one(now));
         assert_eq!(rates.paused_until(publish, now), Some(now + SECOND));

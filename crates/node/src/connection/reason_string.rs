@@ -14,13 +14,13 @@ use crate::connection::wire::Wire;
 
 /// The properties of a client that determine whether it can be sent a Reason String.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Audience {
+pub(super) struct Recipient {
     version: ProtocolVersion,
     packet_bytes_max: usize,
     wants_reasons: bool,
 }
 
-impl Audience {
+impl Recipient {
     /// Returns the properties declared in a CONNECT.
     pub(super) fn of(connect: &Connect) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Audience {
 
     /// Sends a packet, with `text` as its Reason String if possible. A packet that is too large
     /// even without it is discarded, as the standard requires (section 3.1.2.11.4).
-    pub(super) fn tell(&self, wire: &mut Wire, packet: Packet, text: &str) {
+    pub(super) fn send_with_reason(&self, wire: &mut Wire, packet: Packet, text: &str) {
         let packet = self.explained(packet, text);
         if self.takes(&packet) {
             wire.send(&packet, self.version);
@@ -61,8 +61,8 @@ impl Audience {
 
 impl Client {
     /// Returns the properties that determine whether this client can be sent a Reason String.
-    pub(super) fn audience(&self) -> Audience {
-        Audience {
+    pub(super) fn recipient(&self) -> Recipient {
+        Recipient {
             version: self.version,
             packet_bytes_max: self.packet_bytes_max,
             wants_reasons: self.wants_reasons,
@@ -72,8 +72,9 @@ impl Client {
 
 /// Returns the client's Maximum Packet Size, or `usize::MAX` if it has none.
 pub(super) fn packet_bytes_max(connect: &Connect) -> usize {
-    let told = connect.maximum_packet_size;
-    told.and_then(|bytes| usize::try_from(bytes.get()).ok())
+    let limit = connect.maximum_packet_size;
+    limit
+        .and_then(|bytes| usize::try_from(bytes.get()).ok())
         .unwrap_or(usize::MAX)
 }
 
@@ -104,35 +105,33 @@ fn set_reason_string(packet: &mut Packet, text: Option<Utf8>) {
 /// Returns the Reason String for a SUBACK. It describes the first rejected filter, counting from 1.
 pub(super) fn of_subscribe(codes: &[ReasonCode]) -> String {
     const TEXTS: [(ReasonCode, &str); 5] = [
-        (ReasonCode::NotAuthorized, DENIED),
+        (ReasonCode::NotAuthorized, "denied by ACL rules"),
         (
             ReasonCode::SharedSubscriptionsNotSupported,
-            "shared subscriptions are off",
+            "shared subscriptions are disabled on this server",
         ),
         (
             ReasonCode::WildcardSubscriptionsNotSupported,
-            "wildcard subscriptions are off",
+            "wildcard subscriptions are disabled on this server",
         ),
         (
             ReasonCode::TopicFilterInvalid,
-            "longer or more levels than allowed",
+            "too long or too many levels (mqtt.max_topic_length, mqtt.max_topic_levels)",
         ),
         (
             ReasonCode::QuotaExceeded,
-            "the session has as many subscriptions as it may have",
+            "the session has reached its subscription limit (mqtt.subscriptions_max)",
         ),
     ];
     let first = (1_usize..).zip(codes).find(|(_, code)| code.is_error());
-    let Some((place, code)) = first else {
+    let Some((number, code)) = first else {
         return String::new();
     };
     match of_code(&TEXTS, *code) {
         "" => String::new(),
-        text => format!("filter {place}: {text}"),
+        text => format!("filter {number}: {text}"),
     }
 }
-
-const DENIED: &str = "the rules do not allow it";
 
 fn of_code(texts: &[(ReasonCode, &'static str)], code: ReasonCode) -> &'static str {
     let found = texts.iter().find(|(known, _)| *known == code);
@@ -145,8 +144,8 @@ mod tests {
 
     use super::*;
 
-    fn audience(packet_bytes_max: usize) -> Audience {
-        Audience {
+    fn recipient(packet_bytes_max: usize) -> Recipient {
+        Recipient {
             version: ProtocolVersion::V5,
             packet_bytes_max,
             wants_reasons: true,
@@ -162,42 +161,45 @@ mod tests {
 
     /// [MQTT-3.14.2-3]
     #[test]
-    fn a_reason_string_is_left_out_where_it_does_not_fit() {
+    fn a_reason_string_is_omitted_if_the_packet_would_be_too_large() {
         // E0, length, 82, property length, 1F, two bytes of length, "why".
         let with = disconnect(Some("why"));
         assert_eq!(encoded_len(&with, ProtocolVersion::V5), Ok(10));
-        assert_eq!(audience(10).explained(disconnect(None), "why"), with);
+        assert_eq!(recipient(10).explained(disconnect(None), "why"), with);
         let without = disconnect(None);
-        assert_eq!(audience(9).explained(disconnect(None), "why"), without);
-        assert!(audience(3).takes(&without) && !audience(2).takes(&without));
+        assert_eq!(recipient(9).explained(disconnect(None), "why"), without);
+        assert!(recipient(3).takes(&without) && !recipient(2).takes(&without));
     }
 
     /// [MQTT-3.1.2-29]
     #[test]
-    fn who_asked_for_no_problem_information_gets_none() {
-        let deaf = Audience {
+    fn request_problem_information_0_suppresses_reason_strings() {
+        let opted_out = Recipient {
             wants_reasons: false,
-            ..audience(usize::MAX)
+            ..recipient(usize::MAX)
         };
         let puback = || Packet::Puback(Ack::new(PacketId::MIN, ReasonCode::QuotaExceeded));
-        assert_eq!(deaf.explained(puback(), "why"), puback());
-        assert_ne!(audience(100).explained(puback(), "why"), puback());
-        let old = Audience {
+        assert_eq!(opted_out.explained(puback(), "why"), puback());
+        assert_ne!(recipient(100).explained(puback(), "why"), puback());
+        let old = Recipient {
             version: ProtocolVersion::V311,
-            ..audience(100)
+            ..recipient(100)
         };
         assert_eq!(old.explained(puback(), "why"), puback());
     }
 
     #[test]
-    fn a_suback_speaks_of_the_first_filter_that_was_refused() {
+    fn a_suback_describes_the_first_rejected_filter() {
         let codes = [
             ReasonCode::GrantedQos1,
             ReasonCode::WildcardSubscriptionsNotSupported,
             ReasonCode::QuotaExceeded,
         ];
         let text = of_subscribe(&codes);
-        assert_eq!(text, "filter 2: wildcard subscriptions are off");
+        assert_eq!(
+            text,
+            "filter 2: wildcard subscriptions are disabled on this server"
+        );
         assert_eq!(of_subscribe(&[ReasonCode::Success]), "");
     }
 }

@@ -5,7 +5,7 @@ use codec::{Auth, Packet, ReasonCode};
 use crate::access::scram::{Exchange, Step};
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::enhanced_auth::{answer_of, auth};
+use crate::connection::enhanced_auth::{auth, response_data};
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::{self, LoginResult};
 
@@ -18,37 +18,39 @@ impl Connection {
     pub(super) fn on_auth(&mut self, auth: Auth) -> Result<(), End> {
         let Some(identity) = self.client.identity.clone() else {
             return Err(violation(
-                "AUTH without an authentication method in CONNECT [MQTT-4.12.0-7]",
+                "AUTH is not allowed: CONNECT had no Authentication Method [MQTT-4.12.0-7]",
             ));
         };
         if auth.authentication_method.as_ref() != Some(&identity.method) {
             return Err(violation(
-                "AUTH with another method than CONNECT [MQTT-4.12.1-1]",
+                "the Authentication Method in AUTH differs from the one in CONNECT [MQTT-4.12.1-1]",
             ));
         }
-        let is_under_way = self.reauthentication.is_some();
-        if auth.reason_code == ReasonCode::ReAuthenticate && !is_under_way {
+        let is_in_progress = self.reauthentication.is_some();
+        if auth.reason_code == ReasonCode::ReAuthenticate && !is_in_progress {
             let Some(scram) = &self.client.policy.scram else {
                 return Err(refused());
             };
             let exchange = scram.begin().map_err(|error| {
-                tracing::error!(%error, "cannot begin an exchange");
+                tracing::error!(%error, "failed to start SCRAM exchange");
                 refused()
             })?;
             return self.step(exchange, auth.authentication_data.as_deref());
         }
         if auth.reason_code != ReasonCode::ContinueAuthentication {
             return Err(violation(
-                "AUTH that begins although one is under way (section 4.12.1)",
+                "unexpected AUTH reason code: use 0x19 to start a re-authentication and 0x18 while \
+                 one is in progress (section 4.12.1)",
             ));
         }
         let Some(Reauthentication(exchange)) = self.reauthentication.take().map(|boxed| *boxed)
         else {
             return Err(violation(
-                "AUTH that continues although nothing has begun (section 4.12.1)",
+                "unexpected AUTH 0x18: no re-authentication is in progress; start one with 0x19 \
+                 (section 4.12.1)",
             ));
         };
-        let data = answer_of(auth, &identity.method).flatten();
+        let data = response_data(auth, &identity.method).flatten();
         self.step(exchange, data.as_deref())
     }
 
@@ -72,7 +74,7 @@ impl Connection {
             }
         };
         let auth = Packet::Auth(auth(reason_code, &identity.method, data));
-        if !self.client.audience().takes(&auth) {
+        if !self.client.recipient().takes(&auth) {
             // [MQTT-3.1.2-24]
             return Err(End::closed(CloseCause::AuthenticationPacket));
         }

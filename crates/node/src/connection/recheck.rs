@@ -14,7 +14,7 @@ use crate::metrics::causes::CloseCause;
 
 impl Connection {
     /// Schedules a recheck if the policy has changed since the client was admitted.
-    pub(super) fn see_access(&self, access: &mut watch::Receiver<Arc<AccessPolicy>>) {
+    pub(super) fn check_policy_is_current(&self, access: &mut watch::Receiver<Arc<AccessPolicy>>) {
         let is_stale = !Arc::ptr_eq(&access.borrow_and_update(), &self.client.policy);
         if is_stale {
             access.mark_changed();
@@ -25,7 +25,7 @@ impl Connection {
     ///
     /// # Errors
     /// The new policy rejects the client or its will.
-    pub(super) fn take_access(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
+    pub(super) fn apply_policy(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
         let client = &mut self.client;
         let client_id = client.client_id.as_str();
         let admitted = client.principal.recheck(&policy, client_id, &client.origin);
@@ -39,12 +39,12 @@ impl Connection {
         let is_will_denied = will.is_some_and(|topic| !client.rights.may_publish(topic));
         match admitted {
             Ok(()) if is_will_denied => {
-                return Err(End::Expelled(CloseCause::Acl));
+                return Err(End::Revoked(CloseCause::Acl));
             }
             Ok(()) => {}
             // The will of a banned client is discarded too.
             Err(cause) if is_will_denied || cause == CloseCause::Banned => {
-                return Err(End::Expelled(cause));
+                return Err(End::Revoked(cause));
             }
             Err(cause) => return Err(End::closed(cause)),
         }
@@ -61,8 +61,8 @@ impl Connection {
         &mut self,
         filters: impl Iterator<Item = &'a TopicFilter>,
     ) {
-        self.holds_back = self.client.rights.are_limited();
-        if !self.holds_back {
+        self.filters_deliveries = self.client.rights.are_limited();
+        if !self.filters_deliveries {
             return;
         }
         let mut ended = Vec::new();
@@ -76,7 +76,7 @@ impl Connection {
             tracing::info!(
                 client_id = self.client.client_id.as_str(),
                 count = ended.len(),
-                "shared subscriptions are not allowed any more and end"
+                "removing shared subscriptions denied by ACL rules"
             );
             self.end_subscriptions(ended);
         }

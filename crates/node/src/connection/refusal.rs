@@ -5,7 +5,7 @@ use codec::{Connack, Connect, DecodeError, Packet, ProtocolVersion, ReasonCode};
 use crate::access::refused::Refused;
 use crate::connection::Connection;
 use crate::connection::login;
-use crate::connection::reason_string::Audience;
+use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
@@ -20,8 +20,8 @@ pub(super) async fn refuse(
     refused: Refused,
 ) -> Option<Connection> {
     let reason_code = refused.reason_code;
-    let told = refused.cause.row();
-    let cause = told.label;
+    let row = refused.cause.row();
+    let cause = row.label;
     let (client_id, address) = (connect.client_id.as_str(), origin.address);
     let user = login::named_user(connect, origin);
     let user = user.as_deref();
@@ -33,9 +33,9 @@ pub(super) async fn refuse(
     count::connection_rejected(&origin.listener, refused.cause);
     if let Some(code) = refused.code(connect.version) {
         let connack = Packet::Connack(Box::new(Connack::refusal(code)));
-        Audience::of(connect).tell(&mut wire, connack, told.text);
+        Recipient::of(connect).send_with_reason(&mut wire, connack, row.text);
     }
-    wire.farewell().await;
+    wire.shutdown().await;
     wire.close().await;
     None
 }
@@ -83,6 +83,6 @@ pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &De
         let connack = Connack::refusal(reason_code);
         wire.send(&Packet::Connack(Box::new(connack)), version);
     }
-    wire.farewell().await;
+    wire.shutdown().await;
     wire.close().await;
 }

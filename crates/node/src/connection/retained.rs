@@ -27,7 +27,7 @@ use crate::base::clock;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
@@ -36,23 +36,27 @@ use crate::metrics::count;
 mod reads;
 mod stores;
 
-pub(super) use reads::{Barrier, RetainedReads, Wanted};
-use reads::{Read, Rests};
+pub(super) use reads::{Barrier, FilterRead, RetainedReads};
+use reads::{Read, ReadPositions};
 
 /// Maximum number of messages per page.
 const PAGE_MESSAGES_MAX: usize = 64;
 /// Maximum size of a page; one message may exceed it.
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Pages read before yielding to other tasks.
-const PAGES_AT_ONCE_MAX: usize = 8;
+const PAGES_PER_PASS_MAX: usize = 8;
 /// Number of recorded live versions at which those already in the local replicas are pruned.
-const NOTED_MAX: usize = 1024;
+const LIVE_VERSIONS_MAX: usize = 1024;
 
 /// Saves unsaved read positions in the session. Called after the connection has ended and its
 /// barriers have completed.
-pub(super) fn leave_unread(client: &Client, local: &LocalIncarnation, reads: &mut RetainedReads) {
-    if !reads.untold.is_empty() {
-        let rests = mem::take(&mut reads.untold);
+pub(super) fn save_final_positions(
+    client: &Client,
+    local: &LocalIncarnation,
+    reads: &mut RetainedReads,
+) {
+    if !reads.unsaved.is_empty() {
+        let rests = mem::take(&mut reads.unsaved);
         let command = deliver_retained(client, Vec::new(), false, rests);
         local.propose(client.shard, &command, CommandWaiter::None);
     }
@@ -62,7 +66,7 @@ fn deliver_retained(
     client: &Client,
     copies: Vec<RetainedCopy>,
     last: bool,
-    rests: Rests,
+    rests: ReadPositions,
 ) -> Command {
     Command::DeliverRetained(command::DeliverRetained {
         client_id: client.client_id.clone(),
@@ -77,7 +81,7 @@ impl Connection {
     /// Resumes reads that earlier connections of the session left unfinished. It first waits until
     /// the subscriptions are visible everywhere, because the earlier connection may have ended
     /// before that.
-    pub(super) fn read_on(
+    pub(super) fn resume_retained_reads(
         &mut self,
         subscriptions: &[(TopicFilter, Subscription)],
         unread: Vec<(TopicFilter, RetainedRest)>,
@@ -93,7 +97,7 @@ impl Connection {
         let is_available = self.broker.config.mqtt.retain_available;
         let wanted = unread.into_iter().filter_map(|(filter, rest)| {
             let subscription = subscriptions.get(&filter).filter(|_| is_available)?;
-            Some(Wanted::left(filter, rest, subscription))
+            Some(FilterRead::resumed(filter, rest, subscription))
         });
         let wanted = wanted.collect();
         self.await_earlier_subscriptions(wanted);
@@ -101,18 +105,20 @@ impl Connection {
 
     /// Records the version of a live message, so that no retained copy of the same or an older
     /// version is sent after it.
-    pub(super) fn note_version(&mut self, stored: &StoredMessage) {
+    pub(super) fn record_live_version(&mut self, stored: &StoredMessage) {
         let (true, Some(version)) = (self.retained.expected > 0, stored.retained_version) else {
             return;
         };
-        if self.retained.noted.len() >= self.retained.noted_max.max(NOTED_MAX) {
+        if self.retained.live_versions.len()
+            >= self.retained.live_versions_max.max(LIVE_VERSIONS_MAX)
+        {
             self.forget_known_versions();
         }
-        let noted = &mut self.retained.noted;
-        match noted.get_mut(&stored.message.topic) {
-            Some(noted) => *noted = (*noted).max(version),
+        let live_versions = &mut self.retained.live_versions;
+        match live_versions.get_mut(&stored.message.topic) {
+            Some(newest) => *newest = (*newest).max(version),
             None => {
-                noted.insert(stored.message.topic.detached(), version);
+                live_versions.insert(stored.message.topic.detached(), version);
             }
         }
     }
@@ -129,18 +135,18 @@ impl Connection {
             .map(|shard| (shard.id(), newest(shard)))
             .collect();
         let retained = &mut self.retained;
-        retained.noted.retain(|topic, version| {
+        retained.live_versions.retain(|topic, version| {
             let shard = broker.shard_of_topic(topic);
             known.get(&shard).is_none_or(|known| known < version)
         });
-        retained.noted_max = retained.noted.len().saturating_mul(2);
+        retained.live_versions_max = retained.live_versions.len().saturating_mul(2);
     }
 
     /// Starts the read for the SUBSCRIBE with this tag, whose subscriptions are now visible.
     /// Proposes a barrier in each shard that may have a message. Returns `false` if there is no
     /// barrier to wait for.
-    pub(super) fn begin_retained_read(&mut self, tag: u64, wanted: Vec<Wanted>) -> bool {
-        let hosted = matches!(self.place, SessionPlace::Hosted(_));
+    pub(super) fn begin_retained_read(&mut self, tag: u64, wanted: Vec<FilterRead>) -> bool {
+        let hosted = matches!(self.session_store, SessionStore::Hosted(_));
         if wanted.is_empty() && !hosted {
             self.retained.done();
             return false;
@@ -159,16 +165,16 @@ impl Connection {
             .map(|shard| (self.tag(), shard))
             .collect();
         // Long enough for a shard that lost its leader to elect a new one.
-        let patience = 2 * self.broker.config.cluster.election_timeout.1;
+        let max_wait = 2 * self.broker.config.cluster.election_timeout.1;
         self.retained.reads.push_back(Read {
             tag,
             filters: wanted.into(),
             barriers: barriers.clone(),
-            suback_by: Some(Instant::now() + patience),
+            suback_by: Some(Instant::now() + max_wait),
             newest: vec![0; usize::from(self.broker.shards.count())],
             delivering: false,
             at_most_once: Vec::new(),
-            noted_by_shard: hosted,
+            tracked_by_shard: hosted,
         });
         let waits = !barriers.is_empty();
         for (barrier, shard) in barriers {
@@ -206,10 +212,10 @@ impl Connection {
         self.retained.paused = false;
         for page in 0.. {
             if !self.takes_retained() {
-                self.tell_rests();
+                self.save_positions();
                 return Ok(());
             }
-            if page >= PAGES_AT_ONCE_MAX {
+            if page >= PAGES_PER_PASS_MAX {
                 self.retained.paused = true;
                 return Ok(());
             }
@@ -226,7 +232,7 @@ impl Connection {
                 .as_ref()
                 .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
             let (page, continue_after) = self.read_page(&wanted, shard);
-            self.retained.go_on(match continue_after {
+            self.retained.advance(match continue_after {
                 Some(after) => Some((shard, Some(after))),
                 None if one_topic.is_some() => None,
                 None => self.next_shard(shard).map(|next| (next, None)),
@@ -246,14 +252,14 @@ impl Connection {
         let Some(read) = self.retained.reads.front() else {
             return false;
         };
-        let ready = read.barriers.is_empty() && !read.delivering && !self.wire.is_deaf;
-        ready && self.has_room_for_output() && self.broker.lease.is_held() && self.is_queue_empty()
+        let ready = read.barriers.is_empty() && !read.delivering && !self.wire.is_unwritable;
+        ready && self.has_output_capacity() && self.broker.lease.is_held() && self.is_queue_empty()
     }
 
     fn is_queue_empty(&self) -> bool {
-        match &self.place {
-            SessionPlace::Transient(session) => session.queue_len() == 0,
-            SessionPlace::Hosted(_) => {
+        match &self.session_store {
+            SessionStore::Transient(session) => session.queue_len() == 0,
+            SessionStore::Hosted(_) => {
                 let shard = self.broker.shards.shard(self.client.shard);
                 let client_id = &self.client.client_id;
                 shard.is_none_or(|shard| {
@@ -265,7 +271,11 @@ impl Connection {
 
     /// Reads one page for one filter from the local replica, and returns it with the start of the
     /// next page. Skips versions newer than the barrier, which are delivered live.
-    fn read_page(&self, wanted: &Wanted, shard: ShardId) -> (Vec<RetainedCopy>, Option<TopicName>) {
+    fn read_page(
+        &self,
+        wanted: &FilterRead,
+        shard: ShardId,
+    ) -> (Vec<RetainedCopy>, Option<TopicName>) {
         let newest = wanted.rest.newest.get(usize::from(shard.0));
         let newest = newest.copied().unwrap_or(0);
         let Some(shard) = self.broker.shards.shard(shard) else {
@@ -296,7 +306,7 @@ impl Connection {
 
     /// Sends a page directly to the client or, for a hosted session, through its shard.
     fn send_page(&mut self, tag: u64, page: Vec<RetainedCopy>) -> Result<(), End> {
-        let hosted = matches!(self.place, SessionPlace::Hosted(_));
+        let hosted = matches!(self.session_store, SessionStore::Hosted(_));
         let mut through_shard = Vec::new();
         for copy in page {
             if self.retained.is_stale(&copy.message.topic, copy.version) {
@@ -327,8 +337,8 @@ impl Connection {
     }
 
     /// Saves the read positions when a read has to wait, since the connection may end meanwhile.
-    fn tell_rests(&mut self) {
-        if !self.retained.untold.is_empty() {
+    fn save_positions(&mut self) {
+        if !self.retained.unsaved.is_empty() {
             // A fresh tag matches no read, so the response is ignored.
             let tag = self.tag();
             self.deliver_retained(tag, Vec::new(), false);
@@ -350,15 +360,15 @@ impl Connection {
             identifiers: copy.identifier.into_iter().collect(),
             share: None,
         };
-        match &mut self.place {
-            SessionPlace::Hosted(_) => {
+        match &mut self.session_store {
+            SessionStore::Hosted(_) => {
                 self.send_at_most_once(&delivery);
                 Ok(())
             }
-            SessionPlace::Transient(session) => {
+            SessionStore::Transient(session) => {
                 let mut outputs = Vec::new();
                 session.apply(clock::timestamp(), Input::Deliver(delivery), &mut outputs);
-                self.carry_out(outputs)
+                self.apply_outputs(outputs)
             }
         }
     }
@@ -368,10 +378,10 @@ impl Connection {
         let Some(read) = self.retained.reads.pop_front() else {
             return;
         };
-        if read.noted_by_shard {
+        if read.tracked_by_shard {
             if self.retained.expected == 1 {
                 // The session clears its saved positions when the last read ends.
-                self.retained.untold.clear();
+                self.retained.unsaved.clear();
             }
             self.deliver_retained(read.tag, Vec::new(), true);
         }
@@ -379,7 +389,7 @@ impl Connection {
     }
 
     fn deliver_retained(&mut self, tag: u64, copies: Vec<RetainedCopy>, last: bool) {
-        let rests = mem::take(&mut self.retained.untold);
+        let rests = mem::take(&mut self.retained.unsaved);
         let command = deliver_retained(&self.client, copies, last, rests);
         self.command(self.client.shard, tag, &command);
     }

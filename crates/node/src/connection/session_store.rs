@@ -6,12 +6,12 @@ use codec::PacketId;
 use raft_store::Acknowledgement;
 use session::{Resend, Session};
 
-use crate::connection::ack_delay::Patience;
+use crate::connection::ack_delay::AckDelay;
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// The session of one connection.
 #[derive(Debug)]
-pub(super) enum SessionPlace {
+pub(super) enum SessionStore {
     /// Replicated in the client's shard.
     Hosted(HostedSession),
     /// Kept in local memory for the lifetime of the connection.
@@ -24,7 +24,7 @@ pub(super) struct HostedSession {
     /// Acknowledgements from the client that are not yet proposed to the shard.
     pub(super) acknowledgements: Vec<Acknowledgement>,
     /// Decides how long they may be delayed.
-    pub(super) patience: Patience,
+    pub(super) ack_delay: AckDelay,
     /// Whether the shard has delivered the session state. No packet is processed until then.
     pub(super) is_resumed: bool,
     /// In flight from an earlier connection and not yet resent on this one, in order.
@@ -46,7 +46,7 @@ impl HostedSession {
     /// Creates the state for a session with at most `window` messages in flight.
     pub(super) fn new(window: u16) -> Self {
         Self {
-            patience: Patience::new(window),
+            ack_delay: AckDelay::new(window),
             ..Self::default()
         }
     }
@@ -60,7 +60,7 @@ impl HostedSession {
     }
 }
 
-impl SessionPlace {
+impl SessionStore {
     /// Returns whether the session state is known, which duplicate detection requires.
     pub(super) fn is_resumed(&self) -> bool {
         match self {

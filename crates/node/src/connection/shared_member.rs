@@ -9,22 +9,22 @@ use crate::base::clock;
 use crate::base::proto::SharedOutcomeKind;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, SharedDelivery};
 use crate::delivery::shared::SharedOrigin;
 use std::sync::Arc;
 
 /// Shared messages that a transient session has not yet settled, by body id.
-pub(super) type Handed = BTreeMap<u64, SharedOrigin>;
+pub(super) type UnsettledShared = BTreeMap<u64, SharedOrigin>;
 
 impl Connection {
     /// Delivers a shared subscription message to this member.
     pub(super) fn on_live_shared(&mut self, shared: SharedDelivery) -> Result<(), End> {
         let SharedDelivery { delivery, origin } = shared;
-        let session = match &mut self.place {
-            SessionPlace::Transient(session) => session,
-            SessionPlace::Hosted(_) => {
+        let session = match &mut self.session_store {
+            SessionStore::Transient(session) => session,
+            SessionStore::Hosted(_) => {
                 // Only QoS 0 gets here: QoS 1 and 2 come from the session's shard.
                 self.send_at_most_once(&delivery);
                 self.local.report_shared(origin, SharedOutcomeKind::Done);
@@ -35,8 +35,8 @@ impl Connection {
         let mut outputs = Vec::new();
         session.apply(clock::timestamp(), Input::Deliver(delivery), &mut outputs);
         if is_accepted(&outputs, id) {
-            self.handed.insert(id, origin);
-            return self.carry_out(outputs);
+            self.unsettled_shared.insert(id, origin);
+            return self.apply_outputs(outputs);
         }
         // Sent at QoS 0, expired, or the queue is full. In the last case another member may have
         // capacity.
@@ -47,19 +47,19 @@ impl Connection {
             return Ok(());
         }
         self.local.report_shared(origin, SharedOutcomeKind::Done);
-        self.carry_out(outputs)
+        self.apply_outputs(outputs)
     }
 
     /// Reports that the session has finished with a message.
     pub(super) fn shared_done(&mut self, body: u64) {
-        if let Some(origin) = self.handed.remove(&body) {
+        if let Some(origin) = self.unsettled_shared.remove(&body) {
             self.local.report_shared(origin, SharedOutcomeKind::Done);
         }
     }
 
     /// Returns a message to its holder because the session ended before the client acknowledged it.
     pub(super) fn shared_returned(&mut self, delivery: &Delivery) {
-        if let Some(origin) = self.handed.remove(&delivery.body.id()) {
+        if let Some(origin) = self.unsettled_shared.remove(&delivery.body.id()) {
             self.local
                 .report_shared(origin, SharedOutcomeKind::Returned);
         }
@@ -71,15 +71,15 @@ impl Connection {
         let mut mail = std::mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
         for piece in mail {
-            self.outstanding = self.outstanding.saturating_sub(piece.answers());
-            self.retained.heard_late(&piece);
+            self.outstanding = self.outstanding.saturating_sub(piece.completed_requests());
+            self.retained.record_late_barrier(&piece);
             return_mail(&self.local, piece);
         }
-        if self.handed.is_empty() {
+        if self.unsettled_shared.is_empty() {
             return;
         }
         let mut outputs = Vec::new();
-        if let SessionPlace::Transient(session) = &mut self.place {
+        if let SessionStore::Transient(session) = &mut self.session_store {
             session.apply(clock::timestamp(), Input::End, &mut outputs);
         }
         for output in outputs {
@@ -87,7 +87,7 @@ impl Connection {
                 self.shared_returned(&delivery);
             }
         }
-        for (_, origin) in std::mem::take(&mut self.handed) {
+        for (_, origin) in std::mem::take(&mut self.unsettled_shared) {
             self.local.report_shared(origin, SharedOutcomeKind::Done);
         }
     }

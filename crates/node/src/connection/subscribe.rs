@@ -20,8 +20,8 @@ use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::reason_string;
-use crate::connection::retained::Wanted;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::retained::FilterRead;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
 use crate::metrics::count::{self, AclAction};
 
@@ -34,16 +34,16 @@ pub(super) use pending::PendingSubscriptions;
 const PENDING_MAX: usize = 64;
 
 /// The remaining subscription quota while one SUBSCRIBE is processed.
-struct Room {
+struct SubscriptionQuota {
     left: usize,
     /// The session's existing filters; looked up only if the quota may be insufficient.
     existing: Option<BTreeSet<TopicFilter>>,
 }
 
-impl Room {
+impl SubscriptionQuota {
     /// Reserves quota for a filter, and returns whether there was any. Replacing an existing
     /// subscription needs none.
-    fn takes(&mut self, filter: &TopicFilter) -> bool {
+    fn reserve(&mut self, filter: &TopicFilter) -> bool {
         let replaces = |existing: &BTreeSet<TopicFilter>| existing.contains(filter);
         if self.existing.as_ref().is_some_and(replaces) {
             return true;
@@ -64,9 +64,9 @@ impl Connection {
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
         let mut reason_codes = Vec::with_capacity(subscribe.subscriptions.len());
         let mut accepted = Vec::new();
-        let mut room = self.room(subscribe.subscriptions.len());
+        let mut quota = self.quota(subscribe.subscriptions.len());
         for wanted in subscribe.subscriptions {
-            let reason_code = self.granted(&wanted, &mut room);
+            let reason_code = self.granted(&wanted, &mut quota);
             reason_codes.push(reason_code);
             if !reason_code.is_error() {
                 let mut options = wanted.options;
@@ -104,8 +104,8 @@ impl Connection {
             wanted,
         };
         self.subscriptions.pending.insert(tag, pending);
-        match &self.place {
-            SessionPlace::Hosted(_) => {
+        match &self.session_store {
+            SessionStore::Hosted(_) => {
                 let command = Command::Subscribe(command::Subscribe {
                     client_id: self.client.client_id.clone(),
                     epoch: self.client.epoch,
@@ -114,13 +114,13 @@ impl Connection {
                 });
                 self.command(self.client.shard, tag, &command);
             }
-            SessionPlace::Transient(_) => self.subscribe_here(tag, accepted),
+            SessionStore::Transient(_) => self.subscribe_here(tag, accepted),
         }
         Ok(())
     }
 
     /// Returns the retained reads that a SUBSCRIBE requests, judging by the packet alone.
-    fn wanted(&mut self, accepted: &[(TopicFilter, Subscription)]) -> Option<Vec<Wanted>> {
+    fn wanted(&mut self, accepted: &[(TopicFilter, Subscription)]) -> Option<Vec<FilterRead>> {
         if !self.broker.config.mqtt.retain_available {
             return None;
         }
@@ -128,7 +128,7 @@ impl Connection {
         // Iterate in reverse: if a filter appears twice, its last read is the one that counts.
         let mut again = BTreeSet::new();
         for (filter, subscription) in accepted.iter().rev() {
-            if let Some(mut read) = Wanted::of(filter, subscription) {
+            if let Some(mut read) = FilterRead::of(filter, subscription) {
                 read.outlasts(&again);
                 wanted.push(read);
             }
@@ -145,26 +145,30 @@ impl Connection {
     }
 
     /// Returns the session's remaining subscription quota.
-    fn room(&self, asked: usize) -> Room {
-        let known = match &self.place {
-            SessionPlace::Hosted(hosted) => hosted
+    fn quota(&self, requested: usize) -> SubscriptionQuota {
+        let known = match &self.session_store {
+            SessionStore::Hosted(hosted) => hosted
                 .subscriptions
                 .saturating_add(self.subscriptions.accepted()),
-            SessionPlace::Transient(session) => session.subscription_count(),
+            SessionStore::Transient(session) => session.subscription_count(),
         };
         let max = self.broker.config.mqtt.subscriptions_max;
         let left = usize::try_from(max)
             .unwrap_or(usize::MAX)
             .saturating_sub(known);
         let registry = &self.local.registry;
-        Room {
+        SubscriptionQuota {
             left,
-            existing: (asked > left).then(|| registry.filters(self.client.holder.connection)),
+            existing: (requested > left).then(|| registry.filters(self.client.holder.connection)),
         }
     }
 
     /// Returns the SUBACK reason code for one filter [MQTT-3.9.3-1].
-    fn granted(&mut self, wanted: &codec::Subscription, room: &mut Room) -> ReasonCode {
+    fn granted(
+        &mut self,
+        wanted: &codec::Subscription,
+        quota: &mut SubscriptionQuota,
+    ) -> ReasonCode {
         let config = &self.broker.config.mqtt;
         if wanted.filter.is_shared() && !config.shared_subscriptions {
             return ReasonCode::SharedSubscriptionsNotSupported;
@@ -179,7 +183,7 @@ impl Connection {
             return ReasonCode::NotAuthorized;
         }
         let config = &self.broker.config.mqtt;
-        if !room.takes(&wanted.filter) {
+        if !quota.reserve(&wanted.filter) {
             return ReasonCode::QuotaExceeded;
         }
         // Never refused for its QoS [MQTT-3.2.2-10].
@@ -198,13 +202,13 @@ impl Connection {
             return true;
         }
         let grant = rights.grant(filter);
-        self.holds_back |= grant == Grant::InPart;
+        self.filters_deliveries |= grant == Grant::InPart;
         count::acl_check(AclAction::Subscribe, grant != Grant::Denied)
     }
 
     /// Adds a transient session's subscriptions on this node and announces them to the peers.
     fn subscribe_here(&mut self, tag: u64, accepted: Vec<(TopicFilter, Subscription)>) {
-        let SessionPlace::Transient(session) = &mut self.place else {
+        let SessionStore::Transient(session) = &mut self.session_store else {
             return;
         };
         let connection = self.client.holder.connection;
@@ -238,7 +242,7 @@ impl Connection {
     }
 
     /// Handles the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
-    pub(super) fn on_subscription_answer(&mut self, tag: u64, index: u64, response: &Response) {
+    pub(super) fn on_subscription_response(&mut self, tag: u64, index: u64, response: &Response) {
         let connection = self.client.holder.connection;
         let registry = &self.local.registry;
         match (self.subscriptions.pending.get_mut(&tag), response) {
@@ -253,7 +257,7 @@ impl Connection {
                 for (filter, subscription) in &accepted {
                     registry.subscribe(connection, filter, subscription);
                 }
-                if let SessionPlace::Hosted(hosted) = &mut self.place {
+                if let SessionStore::Hosted(hosted) = &mut self.session_store {
                     let added = existed.iter().filter(|existed| !**existed).count();
                     hosted.subscriptions = hosted.subscriptions.saturating_add(added);
                 }
@@ -270,7 +274,7 @@ impl Connection {
                 for filter in &filters {
                     registry.unsubscribe(connection, filter);
                 }
-                if let SessionPlace::Hosted(hosted) = &mut self.place {
+                if let SessionStore::Hosted(hosted) = &mut self.session_store {
                     let removed = existed.iter().filter(|existed| **existed).count();
                     hosted.subscriptions = hosted.subscriptions.saturating_sub(removed);
                 }
@@ -278,7 +282,10 @@ impl Connection {
                     self.send_unsuback(packet_id, existed);
                 }
             }
-            _ => tracing::error!(tag, "an answer that nothing waits for"),
+            _ => tracing::error!(
+                tag,
+                "received a subscription response with no pending request"
+            ),
         }
     }
 
@@ -289,7 +296,7 @@ impl Connection {
 
     /// Resumes these reads once every node that may accept a PUBLISH has seen their subscriptions.
     /// The connection that subscribed may have ended before that.
-    pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<Wanted>) {
+    pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<FilterRead>) {
         let tag = self.tag();
         let earlier = Pending::Earlier { wanted };
         self.subscriptions.pending.insert(tag, earlier);
@@ -350,8 +357,8 @@ impl Connection {
         for wanted in self.subscriptions.wanted() {
             wanted.retain(|wanted| !gone.contains(wanted.filter()));
         }
-        match &mut self.place {
-            SessionPlace::Hosted(_) => {
+        match &mut self.session_store {
+            SessionStore::Hosted(_) => {
                 let tag = self.tag();
                 let command = Command::Unsubscribe {
                     client_id: self.client.client_id.clone(),
@@ -363,7 +370,7 @@ impl Connection {
                     .insert(tag, Pending::Unsubscribe { packet_id, filters });
                 self.command(self.client.shard, tag, &command);
             }
-            SessionPlace::Transient(session) => {
+            SessionStore::Transient(session) => {
                 let mut existed = Vec::with_capacity(filters.len());
                 for filter in filters {
                     let here = session.subscription(&filter).is_some();
@@ -393,7 +400,9 @@ impl Connection {
             reason_codes,
         };
         let suback = Packet::Suback(suback);
-        self.client.audience().tell(&mut self.wire, suback, &text);
+        self.client
+            .recipient()
+            .send_with_reason(&mut self.wire, suback, &text);
     }
 
     fn send_unsuback(&mut self, packet_id: PacketId, existed: &[bool]) {
@@ -408,13 +417,15 @@ impl Connection {
             reason_codes: existed.iter().map(code).collect(),
         };
         let unsuback = Packet::Unsuback(unsuback);
-        self.client.audience().tell(&mut self.wire, unsuback, "");
+        self.client
+            .recipient()
+            .send_with_reason(&mut self.wire, unsuback, "");
     }
 }
 
 /// With Retain Handling 1, keeps only the reads of new subscriptions [MQTT-3.3.1-10].
 fn keep_new(
-    wanted: &mut Option<Vec<Wanted>>,
+    wanted: &mut Option<Vec<FilterRead>>,
     accepted: &[(TopicFilter, Subscription)],
     existed: &[bool],
 ) {

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_that_was_not_sent_for_the_longest_time_gives_its_alias_up() {
+    fn the_least_recently_used_alias_is_reassigned() {
         let mut aliases = OutboundAliases::new(2);
         send(&mut aliases, "a");
         send(&mut aliases, "b");
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_maximum_there_is_none() {
+    fn a_maximum_of_0_disables_aliases() {
         let mut aliases = OutboundAliases::new(0);
         assert_eq!(send(&mut aliases, "a"), TopicForm::Name);
         assert_eq!(send(&mut aliases, "a"), TopicForm::Name);
@@ -112,7 +112,7 @@ mod tests {
 
     /// A packet that turns out to be too large is not sent, so it must not define an alias.
     #[test]
-    fn what_is_not_sent_defines_nothing() {
+    fn an_unsent_packet_defines_no_alias() {
         let mut aliases = OutboundAliases::new(1);
         assert_eq!(aliases.form(&topic("a")), TopicForm::DefineAlias(alias(1)));
         assert_eq!(send(&mut aliases, "b"), TopicForm::DefineAlias(alias(1)));

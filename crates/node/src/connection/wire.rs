@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use codec::{Decoder, Packet, ProtocolVersion, ReasonCode, encode};
+use codec::{Decoder, Packet, Peek, ProtocolVersion, ReasonCode, encode};
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
@@ -19,7 +19,7 @@ use crate::metrics::count::{self, PacketCounts};
 use crate::transport::{Reader, Transport, Writer, discard};
 
 /// Time limit for writing the final packets before the socket is closed.
-const FAREWELL_TIMEOUT: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum number of bytes per read call.
 pub(super) const READ_BYTES_MAX: usize = 64 * 1024;
@@ -85,7 +85,7 @@ pub(super) struct Wire {
     /// Whether the client has closed its side or is gone, so that no more input will arrive.
     pub(super) has_ended: bool,
     /// Whether the client can no longer be written to, so that output is discarded.
-    pub(super) is_deaf: bool,
+    pub(super) is_unwritable: bool,
     /// The buffers' share of the node's buffer budget.
     share: Share,
 }
@@ -101,7 +101,7 @@ impl Wire {
             packets_sent: PacketCounts::default(),
             decoder,
             has_ended: false,
-            is_deaf: false,
+            is_unwritable: false,
             share: Share::new(budget),
         }
     }
@@ -113,6 +113,11 @@ impl Wire {
         bytes
     }
 
+    /// Returns a view of the next packet in the input buffer.
+    pub(super) fn peek(&self) -> Peek<'_> {
+        Peek::new(&self.input)
+    }
+
     /// Appends a packet to the output buffer.
     pub(super) fn send(&mut self, packet: &Packet, version: ProtocolVersion) {
         match encode(packet, version, &mut self.output) {
@@ -121,7 +126,7 @@ impl Wire {
                 count_reason_codes(packet);
             }
             Err(error) => {
-                tracing::error!(%error, packet = ?packet.packet_type(), "packet not encoded");
+                tracing::error!(%error, packet = ?packet.packet_type(), "failed to encode packet");
             }
         }
     }
@@ -160,7 +165,7 @@ impl Wire {
 
     /// Returns whether there is output to write or flush.
     pub(super) fn has_output(&self) -> bool {
-        !self.is_deaf && (!self.output.is_empty() || self.writer.is_unflushed())
+        !self.is_unwritable && (!self.output.is_empty() || self.writer.is_unflushed())
     }
 
     /// Returns whether the buffer budget forbids reading more of a packet before CONNACK.
@@ -170,7 +175,7 @@ impl Wire {
 
     /// Reads available input without blocking, until [`READ_BYTES_MAX`] bytes are buffered. Returns
     /// `true` if the client has closed its side or is gone; its earlier input is kept.
-    pub(super) fn look(&mut self) -> bool {
+    pub(super) fn read_available(&mut self) -> bool {
         while !self.has_ended && self.input.len() < READ_BYTES_MAX && !self.share.budget().is_full()
         {
             let read = read(&mut self.reader, &mut self.input, READ_BYTES_MAX).now_or_never();
@@ -185,8 +190,8 @@ impl Wire {
     }
 
     /// Flushes the output and shuts down the write side, with a timeout.
-    pub(super) async fn farewell(&mut self) {
-        if self.is_deaf {
+    pub(super) async fn shutdown(&mut self) {
+        if self.is_unwritable {
             // Part of the stream was discarded, so the rest would be misparsed.
             self.output.clear();
         }
@@ -195,7 +200,7 @@ impl Wire {
             self.writer.shutdown().await
         };
         // Ignore errors: the client may be gone.
-        drop(timeout(FAREWELL_TIMEOUT, write).await);
+        drop(timeout(SHUTDOWN_TIMEOUT, write).await);
         self.input = BytesMut::new();
         self.output = BytesMut::new();
         self.count();
@@ -210,25 +215,29 @@ impl Wire {
 
 /// Counts the reason codes of CONNACK and DISCONNECT, and the error codes of acknowledgements.
 fn count_reason_codes(packet: &Packet) {
-    let told = |code: ReasonCode| count::reason_code_sent(packet.packet_type(), code);
-    let told_if_error = |code: ReasonCode| {
+    let record = |code: ReasonCode| count::reason_code_sent(packet.packet_type(), code);
+    let record_if_error = |code: ReasonCode| {
         if code.is_error() {
-            told(code);
+            record(code);
         }
     };
     match packet {
-        Packet::Connack(connack) => told(connack.reason_code),
-        Packet::Disconnect(disconnect) => told(disconnect.reason_code),
+        Packet::Connack(connack) => record(connack.reason_code),
+        Packet::Disconnect(disconnect) => record(disconnect.reason_code),
         Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubrel(ack) | Packet::Pubcomp(ack) => {
-            told_if_error(ack.reason_code);
+            record_if_error(ack.reason_code);
         }
-        Packet::Suback(suback) => suback.reason_codes.iter().copied().for_each(told_if_error),
+        Packet::Suback(suback) => suback
+            .reason_codes
+            .iter()
+            .copied()
+            .for_each(record_if_error),
         Packet::Unsuback(unsuback) => {
             unsuback
                 .reason_codes
                 .iter()
                 .copied()
-                .for_each(told_if_error);
+                .for_each(record_if_error);
         }
         Packet::Connect(_)
         | Packet::Publish(_)

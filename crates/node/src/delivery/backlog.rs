@@ -132,7 +132,11 @@ impl Flow {
 
     /// Checks whether the connection is making progress. Returns the acknowledgements to release,
     /// or `None` if none is delayed and the checks can stop.
-    pub(crate) fn look(&mut self, now: Instant, limits: &LiveLimits) -> Option<VecDeque<Hold>> {
+    pub(crate) fn check_progress(
+        &mut self,
+        now: Instant,
+        limits: &LiveLimits,
+    ) -> Option<VecDeque<Hold>> {
         let (since, taken) = self.watched?;
         if self.holds.is_empty() {
             self.watched = None;

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn content_counts_once_for_as_long_as_anybody_refers_to_it() {
+    fn content_counts_once_until_its_last_reference_is_dropped() {
         let budget = Budget::new(1 << 20);
         let kept = budget.keep(vec![7; 5_000], 5_100);
         let copies: Vec<Bytes> = (0..100).map(|at| kept.slice(at..)).collect();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_follows_in_steps_and_is_given_back() {
+    fn a_share_changes_in_steps_and_is_released_on_drop() {
         let budget = Budget::new(1 << 20);
         let mut share = Share::new(&budget);
         for (held, counted) in [
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_named_by_how_much_of_the_bound_it_is() {
+    fn the_thresholds_are_75_100_and_125_percent() {
         let budget = Budget::new(1_000);
         for (used, expected) in [
             (749, (false, false, false)),

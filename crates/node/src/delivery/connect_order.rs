@@ -43,7 +43,7 @@ impl Default for Turns {
 
 impl Turns {
     /// Records that a connection of this client was opened on this node.
-    pub(crate) fn note_opened(&self, client_id: ClientId, epoch: Epoch) {
+    pub(crate) fn record_opened(&self, client_id: ClientId, epoch: Epoch) {
         let mut opened = self.opened.lock();
         opened.put(client_id, epoch);
     }

@@ -7,7 +7,7 @@ use codec::{ClientId, ProtocolVersion};
 
 /// The properties of a connection that do not change while it is open.
 #[derive(Clone, Debug)]
-pub(crate) struct ConnectionFacts {
+pub(crate) struct ConnectionDetails {
     /// Client Identifier, from CONNECT or chosen by the broker.
     pub(crate) client_id: ClientId,
     /// Network address of the client.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often the shards are polled when no will has changed. Installing a snapshot changes wills
 /// without a notification.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Pauses up to this length are skipped.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -32,7 +32,7 @@ pub(crate) struct Waiting {
     epoch: Epoch,
     until: Instant,
     /// Whether a will of the client was published but may not have reached all subscribers.
-    is_on_its_way: bool,
+    is_published: bool,
     /// Never sends a value; dropping it allows the connection to publish.
     out: oneshot::Sender<()>,
 }
@@ -42,16 +42,16 @@ impl Waiting {
     /// has closed.
     fn is_decided(&mut self, machine: &Machine, now: Instant) -> bool {
         let will = machine.former_will(&self.client_id, self.epoch);
-        self.is_on_its_way = will == Some(FormerWill::Published);
+        self.is_published = will == Some(FormerWill::Published);
         will != Some(FormerWill::Waits) || self.until <= now || self.out.is_closed()
     }
 }
 
 /// Completes when the wills of a client's earlier connections have been delivered.
 #[derive(Debug)]
-pub(crate) struct FormerWillsOut(oneshot::Receiver<()>);
+pub(crate) struct FormerWillsDelivered(oneshot::Receiver<()>);
 
-impl FormerWillsOut {
+impl FormerWillsDelivered {
     /// Waits for completion. Cancel-safe; must not be called again after it has returned.
     pub(crate) async fn wait(&mut self) {
         // The dropped sender is the signal.
@@ -60,7 +60,7 @@ impl FormerWillsOut {
 }
 
 /// Waits for `wills` to complete, or indefinitely if it is `None`. Cancel-safe.
-pub(crate) async fn out(wills: &mut Option<FormerWillsOut>) {
+pub(crate) async fn wait_for_wills(wills: &mut Option<FormerWillsDelivered>) {
     match wills {
         Some(wills) => wills.wait().await,
         None => std::future::pending().await,
@@ -73,9 +73,11 @@ impl FormerWills {
     pub(crate) fn wait(
         &self,
         shards: &Shards,
-        (shard, client_id, epoch): (ShardId, &ClientId, Epoch),
-        patience: Duration,
-    ) -> Option<FormerWillsOut> {
+        shard: ShardId,
+        client_id: &ClientId,
+        epoch: Epoch,
+        max_wait: Duration,
+    ) -> Option<FormerWillsDelivered> {
         let replica = shards.shard(shard)?;
         replica.with_machine(|machine| machine.former_will(client_id, epoch))?;
         let (out, receiver) = oneshot::channel();
@@ -83,13 +85,13 @@ impl FormerWills {
             shard,
             client_id: client_id.clone(),
             epoch,
-            until: Instant::now() + patience,
-            is_on_its_way: false,
+            until: Instant::now() + max_wait,
+            is_published: false,
             out,
         };
         self.lock().push(waiting);
         self.added.notify_one();
-        Some(FormerWillsOut(receiver))
+        Some(FormerWillsDelivered(receiver))
     }
 
     /// Releases the connections that have no will to wait for, and removes and returns those whose
@@ -107,11 +109,14 @@ impl FormerWills {
         }
         drop(waiting);
         let (published, others): (Vec<_>, Vec<_>) =
-            decided.into_iter().partition(|one| one.is_on_its_way);
+            decided.into_iter().partition(|one| one.is_published);
         for one in others {
             if one.until <= now {
                 let client_id = one.client_id.as_str();
-                tracing::warn!(client_id, shard = %one.shard, "publishes before its former will");
+                tracing::warn!(
+                    client_id, shard = %one.shard,
+                    "timed out waiting for the previous connection's will"
+                );
             }
         }
         published
@@ -129,7 +134,7 @@ impl FormerWills {
         tokio::select! {
             () = self.added.notified() => {}
             _ = changed => {}
-            () = sleep(LOOK) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
 

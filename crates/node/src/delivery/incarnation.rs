@@ -200,13 +200,13 @@ impl LocalIncarnation {
     /// Proposes a command that may be delayed by up to `max_delay` to share a batch with others.
     pub(crate) fn propose_within(
         &self,
-        patience: Duration,
+        max_delay: Duration,
         shard: ShardId,
         command: &Command,
         waiter: CommandWaiter,
     ) {
         if let Some(proposer) = self.proposer(shard) {
-            proposer.propose_within(patience, command, waiter);
+            proposer.propose_within(max_delay, command, waiter);
         }
     }
 

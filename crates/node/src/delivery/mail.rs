@@ -150,7 +150,7 @@ impl Mail {
     }
 
     /// Returns how many of the connection's outstanding requests this mail completes.
-    pub(crate) fn answers(&self) -> u64 {
+    pub(crate) fn completed_requests(&self) -> u64 {
         match self {
             Self::Answer { .. }
             | Self::Received { .. }

@@ -277,17 +277,17 @@ impl Mailbox {
 
     /// Releases all delayed acknowledgements if the connection is stuck. Returns whether it must be
     /// checked again.
-    pub(crate) fn look(&self, now: Instant) -> bool {
-        let looked = {
+    pub(crate) fn check_progress(&self, now: Instant) -> bool {
+        let released = {
             let mut queue = self.lock();
             let was_stuck = queue.flow.is_stuck();
-            let looked = queue.flow.look(now, &self.limits);
+            let released = queue.flow.check_progress(now, &self.limits);
             if queue.flow.is_stuck() && !was_stuck {
                 count::stuck();
             }
-            looked
+            released
         };
-        match looked {
+        match released {
             Some(released) => {
                 release(released);
                 true
@@ -360,13 +360,13 @@ fn release(holds: VecDeque<Hold>) {
 }
 
 /// Waits until all `outstanding` responses have arrived. Calls `on_mail` for each piece of mail.
-pub(crate) async fn drain(mailbox: &Mailbox, mut outstanding: u64, mut heard: impl FnMut(&Mail)) {
+pub(crate) async fn drain(mailbox: &Mailbox, mut outstanding: u64, mut on_mail: impl FnMut(&Mail)) {
     let mut mail = VecDeque::new();
     loop {
         mailbox.take(&mut mail);
         for piece in mail.drain(..) {
-            outstanding = outstanding.saturating_sub(piece.answers());
-            heard(&piece);
+            outstanding = outstanding.saturating_sub(piece.completed_requests());
+            on_mail(&piece);
         }
         if outstanding == 0 {
             return;
@@ -465,7 +465,7 @@ mod tests {
         let (subscriber, publisher) = lagging(50, &pressure);
         let mut mail = VecDeque::new();
         assert_eq!(subscriber.take(&mut mail), backlog(149));
-        assert_eq!(released(&publisher), [0; 0], "taken is not sent");
+        assert_eq!(released(&publisher), [0; 0], "taken but not yet sent");
         subscriber.settle(backlog(146));
         assert_eq!(released(&publisher), [0, 1, 2]);
         subscriber.settle(backlog(99));
@@ -473,17 +473,17 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_stuck_subscriber_until_it_has_caught_up() {
+    fn a_stuck_subscriber_delays_no_publisher_until_it_has_caught_up() {
         let pressure = Pressure::new(1 << 30);
         let (subscriber, publisher) = lagging(3, &pressure);
         let now = Instant::now();
-        assert!(subscriber.look(now));
+        assert!(subscriber.check_progress(now));
         assert_eq!(released(&publisher), [0; 0]);
-        assert!(subscriber.look(now + STUCK_AFTER + Duration::from_millis(1)));
+        assert!(subscriber.check_progress(now + STUCK_AFTER + Duration::from_millis(1)));
         assert_eq!(released(&publisher), [0, 1, 2]);
         assert!(
-            !subscriber.look(now + 2 * STUCK_AFTER),
-            "nothing to look at"
+            !subscriber.check_progress(now + 2 * STUCK_AFTER),
+            "no acknowledgement is delayed"
         );
         assert_eq!(push(&subscriber, Qos::AtLeastOnce), LiveOutcome::Taken);
         subscriber.take(&mut VecDeque::new());
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_that_takes_a_little_is_not_stuck() {
+    fn a_subscriber_that_makes_slow_progress_is_not_stuck() {
         let pressure = Pressure::new(1 << 30);
         let (subscriber, publisher) = lagging(30, &pressure);
         subscriber.take(&mut VecDeque::new());
@@ -503,13 +503,13 @@ mod tests {
         for second in 1..10 {
             subscriber.settle(backlog(129 - second));
             now += STUCK_AFTER + Duration::from_millis(1);
-            assert!(subscriber.look(now));
+            assert!(subscriber.check_progress(now));
             assert_eq!(released(&publisher).len(), 1);
         }
     }
 
     #[test]
-    fn what_the_connection_has_not_sent_counts_towards_the_limit() {
+    fn unsent_messages_count_toward_the_limit() {
         let pressure = Pressure::new(1 << 30);
         let subscriber = mailbox(10, &pressure);
         for _ in 0..6 {
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_is_gone_holds_nothing_up_and_costs_nothing() {
+    fn a_closed_connection_releases_its_acknowledgements_and_memory() {
         let pressure = Pressure::new(1 << 30);
         let (subscriber, publisher) = lagging(3, &pressure);
         assert!(pressure.budget.used() > 0);
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn when_the_memory_of_the_node_is_used_up_who_keeps_up_is_served() {
+    fn a_subscriber_that_keeps_up_is_served_when_the_budget_is_exhausted() {
         let pressure = Pressure::new(1_000_000);
         let behind = mailbox(400, &pressure);
         let keeps_up = mailbox(400, &pressure);

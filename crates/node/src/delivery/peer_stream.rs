@@ -32,7 +32,7 @@ const OVERFULL_BYTES: usize = 4 * WAITING_BYTES_MAX;
 /// Maximum number of items passed to the transport but not yet written.
 const STREAM_ITEMS_MAX: usize = 256;
 /// Delay before a broken stream is reopened.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long the peer may take to respond to the hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -67,8 +67,8 @@ struct Queue {
 
 impl Queue {
     /// Notifies every waiter in a queue that is being discarded.
-    fn answer(self) {
-        answer(self.items);
+    fn complete(self) {
+        complete(self.items);
         for waiter in self.held.into_values() {
             waiter.released();
         }
@@ -98,9 +98,9 @@ enum StreamError {
     Status(#[from] tonic::Status),
     #[error("the peer closed the stream")]
     Closed,
-    #[error("the peer's answer makes no sense")]
-    Nonsense,
-    #[error("the peer did not answer in time")]
+    #[error("unexpected response from the peer")]
+    UnexpectedResponse,
+    #[error("timed out waiting for the peer")]
     Timeout,
 }
 
@@ -136,12 +136,12 @@ impl Link {
             for kind in first() {
                 push(&mut queue, kind, 0, None);
             }
-            self.note_bytes(&queue);
+            self.update_overfull(&queue);
             dropped
         };
         self.queued.notify_one();
         self.drained.notify_waiters();
-        dropped.answer();
+        dropped.complete();
     }
 
     /// Discards the queue for an incarnation of the peer that has ended.
@@ -158,12 +158,12 @@ impl Link {
                 ..Queue::default()
             };
             let dropped = std::mem::replace(&mut *queue, idle);
-            self.note_bytes(&queue);
+            self.update_overfull(&queue);
             dropped
         };
         self.queued.notify_one();
         self.drained.notify_waiters();
-        dropped.answer();
+        dropped.complete();
     }
 
     /// Queues an item and returns its position. `waiter` is notified when the peer has received it.
@@ -180,7 +180,7 @@ impl Link {
                 push(&mut queue, kind, bytes, waiter);
                 self.bytes_sent
                     .increment(u64::try_from(bytes).unwrap_or(u64::MAX));
-                self.note_bytes(&queue);
+                self.update_overfull(&queue);
                 let sequence = queue.last_sequence;
                 drop(queue);
                 self.queued.notify_one();
@@ -238,7 +238,7 @@ impl Link {
         self.overfull.load(Ordering::Relaxed)
     }
 
-    fn note_bytes(&self, queue: &Queue) {
+    fn update_overfull(&self, queue: &Queue) {
         self.overfull
             .store(queue.bytes >= OVERFULL_BYTES, Ordering::Relaxed);
     }
@@ -277,7 +277,7 @@ impl Link {
             for waiter in held.into_values() {
                 waiter.released();
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -306,9 +306,9 @@ impl Link {
         let welcome = timeout(HELLO_TIMEOUT, acks.message()).await;
         let welcome = welcome.map_err(|_elapsed| StreamError::Timeout)??;
         let Some(AckKind::Welcome(mut sent)) = welcome.and_then(|ack| ack.kind) else {
-            return Err(StreamError::Nonsense);
+            return Err(StreamError::UnexpectedResponse);
         };
-        tracing::debug!(peer = %self.peer, received = sent, "live stream open");
+        tracing::debug!(peer = %self.peer, received = sent, "live stream opened");
         self.lock().reached = to;
         self.acknowledged(to, sent, &[]);
         while self.lock().to == Some(to) {
@@ -317,7 +317,7 @@ impl Link {
                 ack = acks.message() => {
                     let LiveAck { kind, held, released } = ack?.ok_or(StreamError::Closed)?;
                     let Some(AckKind::Upto(upto)) = kind else {
-                        return Err(StreamError::Nonsense);
+                        return Err(StreamError::UnexpectedResponse);
                     };
                     self.acknowledged(to, upto, &held);
                     self.released(to, &released);
@@ -370,10 +370,10 @@ impl Link {
                 }
                 done.push_back(waiting);
             }
-            self.note_bytes(&queue);
+            self.update_overfull(&queue);
         }
         self.drained.notify_waiters();
-        answer(done);
+        complete(done);
     }
 
     /// Notifies the waiters of items that the peer no longer delays.
@@ -415,7 +415,7 @@ fn push(queue: &mut Queue, kind: ItemKind, bytes: usize, waiter: Option<LiveWait
     });
 }
 
-fn answer(items: VecDeque<Waiting>) {
+fn complete(items: VecDeque<Waiting>) {
     for waiting in items {
         if let Some(waiter) = waiting.waiter {
             waiter.received();
@@ -436,7 +436,7 @@ mod tests {
 
     /// Waiting for an item depends only on earlier items, and ends with the peer's incarnation.
     #[tokio::test]
-    async fn an_item_is_received_when_it_is_acknowledged_or_nobody_is_there() {
+    async fn waiting_for_an_item_ends_with_its_acknowledgement_or_the_incarnation() {
         let link = Link::new(NodeId(2));
         assert_eq!(link.send(item(), 1, None), None);
         link.restart(Incarnation(7), || vec![item(), item()]);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_is_far_beyond_its_bound_says_so_until_it_is_not() {
+    fn a_link_is_overfull_only_while_far_above_its_limit() {
         let link = Link::new(NodeId(2));
         link.restart(Incarnation(7), || vec![item()]);
         for _ in 0..3 {

@@ -41,7 +41,11 @@ impl Pressure {
         let now = Instant::now();
         let still: Vec<_> = slow
             .into_iter()
-            .filter(|mailbox| mailbox.upgrade().is_some_and(|mailbox| mailbox.look(now)))
+            .filter(|mailbox| {
+                mailbox
+                    .upgrade()
+                    .is_some_and(|mailbox| mailbox.check_progress(now))
+            })
             .collect();
         let mut slow = self.slow.lock();
         slow.extend(still);

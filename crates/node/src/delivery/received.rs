@@ -51,7 +51,7 @@ impl ReceivedItems {
             return Ok(());
         }
         if sequence != known.2.saturating_add(1) {
-            return Err(Status::data_loss("an item is missing"));
+            return Err(Status::data_loss("gap in the live stream sequence"));
         }
         take()?;
         known.2 = sequence;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::delivery::budget::{Budget, LARGE_BYTES};
 use crate::delivery::connect_order::Turns;
-use crate::delivery::connection_status::ConnectionFacts;
+use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::mailbox::{LiveOutcome, Mailbox, SharedDelivery};
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
 use crate::metrics::count;
@@ -26,7 +26,7 @@ pub(crate) struct Registry {
     next_connection: AtomicU64,
     mailboxes: DashMap<ConnectionId, Arc<Mailbox>>,
     /// Details of the connections whose session is open.
-    facts: DashMap<ConnectionId, ConnectionFacts>,
+    facts: DashMap<ConnectionId, ConnectionDetails>,
     live: RwLock<LiveTable>,
     /// Round-robin counter for shared subscriptions; also provides the ids of their messages.
     turn: AtomicU64,
@@ -146,7 +146,7 @@ pub(crate) struct Delivered {
 }
 
 impl Delivered {
-    fn note_lagging(&mut self, mailbox: &Arc<Mailbox>) {
+    fn record_lagging(&mut self, mailbox: &Arc<Mailbox>) {
         let most = self.lagging.as_ref().map_or(0, |most| most.held_bytes());
         if self.lagging.is_none() || mailbox.held_bytes() > most {
             self.lagging = Some(Arc::clone(mailbox));
@@ -174,7 +174,7 @@ impl Registry {
     }
 
     /// Stores the details of an open connection for the admin API.
-    pub(crate) fn describe(&self, connection: ConnectionId, facts: ConnectionFacts) {
+    pub(crate) fn describe(&self, connection: ConnectionId, facts: ConnectionDetails) {
         {
             let mut live = self.live.write();
             if let Some(live) = live.connections.get_mut(&connection) {
@@ -185,7 +185,7 @@ impl Registry {
     }
 
     /// Returns the details stored by [`Self::describe`].
-    pub(crate) fn facts(&self, connection: ConnectionId) -> Option<ConnectionFacts> {
+    pub(crate) fn facts(&self, connection: ConnectionId) -> Option<ConnectionDetails> {
         self.facts
             .get(&connection)
             .map(|entry| entry.value().clone())
@@ -318,7 +318,7 @@ impl Registry {
             };
             delivered.matched = delivered.matched.saturating_add(1);
             if outcome == LiveOutcome::Lagging {
-                delivered.note_lagging(mailbox);
+                delivered.record_lagging(mailbox);
             }
         }
         delivered

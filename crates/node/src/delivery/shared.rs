@@ -139,7 +139,7 @@ impl SharedMessage {
 
     /// Reports the final outcome to the publisher, if it is waiting.
     fn finish(mut self, outcome: ShareResult) {
-        tell(self.waiter.take(), outcome);
+        notify(self.waiter.take(), outcome);
     }
 
     /// Drops the message after all targets have been tried.
@@ -150,13 +150,13 @@ impl SharedMessage {
             (ShareResult::NoMember, LossCause::NoMember)
         };
         match self.waiter.take() {
-            Some(waiter) => tell(Some(waiter), outcome),
+            Some(waiter) => notify(Some(waiter), outcome),
             None => count::dropped(reason),
         }
     }
 }
 
-fn tell(waiter: Option<SharedWaiter>, outcome: ShareResult) {
+fn notify(waiter: Option<SharedWaiter>, outcome: ShareResult) {
     if let Some(SharedWaiter { mailbox, tag }) = waiter {
         mailbox.push(Mail::Shared { tag, outcome });
     }
@@ -164,8 +164,8 @@ fn tell(waiter: Option<SharedWaiter>, outcome: ShareResult) {
 
 impl LocalIncarnation {
     /// Offers a message to `target`, or to the next target that has a member. Never waits.
-    pub(crate) fn share(self: &Arc<Self>, mut shared: SharedMessage, place: Option<Place>) {
-        let mut place = place;
+    pub(crate) fn share(self: &Arc<Self>, mut shared: SharedMessage, target: Option<Place>) {
+        let mut target = target;
         loop {
             if shared
                 .expires_at
@@ -174,7 +174,7 @@ impl LocalIncarnation {
                 count::dropped(LossCause::Expired);
                 return shared.finish(ShareResult::Placed);
             }
-            let Some(next) = place else {
+            let Some(next) = target else {
                 return shared.give_up();
             };
             shared.tried.push(next);
@@ -188,11 +188,11 @@ impl LocalIncarnation {
             };
             let Some(back) = back else { return };
             shared = back;
-            place = self.next_place(&shared);
+            target = self.next_target(&shared);
         }
     }
 
-    fn next_place(&self, shared: &SharedMessage) -> Option<Place> {
+    fn next_target(&self, shared: &SharedMessage) -> Option<Place> {
         let (qos, affinity) = (shared.message.qos, self.affinity_of(shared));
         self.routes
             .shared_place(&shared.filter, qos, &shared.tried, affinity)
@@ -262,7 +262,7 @@ impl LocalIncarnation {
             .deliver_shared(&filter, &live_message, Some(origin), affinity);
         match taken {
             SharedTaken::Placed => {
-                self.note_placed(number, self.id);
+                self.record_placed(number, self.id);
                 None
             }
             SharedTaken::NoMember => self.held.take(number, self.id),
@@ -313,12 +313,12 @@ impl LocalIncarnation {
         None
     }
 
-    fn note_placed(&self, number: u64, at: IncarnationId) {
+    fn record_placed(&self, number: u64, at: IncarnationId) {
         let waiter = {
             let mut held = self.held.lock();
             held.get_mut(number, at).and_then(SharedMessage::placed)
         };
-        tell(waiter, ShareResult::Placed);
+        notify(waiter, ShareResult::Placed);
     }
 
     /// Handles the outcome that a node reports for a held message.
@@ -329,7 +329,7 @@ impl LocalIncarnation {
         kind: SharedOutcomeKind,
     ) {
         if kind == SharedOutcomeKind::Placed {
-            return self.note_placed(number, at);
+            return self.record_placed(number, at);
         }
         let Some(mut shared) = self.held.take(number, at) else {
             return;
@@ -366,8 +366,8 @@ impl LocalIncarnation {
     }
 
     fn share_again(self: &Arc<Self>, shared: SharedMessage) {
-        let place = self.next_place(&shared);
-        self.share(shared, place);
+        let target = self.next_target(&shared);
+        self.share(shared, target);
     }
 
     /// Reports the local outcome of a message to the incarnation that holds it.
@@ -440,7 +440,10 @@ impl ShardOffer {
             | Response::RetainedDelivered { .. }
             | Response::Claimed { .. }
             | Response::TookOutbox { .. } => {
-                tracing::error!(?response, "a shard's answer makes no sense");
+                tracing::error!(
+                    ?response,
+                    "unexpected shard response to a shared subscription message"
+                );
                 shared.give_up();
             }
         }
@@ -490,7 +493,7 @@ mod tests {
 
     /// From then on this node forwards it regardless of what happens to the publisher.
     #[test]
-    fn a_placed_message_is_this_nodes_own() {
+    fn a_placed_message_no_longer_depends_on_its_publisher() {
         let message = Message {
             topic: TopicName::try_from("t").unwrap(),
             payload: vec![0].into(),

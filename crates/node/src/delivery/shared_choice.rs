@@ -136,12 +136,12 @@ fn pick(
 
 fn pick_weighted(
     members: &[(RouteTarget, u32)],
-    place_of: impl Fn(RouteTarget) -> Option<Place>,
+    target_of: impl Fn(RouteTarget) -> Option<Place>,
     tried: &[Place],
     choice: Choice,
 ) -> Option<Place> {
     let candidates = members.iter().filter_map(|(target, count)| {
-        place_of(*target).filter(|place| !tried.contains(place))?;
+        target_of(*target).filter(|place| !tried.contains(place))?;
         Some((*target, usize::try_from(*count).unwrap_or(usize::MAX)))
     });
     let mut left = match choice {
@@ -150,7 +150,7 @@ fn pick_weighted(
     }?;
     for (target, count) in candidates {
         if left < count {
-            return place_of(target);
+            return target_of(target);
         }
         left = left.saturating_sub(count);
     }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_connected_come_first_by_their_number_and_the_offline_last() {
+    fn connected_members_are_weighted_by_count_and_offline_ones_come_last() {
         let all = [(SHARD, 9), (CONNECTED, 2), (NODE, 1), (AT_MOST_ONCE, 2)];
         let (shard, node) = (Place::Shard(ShardId(0)), Place::Node(NodeId(1)));
         let counts = picked(&all, Qos::AtLeastOnce, &[]);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_counted_per_place() {
+    fn members_are_counted_per_target() {
         let filter = TopicFilter::try_from("$share/g/a/+").unwrap();
         let topic = TopicName::try_from("a/b").unwrap();
         let mut routes = SharedRoutes::default();

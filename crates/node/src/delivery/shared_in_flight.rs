@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_taken_once_and_only_by_the_incarnation_that_has_it() {
+    fn a_held_message_is_taken_once_and_only_for_its_incarnation() {
         let mut held = Held::default();
         let number = hold(&mut held, HERE, 10);
         assert!(held.take(number, incarnation(2, 10)).is_none());
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_incarnation_gives_back_what_it_and_earlier_ones_had() {
+    fn an_ended_incarnation_returns_its_messages_and_those_of_earlier_ones() {
         let mut held = Held::default();
         let old = hold(&mut held, incarnation(2, 5), 1);
         let ended = hold(&mut held, incarnation(2, 6), 1);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_bytes_bound_what_is_held() {
+    fn held_messages_are_limited_by_count_and_bytes() {
         let mut held = Held::default();
         let large = hold(&mut held, HERE, HELD_BYTES_MAX);
         assert!(held.is_full());

@@ -12,7 +12,7 @@ use crate::delivery::mail::Mail;
 
 /// A filter whose retained messages are to be read.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct FilterRead {
     pub(super) filter: TopicFilter,
     pub(super) granted: Qos,
     pub(super) identifier: Option<SubscriptionIdentifier>,
@@ -20,13 +20,13 @@ pub(crate) struct Wanted {
     pub(super) rest: RetainedRest,
     /// Whether the position is saved in the session. Cleared if a later SUBSCRIBE rereads the whole
     /// filter.
-    pub(super) is_told: bool,
+    pub(super) is_saved: bool,
     /// Whether an earlier connection of the session started this read.
     pub(super) is_resumed: bool,
 }
 
 /// Read positions to save in the session, by filter; `None` marks a finished filter.
-pub(super) type Rests = BTreeMap<TopicFilter, Option<RetainedRest>>;
+pub(super) type ReadPositions = BTreeMap<TopicFilter, Option<RetainedRest>>;
 
 /// The reads of one connection, which run sequentially.
 #[derive(Debug, Default)]
@@ -36,14 +36,14 @@ pub(crate) struct RetainedReads {
     /// match.
     pub(super) expected: usize,
     /// Newest version of each retained message that was delivered live during the reads.
-    pub(super) noted: BTreeMap<TopicName, u64>,
+    pub(super) live_versions: BTreeMap<TopicName, u64>,
     /// Size of `live_versions` at which it is pruned against the local replicas. Set to twice the
     /// size that remains after pruning.
-    pub(super) noted_max: usize,
+    pub(super) live_versions_max: usize,
     /// Whether the read has yielded to other tasks.
     pub(super) paused: bool,
     /// Positions that are not yet saved in the hosted session.
-    pub(super) untold: Rests,
+    pub(super) unsaved: ReadPositions,
 }
 
 /// The effect of a barrier response on the reads.
@@ -62,7 +62,7 @@ pub(crate) enum Barrier {
 pub(super) struct Read {
     /// The tag of its SUBSCRIBE.
     pub(super) tag: u64,
-    pub(super) filters: VecDeque<Wanted>,
+    pub(super) filters: VecDeque<FilterRead>,
     /// Barriers still awaiting a response, by tag.
     pub(super) barriers: BTreeMap<u64, ShardId>,
     /// When to send SUBACK even if barriers are pending; `None` once that has happened.
@@ -75,10 +75,10 @@ pub(super) struct Read {
     /// them, so that none is sent twice.
     pub(super) at_most_once: Vec<RetainedCopy>,
     /// Whether the session's shard tracks this read and must be notified when it ends.
-    pub(super) noted_by_shard: bool,
+    pub(super) tracked_by_shard: bool,
 }
 
-impl Wanted {
+impl FilterRead {
     /// Returns the read for a subscription, before it is known whether the subscription already
     /// existed. Returns `None` if nothing would be read in either case.
     pub(crate) fn of(filter: &TopicFilter, subscription: &Subscription) -> Option<Self> {
@@ -91,13 +91,13 @@ impl Wanted {
             granted: subscription.options.qos,
             identifier: subscription.identifier,
             rest: RetainedRest::default(),
-            is_told: true,
+            is_saved: true,
             is_resumed: false,
         })
     }
 
     /// Returns the read that an earlier connection left unfinished.
-    pub(super) fn left(
+    pub(super) fn resumed(
         filter: TopicFilter,
         rest: RetainedRest,
         subscription: &Subscription,
@@ -107,7 +107,7 @@ impl Wanted {
             granted: subscription.options.qos,
             identifier: subscription.identifier,
             rest,
-            is_told: true,
+            is_saved: true,
             is_resumed: true,
         }
     }
@@ -117,7 +117,7 @@ impl Wanted {
     /// everything anyway.
     pub(crate) fn outlasts(&mut self, again: &BTreeSet<&TopicFilter>) -> bool {
         let is_repeated = again.contains(&self.filter);
-        self.is_told &= !is_repeated;
+        self.is_saved &= !is_repeated;
         !(is_repeated && self.is_resumed)
     }
 
@@ -151,13 +151,13 @@ impl RetainedReads {
     pub(super) fn done(&mut self) {
         self.expected = self.expected.saturating_sub(1);
         if self.expected == 0 {
-            self.noted = BTreeMap::new();
-            self.noted_max = 0;
+            self.live_versions = BTreeMap::new();
+            self.live_versions_max = 0;
         }
     }
 
     /// Records a barrier response with the shard's newest retained version.
-    pub(crate) fn barrier_answered(&mut self, tag: u64, version: u64) -> Barrier {
+    pub(crate) fn barrier_completed(&mut self, tag: u64, version: u64) -> Barrier {
         for read in &mut self.reads {
             let Some(shard) = read.barriers.remove(&tag) else {
                 continue;
@@ -168,7 +168,7 @@ impl RetainedReads {
             if !read.barriers.is_empty() {
                 return Barrier::OneOfSeveral;
             }
-            read.begin(&mut self.untold);
+            read.begin(&mut self.unsaved);
             return Barrier::Last(read.tag);
         }
         Barrier::Unknown
@@ -191,14 +191,14 @@ impl RetainedReads {
 
     /// Records barrier responses in mail that is otherwise skipped because the connection is
     /// ending.
-    pub(crate) fn heard_late(&mut self, mail: &Mail) {
+    pub(crate) fn record_late_barrier(&mut self, mail: &Mail) {
         if let Mail::Answer {
             tag,
             response: Response::RetainedSet { version },
             ..
         } = mail
         {
-            self.barrier_answered(*tag, *version);
+            self.barrier_completed(*tag, *version);
         }
     }
 
@@ -208,7 +208,7 @@ impl RetainedReads {
             read.filters
                 .retain(|wanted| !filters.contains(&wanted.filter));
         }
-        self.untold.retain(|filter, _| !filters.contains(filter));
+        self.unsaved.retain(|filter, _| !filters.contains(filter));
     }
 
     /// Updates existing reads when a new SUBSCRIBE rereads these filters from the start.
@@ -216,49 +216,51 @@ impl RetainedReads {
         for read in &mut self.reads {
             read.filters.retain_mut(|wanted| wanted.outlasts(filters));
         }
-        self.untold.retain(|filter, _| !filters.contains(filter));
+        self.unsaved.retain(|filter, _| !filters.contains(filter));
     }
 
     /// Advances the first filter of the first read to `next`, or finishes it if `next` is `None`.
-    pub(super) fn go_on(&mut self, next: Option<(ShardId, Option<TopicName>)>) {
+    pub(super) fn advance(&mut self, next: Option<(ShardId, Option<TopicName>)>) {
         let Some(read) = self.reads.front_mut() else {
             return;
         };
         let Some(mut wanted) = read.filters.pop_front() else {
             return;
         };
-        let is_told = read.noted_by_shard && wanted.is_told;
+        let is_saved = read.tracked_by_shard && wanted.is_saved;
         let Some((shard, after)) = next else {
-            if is_told {
-                self.untold.insert(wanted.filter, None);
+            if is_saved {
+                self.unsaved.insert(wanted.filter, None);
             }
             return;
         };
         wanted.rest.shard = shard;
         wanted.rest.after = after;
-        if is_told {
+        if is_saved {
             let rest = wanted.rest.clone();
-            self.untold.insert(wanted.filter.clone(), Some(rest));
+            self.unsaved.insert(wanted.filter.clone(), Some(rest));
         }
         read.filters.push_front(wanted);
     }
 
     pub(super) fn is_stale(&self, topic: &TopicName, version: u64) -> bool {
-        self.noted.get(topic).is_some_and(|noted| *noted >= version)
+        self.live_versions
+            .get(topic)
+            .is_some_and(|live| *live >= version)
     }
 }
 
 impl Read {
     /// Starts the read after all barriers have completed. A resumed filter keeps the barriers of
     /// the earlier connection, because the session has already received newer versions live.
-    fn begin(&mut self, untold: &mut Rests) {
+    fn begin(&mut self, unsaved: &mut ReadPositions) {
         for wanted in &mut self.filters {
             if !wanted.rest.newest.is_empty() {
                 continue;
             }
             wanted.rest.newest = self.newest.clone();
-            if self.noted_by_shard && wanted.is_told {
-                untold.insert(wanted.filter.clone(), Some(wanted.rest.clone()));
+            if self.tracked_by_shard && wanted.is_saved {
+                unsaved.insert(wanted.filter.clone(), Some(wanted.rest.clone()));
             }
         }
     }
@@ -272,13 +274,13 @@ mod tests {
         TopicName::try_from(text).unwrap()
     }
 
-    fn wanted(text: &str) -> Wanted {
-        Wanted {
+    fn wanted(text: &str) -> FilterRead {
+        FilterRead {
             filter: TopicFilter::try_from(text).unwrap(),
             granted: Qos::AtLeastOnce,
             identifier: None,
             rest: RetainedRest::default(),
-            is_told: true,
+            is_saved: true,
             is_resumed: false,
         }
     }
@@ -292,41 +294,44 @@ mod tests {
             newest: vec![0; 2],
             delivering: false,
             at_most_once: Vec::new(),
-            noted_by_shard: true,
+            tracked_by_shard: true,
         }
     }
 
     #[test]
-    fn what_came_live_is_not_sent_again_in_the_same_or_an_older_version() {
+    fn a_retained_copy_is_stale_unless_newer_than_the_live_one() {
         let mut reads = RetainedReads::default();
         reads.expect();
-        reads.noted.insert(topic("a"), 7);
+        reads.live_versions.insert(topic("a"), 7);
         assert!(reads.is_stale(&topic("a"), 6) && reads.is_stale(&topic("a"), 7));
         assert!(!reads.is_stale(&topic("a"), 8) && !reads.is_stale(&topic("b"), 1));
         reads.expect();
         reads.done();
-        assert!(reads.is_stale(&topic("a"), 7), "another read is under way");
+        assert!(
+            reads.is_stale(&topic("a"), 7),
+            "another read is in progress"
+        );
         reads.done();
         assert!(!reads.is_stale(&topic("a"), 7));
     }
 
     #[test]
-    fn a_read_begins_when_every_barrier_is_answered() {
+    fn a_read_starts_when_all_barriers_have_completed() {
         let mut reads = RetainedReads::default();
         reads.reads.push_back(read(5, &["#"], &[6, 7]));
-        assert_eq!(reads.barrier_answered(5, 0), Barrier::Unknown);
-        assert_eq!(reads.barrier_answered(7, 3), Barrier::OneOfSeveral);
-        assert!(!reads.reads[0].barriers.is_empty() && reads.untold.is_empty());
-        assert_eq!(reads.barrier_answered(6, 9), Barrier::Last(5));
+        assert_eq!(reads.barrier_completed(5, 0), Barrier::Unknown);
+        assert_eq!(reads.barrier_completed(7, 3), Barrier::OneOfSeveral);
+        assert!(!reads.reads[0].barriers.is_empty() && reads.unsaved.is_empty());
+        assert_eq!(reads.barrier_completed(6, 9), Barrier::Last(5));
         assert!(reads.reads[0].barriers.is_empty());
         assert_eq!(reads.reads[0].filters[0].rest.newest, [9, 0]);
-        assert_eq!(reads.barrier_answered(6, 9), Barrier::Unknown);
-        let rest = reads.untold[wanted("#").filter()].as_ref();
-        assert_eq!(rest.unwrap().newest, [9, 0], "the session is to know");
+        assert_eq!(reads.barrier_completed(6, 9), Barrier::Unknown);
+        let rest = reads.unsaved[wanted("#").filter()].as_ref();
+        assert_eq!(rest.unwrap().newest, [9, 0], "the position must be saved");
     }
 
     #[test]
-    fn a_suback_waits_for_each_barrier_only_so_long() {
+    fn a_suback_is_sent_when_its_barrier_times_out() {
         let mut reads = RetainedReads::default();
         reads.reads.extend([
             read(1, &["a"], &[]),
@@ -339,52 +344,56 @@ mod tests {
             [Some(2), Some(3)]
         );
         assert_eq!((reads.suback_by(), reads.take_overdue()), (None, None));
-        assert_eq!(reads.barrier_answered(8, 1), Barrier::Last(2), "it is read");
+        assert_eq!(
+            reads.barrier_completed(8, 1),
+            Barrier::Last(2),
+            "the read still starts"
+        );
     }
 
     #[test]
-    fn what_an_earlier_connection_has_begun_keeps_to_its_barriers() {
+    fn a_resumed_read_keeps_its_original_barriers() {
         let mut reads = RetainedReads::default();
         let mut resumed = read(5, &["#", "a"], &[6]);
         resumed.filters[0].rest.newest = vec![4, 4];
         reads.reads.push_back(resumed);
-        assert_eq!(reads.barrier_answered(6, 9), Barrier::Last(5));
+        assert_eq!(reads.barrier_completed(6, 9), Barrier::Last(5));
         let newest = |index: usize| reads.reads[0].filters[index].rest.newest.clone();
         assert_eq!([newest(0), newest(1)], [[4, 4], [9, 0]]);
-        let untold: Vec<&str> = reads.untold.keys().map(|filter| filter.as_str()).collect();
-        assert_eq!(untold, ["a"]);
+        let unsaved: Vec<&str> = reads.unsaved.keys().map(|filter| filter.as_str()).collect();
+        assert_eq!(unsaved, ["a"]);
     }
 
     #[test]
-    fn what_is_unsubscribed_is_not_read_on() {
+    fn unsubscribing_cancels_the_read() {
         let mut reads = RetainedReads::default();
         reads
             .reads
             .extend([read(1, &["a/+", "b"], &[]), read(2, &["a/+"], &[])]);
-        reads.go_on(Some((ShardId(1), Some(topic("a/b")))));
-        assert_eq!(reads.untold.len(), 1);
+        reads.advance(Some((ShardId(1), Some(topic("a/b")))));
+        assert_eq!(reads.unsaved.len(), 1);
         reads.forget(&BTreeSet::from([wanted("a/+").filter()]));
         let left: Vec<usize> = reads.reads.iter().map(|read| read.filters.len()).collect();
         assert_eq!(left, [1, 0]);
-        assert!(reads.untold.is_empty());
+        assert!(reads.unsaved.is_empty());
     }
 
     /// The session must keep the position of the later read, which starts from the beginning.
     #[test]
-    fn a_read_that_a_later_one_repeats_is_not_told_of() {
+    fn the_position_of_a_superseded_read_is_not_saved() {
         let mut reads = RetainedReads::default();
         reads.reads.push_back(read(1, &["a", "b"], &[]));
-        reads.go_on(Some((ShardId(1), None)));
+        reads.advance(Some((ShardId(1), None)));
         reads.repeat(&BTreeSet::from([wanted("a").filter()]));
-        assert!(reads.untold.is_empty());
-        reads.go_on(None);
-        assert!(reads.untold.is_empty());
-        reads.go_on(None);
-        assert_eq!(reads.untold[wanted("b").filter()], None);
+        assert!(reads.unsaved.is_empty());
+        reads.advance(None);
+        assert!(reads.unsaved.is_empty());
+        reads.advance(None);
+        assert_eq!(reads.unsaved[wanted("b").filter()], None);
     }
 
     #[test]
-    fn what_an_earlier_connection_has_left_is_not_read_when_all_of_it_is() {
+    fn a_resumed_read_is_dropped_when_its_filter_is_reread() {
         let mut reads = RetainedReads::default();
         let mut resumed = read(1, &["a", "b"], &[]);
         resumed

@@ -34,10 +34,10 @@ impl Connection {
     }
 
     /// Handles the shard's response: the stored version, or `None` if the retained store is full.
-    pub(in crate::connection) fn on_retained_answer(&mut self, tag: u64, version: Option<u64>) {
-        self.parked.answered(tag, version);
+    pub(in crate::connection) fn on_retained_response(&mut self, tag: u64, version: Option<u64>) {
+        self.parked.record_response(tag, version);
         // Shards respond in any order, but subscribers must see the publisher's order.
-        while let Some((parked, version)) = self.parked.next_answered() {
+        while let Some((parked, version)) = self.parked.pop_completed() {
             let ParkedPublish {
                 packet_id,
                 message,
@@ -46,11 +46,11 @@ impl Connection {
             } = parked;
             if version.is_some() {
                 let pass = std::mem::replace(&mut self.arrived, since);
-                self.hand_on(packet_id, message, version);
+                self.forward(packet_id, message, version);
                 self.arrived = pass;
             } else {
                 let refusal = LossCause::RetainedFull;
-                self.turn_down(packet_id, message.qos, &message.topic, refusal);
+                self.reject_message(packet_id, message.qos, &message.topic, refusal);
             }
         }
     }

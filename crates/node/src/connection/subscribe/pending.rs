@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use codec::{PacketId, ReasonCode, TopicFilter};
 use session::Subscription;
 
-use crate::connection::retained::Wanted;
+use crate::connection::retained::FilterRead;
 
 /// Requests waiting for a SUBACK or UNSUBACK, by tag.
 #[derive(Debug, Default)]
@@ -23,10 +23,10 @@ pub(super) enum Pending {
         /// Accepted and not yet in this node's live table.
         accepted: Vec<(TopicFilter, Subscription)>,
         /// Filters whose retained messages are to be read; `None`: no read was announced.
-        wanted: Option<Vec<Wanted>>,
+        wanted: Option<Vec<FilterRead>>,
     },
     /// Subscriptions whose retained read an earlier connection left unfinished.
-    Earlier { wanted: Vec<Wanted> },
+    Earlier { wanted: Vec<FilterRead> },
     Unsubscribe {
         /// `None` if the broker removes the subscriptions on its own initiative.
         packet_id: Option<PacketId>,
@@ -64,7 +64,7 @@ impl PendingSubscriptions {
     }
 
     /// Returns the retained reads that are waiting for their subscriptions to become visible.
-    pub(super) fn wanted(&mut self) -> impl Iterator<Item = &mut Vec<Wanted>> {
+    pub(super) fn wanted(&mut self) -> impl Iterator<Item = &mut Vec<FilterRead>> {
         self.pending
             .values_mut()
             .filter_map(|pending| match pending {
