@@ -1,4 +1,4 @@
-//! CONNECT: checks it, opens the session in the client's shard, answers CONNACK.
+//! Handles CONNECT: validates it, opens the session in the client's shard, and sends CONNACK.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::connection::login::{self, Login};
 use crate::connection::negotiated::{Negotiated, assigned_client_id};
 use crate::connection::reason_string;
 use crate::connection::refusal::{refuse, refuse_malformed};
-use crate::connection::session_store::{HostedSession, SessionPlace};
+use crate::connection::session_store::{HostedSession, SessionStore};
 use crate::connection::wire::Wire;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -29,7 +29,8 @@ use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, SessionOutcome};
 use crate::transport::{Origin, Transport};
 
-/// Takes a client in: its CONNECT must be there by `deadline`. `None`: it was refused or has left.
+/// Accepts a client whose CONNECT must arrive by `deadline`. Returns `None` if the client was
+/// rejected or has disconnected.
 pub(crate) async fn accept(
     broker: Arc<Broker>,
     transport: Transport,
@@ -49,7 +50,7 @@ pub(crate) async fn accept(
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
     let arrival = Arrival::new(&broker, &negotiated.client_id, origin.since, deadline);
-    // Before the session is touched: who fails here takes over nothing [MQTT-3.1.4-2].
+    // Authenticate first, so that a failed login cannot take over a session [MQTT-3.1.4-2].
     let login = Login {
         broker: &broker,
         policy: &policy,
@@ -62,7 +63,7 @@ pub(crate) async fn accept(
             principal
         }
         Err(Failure::Gone) => {
-            wire.farewell().await;
+            wire.shutdown().await;
             return None;
         }
         Err(Failure::Refused(refused)) => {
@@ -92,7 +93,7 @@ pub(crate) async fn accept(
     .await
 }
 
-/// The client's CONNECT. `None`: something else came, or nothing in time.
+/// Reads the client's CONNECT. Returns `None` on any other input, and on timeout.
 async fn first_packet(
     mut wire: Wire,
     origin: &Origin,
@@ -104,11 +105,11 @@ async fn first_packet(
             if wire.has_no_memory() {
                 count::connection_rejected(&origin.listener, RejectCause::BuffersFull);
             }
-            wire.farewell().await;
+            wire.shutdown().await;
             wire.close().await;
         }
         Err(_) => {
-            tracing::debug!(address = %origin.address, "no CONNECT in time");
+            tracing::debug!(address = %origin.address, "timed out waiting for CONNECT");
             count::connection_rejected(&origin.listener, RejectCause::ConnectTimeout);
         }
         Ok(Err(error)) => refuse_malformed(wire, origin, &error).await,
@@ -116,7 +117,7 @@ async fn first_packet(
     None
 }
 
-/// What `[mqtt]` allows one packet of a client.
+/// Returns the limits that `[mqtt]` sets for a packet from a client.
 fn packet_limits(broker: &Broker) -> Limits {
     let mqtt = &broker.config.mqtt;
     Limits {
@@ -126,14 +127,14 @@ fn packet_limits(broker: &Broker) -> Limits {
     }
 }
 
-/// A CONNECT that nothing refuses so far. Nothing of it is kept beyond CONNACK.
+/// A CONNECT that has passed all checks so far. It is dropped after CONNACK.
 struct Request {
     connect: Box<Connect>,
     negotiated: Negotiated,
     arrival: Arrival,
 }
 
-/// Opens the session, unless something refuses it after all.
+/// Runs the remaining checks and opens the session.
 async fn open(
     broker: Arc<Broker>,
     mut wire: Wire,
@@ -166,19 +167,19 @@ async fn open(
     }
     let shard = broker.shard_of(&negotiated.client_id);
     let is_discarded = connect.clean_start && broker.knows(&negotiated.client_id);
-    let (sender, mut answer) = oneshot::channel();
+    let (sender, mut receiver) = oneshot::channel();
     let owner = admitted.principal.user.clone();
     let command = negotiated.connect_command(connect, holder, owner);
     let command = Command::Connect(Box::new(command));
     local.propose(shard, &command, CommandWaiter::Task(sender));
-    let response = response(&broker, &local, &mut answer).await;
+    let response = response(&broker, &local, &mut receiver).await;
     let opened = match Opened::of(response.as_ref()) {
         Ok(opened) => opened,
         Err(refused) => {
             local.registry.close(connection);
             refuse(wire, connect, &origin, refused).await;
             if response.is_none() {
-                close_when_open(&local, shard, negotiated.client_id.clone(), answer).await;
+                close_when_open(&local, shard, negotiated.client_id.clone(), receiver).await;
             }
             return None;
         }
@@ -211,15 +212,15 @@ async fn open(
     begin(broker, local, wire, request, session).await
 }
 
-/// What the client's shard answers in time, while this incarnation of the node lasts.
+/// Waits for the shard's response. Returns `None` on timeout or if this incarnation ends.
 async fn response(
     broker: &Broker,
     local: &LocalIncarnation,
-    answer: &mut oneshot::Receiver<Response>,
+    receiver: &mut oneshot::Receiver<Response>,
 ) -> Option<Response> {
-    let in_time = timeout(broker.config.mqtt.connect_timeout, answer);
-    let answered = local.ended.run_until_cancelled(in_time).await;
-    answered?.ok()?.ok()
+    let in_time = timeout(broker.config.mqtt.connect_timeout, receiver);
+    let result = local.ended.run_until_cancelled(in_time).await;
+    result?.ok()?.ok()
 }
 
 fn will_topic(connect: &Connect) -> Option<TopicName> {
@@ -232,23 +233,23 @@ struct OpenSession {
     client: Client,
     mailbox: Arc<Mailbox>,
     opened: Opened,
-    /// A former session of the client ended.
+    /// Whether Clean Start discarded an existing session.
     is_discarded: bool,
 }
 
-/// What the client's shard answers to `Connect`.
+/// The shard's response to `Connect`.
 struct Opened {
     epoch: Epoch,
     session_present: bool,
-    /// The session outlives its connection: it is in the shard.
+    /// Whether the session is hosted in the shard rather than transient.
     hosted: bool,
-    /// An older connection of the client is not recorded closed.
+    /// Whether an older connection of the client is not yet recorded as closed.
     formers: bool,
 }
 
 impl Opened {
     /// # Errors
-    /// The session is another user's, or the shard did not open it in time.
+    /// The session belongs to another user, or the shard did not open it in time.
     fn of(response: Option<&Response>) -> Result<Self, Refused> {
         match response {
             Some(Response::Connected {
@@ -268,7 +269,7 @@ impl Opened {
     }
 }
 
-/// The session is open: CONNACK, and the connection is ready to serve.
+/// Sends CONNACK for an open session and returns the connection, ready to serve.
 async fn begin(
     broker: Arc<Broker>,
     local: Arc<LocalIncarnation>,
@@ -288,22 +289,22 @@ async fn begin(
         arrival,
     } = request;
     let turns = &local.registry.turns;
-    turns.note_opened(client.client_id.clone(), client.epoch);
+    turns.record_opened(client.client_id.clone(), client.epoch);
     if opened.formers {
-        client.put_up_fences(&local);
+        client.fence_former_connections(&local);
     }
     let former_wills = former_wills::before_connack(&broker, &local, &client, &mailbox).await;
     if !arrival.is_served_by(&broker, &local).await {
-        // Without its lease a node acknowledges nothing (G8).
+        // A node without its lease acknowledges nothing (G8).
         local.registry.close(client.holder.connection);
         client.record_closed(&broker, &local, &End::never_open());
         return refuse(wire, &connect, &client.origin, UNAVAILABLE).await;
     }
-    let place = if opened.hosted {
+    let session_store = if opened.hosted {
         let window = negotiated.limits.window(negotiated.receive_maximum);
-        SessionPlace::Hosted(HostedSession::new(window))
+        SessionStore::Hosted(HostedSession::new(window))
     } else {
-        SessionPlace::Transient(Box::new(negotiated.transient_session()))
+        SessionStore::Transient(Box::new(negotiated.transient_session()))
     };
     local.registry.join(
         client.holder.connection,
@@ -326,30 +327,29 @@ async fn begin(
         client_id = client.client_id.as_str(), address = %client.origin.address,
         epoch = %client.epoch, session_present = opened.session_present, "connected"
     );
-    // Nothing of it is needed any more, least of all the password, and it keeps what was read
-    // alive.
+    // CONNECT is no longer needed. It holds the password and pins the read buffer.
     drop((connect, negotiated));
-    let mut connection = Connection::new((broker, local), wire, client, mailbox, place);
+    let mut connection = Connection::new(broker, local, wire, client, mailbox, session_store);
     connection.turn = arrival.turn;
     connection.former_wills = former_wills;
     Some(connection)
 }
 
-/// The client was told that the server is unavailable; if the shard opens its session after all,
-/// that connection is closed at once.
+/// Closes the connection in the shard if the shard opens the session after the client has already
+/// been rejected with Server Unavailable.
 async fn close_when_open(
     local: &LocalIncarnation,
     shard: ShardId,
     client_id: ClientId,
-    answer: oneshot::Receiver<Response>,
+    receiver: oneshot::Receiver<Response>,
 ) {
-    let answer = local.ended.run_until_cancelled(answer).await;
-    if let Some(Ok(Response::Connected { epoch, .. })) = answer {
+    let receiver = local.ended.run_until_cancelled(receiver).await;
+    if let Some(Ok(Response::Connected { epoch, .. })) = receiver {
         let command = Command::Disconnect(command::Disconnect {
             client_id,
             epoch,
             session_expiry_interval_s: None,
-            // It was never accepted, nor was its will.
+            // The connection was never accepted, so its will must not be published.
             ending: Ending::Normal,
         });
         local.propose(shard, &command, CommandWaiter::None);

@@ -1,4 +1,4 @@
-//! What a reload of the rules and credentials means for a connection that is open.
+//! Applies reloaded ACL rules and credentials to an open connection.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use crate::connection::end::End;
 use crate::metrics::causes::CloseCause;
 
 impl Connection {
-    /// A connection may have been admitted by a policy that is not in force any more.
-    pub(super) fn see_access(&self, access: &mut watch::Receiver<Arc<AccessPolicy>>) {
+    /// Schedules a recheck if the policy has changed since the client was admitted.
+    pub(super) fn check_policy_is_current(&self, access: &mut watch::Receiver<Arc<AccessPolicy>>) {
         let is_stale = !Arc::ptr_eq(&access.borrow_and_update(), &self.client.policy);
         if is_stale {
             access.mark_changed();
         }
     }
 
-    /// Takes a new policy over.
+    /// Applies a new access policy.
     ///
     /// # Errors
-    /// The client would not be let in any more, or not with its will.
-    pub(super) fn take_access(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
+    /// The new policy rejects the client or its will.
+    pub(super) fn apply_policy(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
         let client = &mut self.client;
         let client_id = client.client_id.as_str();
         let admitted = client.principal.recheck(&policy, client_id, &client.origin);
@@ -39,12 +39,12 @@ impl Connection {
         let is_will_denied = will.is_some_and(|topic| !client.rights.may_publish(topic));
         match admitted {
             Ok(()) if is_will_denied => {
-                return Err(End::Expelled(CloseCause::Acl));
+                return Err(End::Revoked(CloseCause::Acl));
             }
             Ok(()) => {}
-            // Nor is the will published of who is banned.
+            // The will of a banned client is discarded too.
             Err(cause) if is_will_denied || cause == CloseCause::Banned => {
-                return Err(End::Expelled(cause));
+                return Err(End::Revoked(cause));
             }
             Err(cause) => return Err(End::closed(cause)),
         }
@@ -53,21 +53,21 @@ impl Connection {
         Ok(())
     }
 
-    /// Looks at subscriptions that were granted under other rules, or may have been: shared ones
-    /// that are not allowed end, and of everything that is delivered from now on the topic is
-    /// looked at. A session's messages outlive its subscriptions, so those that it has now do not
-    /// tell what waits.
+    /// Rechecks subscriptions that may have been granted under different ACL rules. Denied shared
+    /// subscriptions are removed. If the client's rights are limited, the topic of every later
+    /// delivery is checked: queued messages outlive their subscriptions, so the current
+    /// subscriptions do not show what is queued.
     pub(super) fn recheck_subscriptions<'a>(
         &mut self,
         filters: impl Iterator<Item = &'a TopicFilter>,
     ) {
-        self.holds_back = self.client.rights.are_limited();
-        if !self.holds_back {
+        self.filters_deliveries = self.client.rights.are_limited();
+        if !self.filters_deliveries {
             return;
         }
         let mut ended = Vec::new();
         for filter in filters {
-            // What one member does not get would be lost for the others too.
+            // A message denied to one member would be lost for the whole group.
             if filter.is_shared() && self.client.rights.grant(filter) == Grant::Denied {
                 ended.push(filter.clone());
             }
@@ -76,7 +76,7 @@ impl Connection {
             tracing::info!(
                 client_id = self.client.client_id.as_str(),
                 count = ended.len(),
-                "shared subscriptions are not allowed any more and end"
+                "removing shared subscriptions denied by ACL rules"
             );
             self.end_subscriptions(ended);
         }

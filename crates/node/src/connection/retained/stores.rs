@@ -1,4 +1,4 @@
-//! Retained messages of the client on their way into their shards.
+//! Stores the client's retained messages in their shards.
 
 use codec::{Message, PacketId};
 use raft_store::{Command, model::command};
@@ -8,8 +8,8 @@ use crate::connection::pending::ParkedPublish;
 use crate::metrics::causes::LossCause;
 
 impl Connection {
-    /// Stores a retained message in its topic's shard; `hand_on` follows the answer, and until then
-    /// only further retained messages are taken from the client.
+    /// Stores a retained message in its topic's shard. `forward` is called when the shard responds;
+    /// until then, only further retained PUBLISHes are accepted from the client.
     pub(in crate::connection) fn set_retained(
         &mut self,
         packet_id: Option<PacketId>,
@@ -33,11 +33,11 @@ impl Connection {
         self.command(shard, tag, &command);
     }
 
-    /// The topic's shard has stored the message, or has no room for it.
-    pub(in crate::connection) fn on_retained_answer(&mut self, tag: u64, version: Option<u64>) {
-        self.parked.answered(tag, version);
-        // Shards answer in any order; subscribers see that of the client.
-        while let Some((parked, version)) = self.parked.next_answered() {
+    /// Handles the shard's response: the stored version, or `None` if the retained store is full.
+    pub(in crate::connection) fn on_retained_response(&mut self, tag: u64, version: Option<u64>) {
+        self.parked.record_response(tag, version);
+        // Shards respond in any order, but subscribers must see the publisher's order.
+        while let Some((parked, version)) = self.parked.pop_completed() {
             let ParkedPublish {
                 packet_id,
                 message,
@@ -46,11 +46,11 @@ impl Connection {
             } = parked;
             if version.is_some() {
                 let pass = std::mem::replace(&mut self.arrived, since);
-                self.hand_on(packet_id, message, version);
+                self.forward(packet_id, message, version);
                 self.arrived = pass;
             } else {
                 let refusal = LossCause::RetainedFull;
-                self.turn_down(packet_id, message.qos, &message.topic, refusal);
+                self.reject_message(packet_id, message.qos, &message.topic, refusal);
             }
         }
     }
