@@ -1,7 +1,8 @@
-//! One node among the others: heartbeats and its lease, failure detection, what it does for the
-//! shards that it leads, and its own limits.
+//! This node's role in the cluster: heartbeats and the lease, failure detection, the duties of a
+//! shard leader, and resource limits.
 
 pub(crate) mod broker;
+pub(crate) mod change_error;
 pub(crate) mod disk;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
@@ -39,17 +40,17 @@ use std::time::{Duration, Instant};
 
 use raft_store::NodeId;
 
-/// How often the log hears of something that lasts.
+/// Interval between log messages about a persistent condition.
 pub(crate) const REMIND_EVERY: Duration = Duration::from_mins(1);
 
-/// "node 1" or "nodes 1, 3".
+/// Formats node ids as "node 1" or "nodes 1, 3".
 pub(crate) fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
     let nodes: Vec<String> = nodes.into_iter().map(ToString::to_string).collect();
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     format!("{noun} {}", nodes.join(", "))
 }
 
-/// Decides when the log is to hear of something that lasts: at once, then once a minute.
+/// Rate-limits the logging of a persistent condition: immediately, then once a minute.
 #[derive(Debug, Default)]
 struct Reminder {
     last: Option<Instant>,
@@ -64,7 +65,7 @@ impl Reminder {
         is_due
     }
 
-    /// Whether the log has heard of it.
+    /// Returns whether the condition has been logged.
     fn was_due(&self) -> bool {
         self.last.is_some()
     }

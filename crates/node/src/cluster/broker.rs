@@ -1,4 +1,4 @@
-//! The parts of one node that its tasks share, and the parts of a broker that are one line each.
+//! The state that the tasks of a node share, and simple queries on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -33,83 +33,84 @@ use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::transport::TlsStore;
 
-/// What the tasks of one node share.
+/// The state shared by all tasks of a node.
 #[derive(Debug)]
 pub(crate) struct Broker {
     /// The configuration that the node runs with.
     pub(crate) config: Config,
-    /// When it started, by the clock of this machine.
+    /// Start time of the node, on the local clock.
     pub(crate) started: Duration,
-    /// Its name in the cluster.
+    /// The id of this node.
     pub(crate) node: NodeId,
     /// This node's replicas of the shards.
     pub(crate) shards: Arc<Shards>,
-    /// The way to the shards' leaders.
+    /// Sends proposals to the shard leaders.
     pub(crate) forwarder: Arc<Forwarder>,
-    /// From what is applied to who is concerned.
+    /// Routes the effects of applied entries to their local receivers.
     pub(crate) dispatch: Arc<Dispatch>,
-    /// Its right to serve.
+    /// This node's right to serve clients.
     pub(crate) lease: Lease,
-    /// What health checks see.
+    /// The state of the health checks.
     pub(crate) health: Arc<Health>,
-    /// How long each peer has not been heard at all.
+    /// Time since the last heartbeat request or response from each peer.
     pub(crate) heard: LastHeard,
-    /// How long each peer has not answered this node.
+    /// Time since each peer last responded to this node's heartbeats.
     pub(crate) answered: LastHeard,
     /// What the peers report about themselves.
     pub(crate) reports: PeerReports,
-    /// Which node reaches which.
+    /// The matrix of working links between nodes.
     pub(crate) reachability: Reachability,
-    /// For how long links have been broken.
+    /// How long each link has been broken.
     pub(crate) partitions: Partitions,
-    /// Peers of another history, and whether this node must stay out.
+    /// Peers with a different history, and whether this node is excluded as a result.
     pub(crate) histories: Histories,
-    /// Whom to ask what they have seen.
+    /// Queries which changes the peers have seen.
     pub(crate) visibility: Arc<Visibility>,
     /// Slow subscribers, and the memory that all connections share.
     pub(crate) pressure: Arc<Pressure>,
     /// `[limits]`, which can change while the node runs.
     pub(crate) limits: watch::Sender<Arc<LimitsConfig>>,
-    /// When new connections are refused.
+    /// Decides when new connections are refused.
     pub(crate) overload: Overload,
-    /// Some outbox of this node's replicas holds more than its bound.
+    /// Set while an outbox of this node's replicas exceeds its size limit.
     pub(crate) outbox_full: watch::Sender<bool>,
-    /// Logins under way, and those that failed.
+    /// Logins in progress, and failed logins.
     pub(crate) logins: Logins,
     /// Certificates of the listeners and of the cluster port.
     pub(crate) tls: Arc<TlsStore>,
-    /// How the node leaves: its drain.
+    /// The drain state of this node.
     pub(crate) drain: Drain,
-    /// The newest connections, to tell which CONNECT is late.
+    /// The newest connection epochs, used to detect a delayed CONNECT.
     pub(crate) epochs: Epochs,
-    /// Room on its disk.
+    /// Whether disk space is low.
     pub(crate) disk: Disk,
-    /// The newer format that is not used yet.
+    /// The state of an upgrade that is not finalized yet.
     pub(crate) upgrade: Upgrade,
-    /// Why this process must end at once, and not be started again as it is.
+    /// If set, the reason why this process must exit immediately and not be restarted unchanged.
     pub(crate) must_end: OnceLock<String>,
 }
 
 impl Broker {
-    /// The interval between this node's heartbeats.
+    /// Returns the interval between this node's heartbeats.
     pub(crate) fn beat(&self) -> Duration {
         self.config.cluster.beat()
     }
 
-    /// `[limits]` as it is now.
+    /// Returns the current `[limits]`.
     pub(crate) fn limits(&self) -> Arc<LimitsConfig> {
         Arc::clone(&self.limits.borrow())
     }
 
-    /// Whether the publisher of a message is to learn that a queue had no room for it. Sessions
-    /// keep the policy that they connected under, so one that has not been back since another was
-    /// in force still refuses; what publishers are told is decided here.
+    /// Returns whether a publisher is notified that a full queue rejected its message.
+    ///
+    /// A session keeps the overflow policy that it connected with, so it may still reject messages
+    /// after the policy has changed. What the publisher sees follows the current policy.
     pub(crate) fn tells_of_full_queues(&self) -> bool {
         self.limits.borrow().queue_overflow == QueueOverflow::Reject
     }
 
-    /// New limits: for CONNECTs, retained messages and buffers from now on; a session and a
-    /// connection keep those that they began with.
+    /// Applies new limits to subsequent CONNECTs, retained messages and buffers. Existing sessions
+    /// and connections keep the limits that they started with.
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
         if *self.limits() == *limits {
             return;
@@ -120,23 +121,23 @@ impl Broker {
         self.pressure.budget.set_max(buffers_max);
     }
 
-    /// The nodes of the cluster, this one included.
+    /// Returns the members of the cluster, including this node.
     pub(crate) fn members(&self) -> Arc<MemberTable> {
         self.dispatch.members()
     }
 
-    /// Whether there is such a node in the cluster.
+    /// Returns whether `node` is a member of the cluster.
     pub(crate) fn is_member(&self, node: NodeId) -> bool {
         self.members().members.contains_key(&node)
     }
 
-    /// Where a member's cluster port is.
+    /// Returns the address of a member's cluster port.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
         let members = self.members();
         Some(members.members.get(&node)?.address.clone())
     }
 
-    /// Members besides this node.
+    /// Returns all members except this node.
     pub(crate) fn peers(&self) -> Vec<NodeId> {
         let members = self.members();
         members
@@ -147,12 +148,12 @@ impl Broker {
             .collect()
     }
 
-    /// Nodes that make a majority.
+    /// Returns the number of nodes that form a majority.
     pub(crate) fn majority(&self) -> usize {
         self.members().counted().count() / 2 + 1
     }
 
-    /// The current incarnation, if this node may serve right now.
+    /// Returns the current incarnation if this node may serve clients.
     pub(crate) fn serving(&self) -> Option<Arc<LocalIncarnation>> {
         if !self.lease.is_held() {
             return None;
@@ -162,12 +163,12 @@ impl Broker {
             .filter(|local| !local.ended.is_cancelled())
     }
 
-    /// Some outbox holds more than its bound: publishers wait.
+    /// Returns whether an outbox exceeds its size limit, in which case publishers must wait.
     pub(crate) fn is_outbox_full(&self) -> bool {
         *self.outbox_full.borrow()
     }
 
-    /// Waits until no outbox is full, and the queue that the connection waits for is not.
+    /// Waits until no outbox is full and the queue of `waits_for`, if any, has capacity.
     pub(crate) async fn capacity(&self, local: &LocalIncarnation, waits_for: Option<Destination>) {
         let mut outbox_full = self.outbox_full.subscribe();
         // The sender lives as long as the broker.
@@ -177,18 +178,18 @@ impl Broker {
         }
     }
 
-    /// The shard that a client's session lives in.
+    /// Returns the shard that holds a client's session.
     pub(crate) fn shard_of(&self, client_id: &codec::ClientId) -> ShardId {
         ShardId::of_client(client_id.as_str(), self.shards.count())
     }
 
-    /// There is a session of this client, as this node's replica of its shard has it.
+    /// Returns whether the local replica has a session for this client.
     pub(crate) fn knows(&self, client_id: &codec::ClientId) -> bool {
         let own = self.shards.shard(self.shard_of(client_id));
         own.is_some_and(|shard| shard.with_machine(|machine| machine.knows(client_id)))
     }
 
-    /// Writes commands that are harmless when repeated. One attempt.
+    /// Proposes commands that are safe to repeat. Does not retry.
     pub(crate) async fn propose_idempotent(
         &self,
         shard: ShardId,
@@ -197,7 +198,7 @@ impl Broker {
         self.write(shard, ProposerId::Idempotent, commands).await
     }
 
-    /// Writes one unnumbered batch. One attempt.
+    /// Proposes one unnumbered batch. Does not retry.
     pub(crate) async fn write(
         &self,
         shard: ShardId,
@@ -213,30 +214,30 @@ impl Broker {
         self.forwarder.send(shard, &batch).await
     }
 
-    /// This node leads the shard, as far as it knows.
+    /// Returns whether this node believes that it leads the shard.
     pub(crate) fn leads(&self, shard: ShardId) -> bool {
         self.shards
             .shard(shard)
             .is_some_and(|shard| shard.is_leader())
     }
 
-    /// Members of which no incarnation has served for longer than a lease, as this node knows it:
-    /// it has given none of them a heartbeat's answer in that time.
+    /// Returns the members that this node has known to be down for longer than a lease. It has
+    /// granted none of them a lease in that time.
     pub(crate) fn long_over(&self) -> BTreeSet<NodeId> {
         let live = self.live_nodes();
         let lease = self.lease.duration();
-        let over =
-            |node: &NodeId| !live.contains_key(node) && self.dispatch.over_for(*node) > lease;
+        let is_long_down =
+            |node: &NodeId| !live.contains_key(node) && self.dispatch.down_for(*node) > lease;
         self.members()
             .members
             .keys()
             .copied()
-            .filter(over)
+            .filter(is_long_down)
             .collect()
     }
 
-    /// The newest incarnation of each node that is not declared over, as this node's replica of
-    /// shard 0 knows it.
+    /// Returns the newest incarnation of each node that is not declared down, according to the
+    /// local replica of shard 0.
     pub(crate) fn live_nodes(&self) -> BTreeMap<NodeId, raft_store::Incarnation> {
         let Some(shard) = self.shards.shard(ShardId::ZERO) else {
             return BTreeMap::new();
@@ -248,17 +249,17 @@ impl Broker {
         })
     }
 
-    /// The authentication and authorization policy in force.
+    /// Returns the current authentication and authorization policy.
     pub(crate) fn access(&self) -> Arc<AccessPolicy> {
         Arc::clone(&self.dispatch.access.borrow())
     }
 
-    /// Reads the files once more and puts them and these rules in force, also for the clients that
-    /// are connected: who would not be let in any more is disconnected, and what is not allowed any
-    /// more is neither taken nor delivered.
+    /// Reloads the access files and applies them together with `rules`, including to connected
+    /// clients. Clients that would no longer be admitted are disconnected, and messages that are no
+    /// longer authorized are neither accepted nor delivered.
     ///
     /// # Errors
-    /// Something is wrong in a file: everything stays as it is.
+    /// A file is invalid; the current policy stays in effect.
     pub(crate) fn reload_access(
         &self,
         auth: &AuthConfig,
@@ -268,14 +269,14 @@ impl Broker {
         self.dispatch.access.send_modify(|access| {
             *access = Arc::new(loaded.with_settings(&access.users.settings));
         });
-        self.access().tell("access reloaded");
+        self.access().tell("access control reloaded");
         Ok(())
     }
 }
 
-/// The incarnation in the answers to a lone `NodeUp`.
-pub(crate) fn incarnation_of(answers: &Answers) -> Option<raft_store::Incarnation> {
-    match answers.first() {
+/// Returns the incarnation from the responses to a batch with a single `NodeUp`.
+pub(crate) fn incarnation_of(responses: &Answers) -> Option<raft_store::Incarnation> {
+    match responses.first() {
         Some(Response::NodeUp { incarnation }) => Some(*incarnation),
         _ => None,
     }

@@ -1,5 +1,5 @@
-//! Room on the disk of the data folder: while it is short, clients publish nothing here that would
-//! have to be stored. Everything else goes on, so that queues can be emptied.
+//! Monitors disk space in the data directory. While space is low, this node rejects publishes that
+//! would have to be stored. Everything else continues, so that clients can empty their queues.
 
 use std::fs;
 use std::io;
@@ -14,79 +14,86 @@ use crate::cluster::health::Check;
 use crate::config::StorageConfig;
 use crate::metrics::count;
 
-/// How often it is looked at: at a gigabyte a second, the default of `storage.min_free_disk` lasts.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
-/// It is short until a twentieth more is free, or a twentieth less used.
-const RELIEF: u64 = 20;
+/// Interval between checks. The default `storage.min_free_disk` covers it at 1 GB/s of writes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Space counts as low until it is 1/20 of the limit (5%) clear of the limit.
+const HYSTERESIS_DIVISOR: u64 = 20;
 
-/// Whether there is room.
+/// Whether disk space is low.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     is_short: AtomicBool,
 }
 
-/// Bytes of a disk.
+/// Disk usage in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Room {
-    /// Free for this process.
+struct DiskUsage {
+    /// Bytes available to this process.
     free: u64,
-    /// Taken by the data folder.
+    /// Total size of the data directory.
     used: u64,
-    /// Of this, by the write-ahead log of the Raft log.
+    /// The part of `used` taken by the write-ahead log of the Raft log database.
     wal: u64,
-    /// By the rest of the Raft log.
+    /// The part taken by the rest of the Raft log.
     log: u64,
-    /// Bytes taken by the applied state of the shards.
+    /// The part taken by the applied state of the shards.
     state: u64,
 }
 
 impl Disk {
-    /// Nothing may be stored for clients.
+    /// Returns whether space is too low to store client messages.
     pub(crate) fn is_short(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
     }
 }
 
-/// Why there is not enough room, if so.
-fn shortage(config: &StorageConfig, room: Room, was_short: bool) -> Option<String> {
-    let relief = |limit: u64| if was_short { limit / RELIEF } else { 0 };
-    let (least, most) = (config.min_free_disk, config.disk_max);
-    if room.free < least.saturating_add(relief(least)) {
-        let free = room.free;
+/// Returns the reason why disk space is low, or `None` if it is sufficient.
+fn shortage(config: &StorageConfig, usage: DiskUsage, was_low: bool) -> Option<String> {
+    let margin = |limit: u64| {
+        if was_low {
+            limit / HYSTERESIS_DIVISOR
+        } else {
+            0
+        }
+    };
+    let (min_free, max_used) = (config.min_free_disk, config.disk_max);
+    if usage.free < min_free.saturating_add(margin(min_free)) {
+        let free = usage.free;
         return Some(format!(
-            "{free} bytes are free, storage.min_free_disk is {least}"
+            "low disk space: {free} bytes free, storage.min_free_disk is {min_free}"
         ));
     }
-    if most > 0 && room.used > most.saturating_sub(relief(most)) {
-        let used = room.used;
+    if max_used > 0 && usage.used > max_used.saturating_sub(margin(max_used)) {
+        let used = usage.used;
         return Some(format!(
-            "the data take {used} bytes, storage.disk_max is {most}"
+            "disk limit reached: the data directory uses {used} bytes, storage.disk_max is \
+             {max_used}"
         ));
     }
     None
 }
 
-/// Looks at the disk for as long as the node runs.
+/// Checks disk usage periodically until the node stops.
 pub(crate) async fn watch(broker: Arc<Broker>) {
-    let mut tick = ticks::every(LOOK_PERIOD);
+    let mut tick = ticks::every(POLL_INTERVAL);
     loop {
         tick.tick().await;
         let data_dir = broker.config.node.data_dir.clone();
-        let looked = tokio::task::spawn_blocking(move || look(&data_dir)).await;
-        match looked {
-            Ok(Ok(room)) => broker.judge_disk(room),
-            // What cannot be looked at is not judged: the writes themselves say what is wrong.
-            Ok(Err(error)) => tracing::warn!(%error, "the room on the disk is not known"),
+        let measured = tokio::task::spawn_blocking(move || measure(&data_dir)).await;
+        match measured {
+            Ok(Ok(usage)) => broker.update_disk_state(usage),
+            // Keep the previous state: if the disk is faulty, the writes will report it.
+            Ok(Err(error)) => tracing::warn!(%error, "failed to read disk usage"),
             Err(_) => return,
         }
     }
 }
 
-fn look(data_dir: &Path) -> io::Result<Room> {
+fn measure(data_dir: &Path) -> io::Result<DiskUsage> {
     let disk = rustix::fs::statvfs(data_dir)?;
     let (log, wal) = size_of(&data_dir.join("log")).unwrap_or_default();
     let (state, _) = size_of(&data_dir.join("state")).unwrap_or_default();
-    Ok(Room {
+    Ok(DiskUsage {
         free: disk.f_bavail.saturating_mul(disk.f_frsize),
         used: size_of(data_dir)?.0,
         wal,
@@ -95,16 +102,16 @@ fn look(data_dir: &Path) -> io::Result<Room> {
     })
 }
 
-/// Bytes of the files below a folder, and of those of them that RocksDB writes ahead. One that
-/// vanishes meanwhile counts for nothing.
-fn size_of(folder: &Path) -> io::Result<(u64, u64)> {
-    let (mut bytes, mut ahead) = (0_u64, 0_u64);
-    for entry in fs::read_dir(folder)?.filter_map(Result::ok) {
+/// Returns the total size of the files below `directory`, and the part of it that is RocksDB's
+/// write-ahead log. Files that are deleted during the scan are skipped.
+fn size_of(directory: &Path) -> io::Result<(u64, u64)> {
+    let (mut bytes, mut wal) = (0_u64, 0_u64);
+    for entry in fs::read_dir(directory)?.filter_map(Result::ok) {
         let Ok(metadata) = entry.metadata() else {
             continue;
         };
         let path = entry.path();
-        let (size, of_it_ahead) = if metadata.is_dir() {
+        let (size, wal_size) = if metadata.is_dir() {
             size_of(&path).unwrap_or_default()
         } else if path.extension().is_some_and(|extension| extension == "log") {
             (metadata.len(), metadata.len())
@@ -112,17 +119,21 @@ fn size_of(folder: &Path) -> io::Result<(u64, u64)> {
             (metadata.len(), 0)
         };
         bytes = bytes.saturating_add(size);
-        ahead = ahead.saturating_add(of_it_ahead);
+        wal = wal.saturating_add(wal_size);
     }
-    Ok((bytes, ahead))
+    Ok((bytes, wal))
 }
 
 impl Broker {
-    fn judge_disk(&self, room: Room) {
-        let was_short = self.disk.is_short();
-        let shortage = shortage(&self.config.storage, room, was_short);
-        count::disk(room.free, self.config.storage.min_free_disk);
-        for (kind, bytes) in [("log", room.log), ("wal", room.wal), ("state", room.state)] {
+    fn update_disk_state(&self, usage: DiskUsage) {
+        let was_low = self.disk.is_short();
+        let shortage = shortage(&self.config.storage, usage, was_low);
+        count::disk(usage.free, self.config.storage.min_free_disk);
+        for (kind, bytes) in [
+            ("log", usage.log),
+            ("wal", usage.wal),
+            ("state", usage.state),
+        ] {
             count::storage_size(kind, bytes);
         }
         count::overload("disk", shortage.is_some());
@@ -131,17 +142,17 @@ impl Broker {
             .store(shortage.is_some(), Ordering::Relaxed);
         match shortage {
             Some(reason) => {
-                if !was_short {
+                if !was_low {
                     tracing::error!(
                         reason,
-                        "the disk is short: clients publish nothing at QoS 1 or 2 here"
+                        "disk space is low; rejecting QoS 1 and 2 publishes on this node"
                     );
                 }
                 self.health.fail(Check::Disk, &reason);
             }
             None => {
-                if was_short {
-                    tracing::info!("the disk has room again");
+                if was_low {
+                    tracing::info!("disk space is sufficient again");
                 }
                 self.health.pass(Check::Disk);
             }
@@ -163,34 +174,34 @@ mod tests {
     }
 
     #[test]
-    fn a_short_disk_is_short_until_a_twentieth_more_is_there() {
-        let room = |free, used| Room {
+    fn space_stays_low_until_five_percent_clear_of_the_limit() {
+        let usage = |free, used| DiskUsage {
             free,
             used,
-            ..Room::default()
+            ..DiskUsage::default()
         };
-        let least = config(1_000, 0);
-        assert!(shortage(&least, room(1_000, 0), false).is_none());
-        let reason = shortage(&least, room(999, 0), false).unwrap();
+        let min_free = config(1_000, 0);
+        assert!(shortage(&min_free, usage(1_000, 0), false).is_none());
+        let reason = shortage(&min_free, usage(999, 0), false).unwrap();
         assert!(reason.contains("min_free_disk is 1000"), "{reason}");
-        assert!(shortage(&least, room(1_049, 0), true).is_some());
-        assert!(shortage(&least, room(1_050, 0), true).is_none());
-        let most = config(0, 1_000);
-        assert!(shortage(&most, room(0, 1_000), false).is_none());
-        assert!(shortage(&most, room(0, 1_001), false).is_some());
-        assert!(shortage(&most, room(0, 951), true).is_some());
-        assert!(shortage(&most, room(0, 950), true).is_none());
-        assert!(shortage(&config(0, 0), room(0, u64::MAX), true).is_none());
+        assert!(shortage(&min_free, usage(1_049, 0), true).is_some());
+        assert!(shortage(&min_free, usage(1_050, 0), true).is_none());
+        let max_used = config(0, 1_000);
+        assert!(shortage(&max_used, usage(0, 1_000), false).is_none());
+        assert!(shortage(&max_used, usage(0, 1_001), false).is_some());
+        assert!(shortage(&max_used, usage(0, 951), true).is_some());
+        assert!(shortage(&max_used, usage(0, 950), true).is_none());
+        assert!(shortage(&config(0, 0), usage(0, u64::MAX), true).is_none());
     }
 
     #[test]
-    fn a_folder_is_as_large_as_its_files() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join("inner")).unwrap();
-        fs::write(folder.path().join("a"), [0; 10]).unwrap();
-        fs::write(folder.path().join("inner/1.log"), [0; 5]).unwrap();
-        assert_eq!(size_of(folder.path()).unwrap(), (15, 5));
-        assert_eq!(look(folder.path()).unwrap().used, 15);
-        assert!(look(folder.path()).unwrap().free > 0);
+    fn a_directory_is_as_large_as_its_files() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("inner")).unwrap();
+        fs::write(directory.path().join("a"), [0; 10]).unwrap();
+        fs::write(directory.path().join("inner/1.log"), [0; 5]).unwrap();
+        assert_eq!(size_of(directory.path()).unwrap(), (15, 5));
+        assert_eq!(measure(directory.path()).unwrap().used, 15);
+        assert!(measure(directory.path()).unwrap().free > 0);
     }
 }

@@ -1,8 +1,8 @@
-//! What this node's replicas applied → who on this node is concerned.
+//! Dispatches the effects of applied entries to their receivers on this node.
 //!
-//! Every replica computes the same effects; the node that holds the connection carries them out,
-//! the others drop them. Called in log order, once per entry, on the thread that applies: nothing
-//! here waits.
+//! Every replica computes the same effects; the node that holds the connection executes them, and
+//! the others drop them. Called once per entry, in log order, on the apply thread, so nothing here
+//! may block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,38 +34,39 @@ use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
 use crate::trace;
 
-/// Brings effects to their receivers.
+/// Delivers effects to their receivers.
 #[derive(Debug)]
 pub(crate) struct Dispatch {
     node: NodeId,
-    /// The route table follows what is applied.
+    /// The route table, updated as entries are applied.
     pub(crate) routes: Arc<RouteMap>,
     /// This node's replicas, once they have started.
     shards: OnceLock<Weak<Shards>>,
     local: RwLock<Option<Arc<LocalIncarnation>>>,
-    /// The nodes of the cluster. Up to date before an entry that changes them counts as seen.
+    /// The members of the cluster. Updated before an entry that changes them counts as seen.
     members: watch::Sender<Arc<MemberTable>>,
     counted_before: Mutex<Option<BTreeSet<NodeId>>>,
-    /// An incarnation of some node began or ended.
-    pub(crate) lives_changed: Notify,
-    /// Per node: the newest incarnation that was declared over.
-    over: RwLock<BTreeMap<NodeId, (Incarnation, Instant)>>,
-    /// Per node: the newest ended incarnation that the current incarnation told every shard about.
-    told: Mutex<BTreeMap<NodeId, Incarnation>>,
-    /// Fences that may go.
+    /// Notified when an incarnation of any node starts or ends.
+    pub(crate) incarnations_changed: Notify,
+    /// Per node: the newest incarnation that was declared down, and when.
+    declared_down: RwLock<BTreeMap<NodeId, (Incarnation, Instant)>>,
+    /// Per node: the newest ended incarnation whose `NodeDown` the current local incarnation has
+    /// proposed to the other shards.
+    propagated: Mutex<BTreeMap<NodeId, Incarnation>>,
+    /// Fences that can be lifted.
     pub(crate) fences: ExpiredFences,
-    /// This process has been watching the incarnations of nodes since then.
-    began: Instant,
-    /// Authentication and authorization: logins, the deny list, topic rules.
+    /// When this process started to observe incarnations.
+    started: Instant,
+    /// Authentication and authorization: logins, the deny list and ACL rules.
     pub(crate) access: watch::Sender<Arc<AccessPolicy>>,
-    /// Per shard: this node leads it, as looked at now and then.
+    /// Per shard: whether this node leads it. Refreshed periodically.
     leads: Vec<AtomicBool>,
     /// Per shard: newest outbox item taken by the current incarnation.
     outbox_taken: Vec<AtomicU64>,
 }
 
 impl Dispatch {
-    /// `access`: what decides who is let in, as far as this node's files say it.
+    /// Creates a dispatcher. `access` is the policy loaded from this node's files.
     pub(crate) fn new(node: NodeId, config: &Config, access: AccessPolicy) -> Self {
         let shards = config.cluster.shards;
         Self {
@@ -76,42 +77,42 @@ impl Dispatch {
             local: RwLock::new(None),
             members: watch::Sender::default(),
             counted_before: Mutex::default(),
-            lives_changed: Notify::new(),
-            over: RwLock::new(BTreeMap::new()),
-            told: Mutex::new(BTreeMap::new()),
+            incarnations_changed: Notify::new(),
+            declared_down: RwLock::new(BTreeMap::new()),
+            propagated: Mutex::new(BTreeMap::new()),
             fences: ExpiredFences::default(),
-            began: Instant::now(),
+            started: Instant::now(),
             leads: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             outbox_taken: (0..shards).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 
-    /// The replicas have started.
+    /// Registers the replicas after they have started.
     pub(crate) fn set_shards(&self, shards: &Arc<Shards>) {
-        // Once per process; a second call would bring the same.
+        // Called once per process; a second call would pass the same value.
         drop(self.shards.set(Arc::downgrade(shards)));
     }
 
-    /// This node's current incarnation.
+    /// Returns this node's current incarnation.
     pub(crate) fn incarnation(&self) -> Option<Arc<LocalIncarnation>> {
         self.local.read().clone()
     }
 
-    /// Installs a new incarnation, or none.
+    /// Installs a new incarnation, or clears the current one.
     pub(crate) fn set_incarnation(&self, local: Option<Arc<LocalIncarnation>>) {
-        self.told.lock().clear();
+        self.propagated.lock().clear();
         for taken in &self.outbox_taken {
             taken.store(0, Ordering::Release);
         }
         *self.local.write() = local;
     }
 
-    /// The nodes of the cluster, as far as applied here.
+    /// Returns the members of the cluster, as applied on this node.
     pub(crate) fn members(&self) -> Arc<MemberTable> {
         Arc::clone(&self.members.borrow())
     }
 
-    /// Puts in force what the cluster keeps now: users, rules, and the messages that are looked for.
+    /// Applies the cluster settings: users, ACL rules and traces.
     pub(crate) fn set_settings(&self, settings: &Arc<Settings>) {
         trace::look_for(settings);
         self.access.send_modify(|access| {
@@ -119,21 +120,21 @@ impl Dispatch {
         });
     }
 
-    /// Tells when nodes were added or removed.
+    /// Subscribes to changes of the member table.
     pub(crate) fn watch_members(&self) -> watch::Receiver<Arc<MemberTable>> {
         self.members.subscribe()
     }
 
-    /// The members are these, unless newer ones are known.
+    /// Replaces the member table, unless a newer one is already known.
     pub(crate) fn set_members(&self, members: Arc<MemberTable>) {
-        // All of it under one lock: of two calls at once, the one that knows less must not win.
+        // Hold the lock throughout, so that a concurrent call with an older table cannot win.
         self.members.send_if_modified(|known| {
-            let members = self.where_found(members);
+            let members = self.with_current_addresses(members);
             let is_new = known.members.is_empty()
                 || members.change > known.change
                 || (members.change == known.change && members != *known);
             if is_new {
-                self.note_counted(known, &members);
+                self.record_counted(known, &members);
                 known.clone_from(&members);
                 if let Some(shards) = self.shards.get().and_then(Weak::upgrade) {
                     shards.dialer().set_members(known);
@@ -146,7 +147,7 @@ impl Dispatch {
         });
     }
 
-    fn note_counted(&self, known: &MemberTable, next: &MemberTable) {
+    fn record_counted(&self, known: &MemberTable, next: &MemberTable) {
         let mut before = self.counted_before.lock();
         if next.change > known.change.saturating_add(1) || known.members.is_empty() {
             *before = None;
@@ -155,12 +156,12 @@ impl Dispatch {
         }
     }
 
-    /// The nodes that were counted before the last change to them, if this process saw that change.
+    /// Returns the counted nodes before their last change, if this process observed that change.
     pub(crate) fn counted_before(&self) -> Option<BTreeSet<NodeId>> {
         self.counted_before.lock().clone()
     }
 
-    /// Opens the streams of an incarnation that was just installed to the members known by now.
+    /// Opens streams from a newly installed incarnation to all known members.
     pub(crate) fn connect(&self, local: &LocalIncarnation) {
         self.members.send_if_modified(|known| {
             local.follow(known);
@@ -168,8 +169,8 @@ impl Dispatch {
         });
     }
 
-    /// The members with the addresses at which they were found.
-    fn where_found(&self, members: Arc<MemberTable>) -> Arc<MemberTable> {
+    /// Returns `members` with the addresses at which they were last found.
+    fn with_current_addresses(&self, members: Arc<MemberTable>) -> Arc<MemberTable> {
         let Some(shards) = self.shards.get().and_then(Weak::upgrade) else {
             return members;
         };
@@ -180,24 +181,26 @@ impl Dispatch {
         Arc::new(found)
     }
 
-    /// That incarnation was declared over while this process ran: nothing that it sends counts any
-    /// more.
+    /// Returns whether the incarnation was declared down while this process ran. Anything that it
+    /// still sends must be ignored.
     pub(crate) fn is_over(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let over = self.over.read();
-        over.get(&node)
-            .is_some_and(|(over, _)| *over >= incarnation)
+        let declared_down = self.declared_down.read();
+        declared_down
+            .get(&node)
+            .is_some_and(|(newest, _)| *newest >= incarnation)
     }
 
-    /// For how long this process has known that no incarnation of the node serves; the caller knows
-    /// that none does now.
-    pub(crate) fn over_for(&self, node: NodeId) -> Duration {
-        let over = self.over.read();
-        over.get(&node)
-            .map_or(self.began, |(_, since)| *since)
+    /// Returns how long this process has known that `node` is down. The caller must have checked
+    /// that the node has no live incarnation.
+    pub(crate) fn down_for(&self, node: NodeId) -> Duration {
+        let declared_down = self.declared_down.read();
+        declared_down
+            .get(&node)
+            .map_or(self.started, |(_, since)| *since)
             .elapsed()
     }
 
-    /// Remembers whether this node leads a shard.
+    /// Records whether this node leads a shard.
     pub(crate) fn set_leads(&self, shard: ShardId, leads: bool) {
         if let Some(known) = self.leads.get(usize::from(shard.0)) {
             known.store(leads, Ordering::Relaxed);
@@ -209,19 +212,19 @@ impl Dispatch {
         leads.is_some_and(|leads| leads.load(Ordering::Relaxed))
     }
 
-    /// Newest outbox item of a shard that the current incarnation has taken.
+    /// Returns the newest outbox item of a shard that the current incarnation has taken.
     pub(crate) fn outbox_taken(&self, shard: ShardId) -> u64 {
         let taken = self.outbox_taken.get(usize::from(shard.0));
         taken.map_or(0, |taken| taken.load(Ordering::Acquire))
     }
 
-    /// One applied entry: what each of its batches did.
+    /// Dispatches the responses and effects of each batch of an applied entry.
     pub(crate) fn on_applied(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
-        waking_at_the_end(|| self.hand_out(shard, index, entry));
+        waking_at_the_end(|| self.dispatch_entry(shard, index, entry));
     }
 
-    fn hand_out(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
-        // All route changes first: whoever is answered finds them in the table.
+    fn dispatch_entry(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
+        // Apply route changes first, so that the receiver of a response finds them in the table.
         let effects = entry.iter().flat_map(|applied| &applied.effects);
         let has_routes = self.routes.take_routes(effects);
         let local = self.incarnation();
@@ -233,18 +236,19 @@ impl Dispatch {
             for (position, effect) in applied.effects.into_iter().enumerate() {
                 while commands.next_if(|(end, _)| **end <= position).is_some() {}
                 let since = commands.peek().and_then(|(_, since)| *since);
-                self.carry_out(shard, local.as_ref(), (effect, since));
+                self.carry_out(shard, local.as_ref(), effect, since);
             }
         }
         self.routes.handed_out(shard, index, has_routes);
     }
 
-    /// `since`: when the PUBLISH came whose effect it is.
+    /// Executes one effect. `since` is the arrival time of the PUBLISH that caused it.
     fn carry_out(
         &self,
         shard: ShardId,
         local: Option<&Arc<LocalIncarnation>>,
-        (effect, since): (Effect, Option<Instant>),
+        effect: Effect,
+        since: Option<Instant>,
     ) {
         match effect {
             Effect::Resumed { holder, .. }
@@ -270,11 +274,11 @@ impl Dispatch {
                     self.take_outbox_item(shard, local, number, item);
                 }
             }
-            // The route table took them already.
+            // Already applied to the route table.
             Effect::RouteAdded { .. } | Effect::RouteRemoved { .. } => {}
             Effect::Members(members) => self.set_members(members),
             Effect::Settings(settings) if shard == ShardId::ZERO => self.set_settings(&settings),
-            // Other shards keep no users or rules.
+            // Only shard 0 stores users and ACL rules.
             Effect::Settings(_) => {}
             Effect::NodeUp { node, incarnation } => {
                 self.node_up(shard, local, node, incarnation);
@@ -297,14 +301,14 @@ impl Dispatch {
                     reason: LossCause::QueueFull,
                     direction: Direction::ToClient,
                 };
-                // Whichever node is asked later knows; one writes the line.
+                // Every node records the loss for later queries; only the leader logs it.
                 losses::note(&loss, self.leads(shard));
             }
         }
     }
 
-    /// An item of an outbox for this incarnation. After an installed snapshot all that wait come
-    /// again.
+    /// Delivers an outbox item addressed to this incarnation. Items already taken are skipped: all
+    /// pending items are repeated after a snapshot is installed.
     fn take_outbox_item(
         &self,
         shard: ShardId,
@@ -326,7 +330,7 @@ impl Dispatch {
         };
         taken.store(number, Ordering::Release);
         let Some(stored) = stored else { return };
-        // In the time of this node instead of the shard's.
+        // Convert from shard time to this node's clock.
         let expires_at = stored.expires_at.zip(replica).map(|(expires_at, replica)| {
             let now = replica.leader_time();
             clock::in_millis(expires_at.as_millis().saturating_sub(now.as_millis()))
@@ -347,7 +351,7 @@ impl Dispatch {
         Claimed::claim(local, shard, target, number, shared);
     }
 
-    /// Mail for a connection of this incarnation of this node.
+    /// Sends an effect to the mailbox of `holder`, if it is a connection of this incarnation.
     fn mail(
         &self,
         local: Option<&Arc<LocalIncarnation>>,
@@ -366,28 +370,28 @@ impl Dispatch {
         }
     }
 
-    /// Shard 0 alone decides which incarnations there are.
+    /// Handles the start of an incarnation. Only shard 0 is authoritative.
     fn node_up(
         &self,
         shard: ShardId,
         local: Option<&Arc<LocalIncarnation>>,
         node: NodeId,
-        begun: Incarnation,
+        started: Incarnation,
     ) {
         if shard != ShardId::ZERO {
             return;
         }
-        tracing::info!(peer = %node, incarnation = %begun, "node up");
+        tracing::info!(peer = %node, incarnation = %started, "node up");
         if let Some(local) = local {
-            local.peer_up(node, begun);
+            local.peer_up(node, started);
         }
-        self.lives_changed.notify_waiters();
+        self.incarnations_changed.notify_waiters();
     }
 
-    /// Whatever this node proposes to another shard from now on comes after the declaration: a
-    /// client that connects here after the end of its former node's incarnation must not be
-    /// overtaken there by what that incarnation still has under way.
-    fn tell_other_shards(
+    /// Proposes `NodeDown` to the other shards, ahead of anything else that this node proposes from
+    /// now on. A client that reconnects here after its previous node was declared down must not be
+    /// overtaken in those shards by commands that the old incarnation still has in flight.
+    fn propagate_node_down(
         &self,
         shard: ShardId,
         local: Option<&Arc<LocalIncarnation>>,
@@ -399,8 +403,8 @@ impl Dispatch {
             return;
         }
         {
-            let mut told = self.told.lock();
-            let newest = told.entry(node).or_default();
+            let mut propagated = self.propagated.lock();
+            let newest = propagated.entry(node).or_default();
             if *newest >= ended {
                 return;
             }
@@ -425,14 +429,16 @@ impl Dispatch {
         node: NodeId,
         ended: Incarnation,
     ) {
-        self.tell_other_shards(shard, local, node, ended);
+        self.propagate_node_down(shard, local, node, ended);
         if shard != ShardId::ZERO {
             return;
         }
         tracing::info!(peer = %node, incarnation = %ended, "node down");
         {
-            let mut over = self.over.write();
-            let newest = over.entry(node).or_insert_with(|| (ended, Instant::now()));
+            let mut declared_down = self.declared_down.write();
+            let newest = declared_down
+                .entry(node)
+                .or_insert_with(|| (ended, Instant::now()));
             if newest.0 < ended {
                 *newest = (ended, Instant::now());
             }
@@ -441,7 +447,7 @@ impl Dispatch {
         if let Some(local) = local {
             if node == self.node && local.id.incarnation <= ended {
                 if !local.ended.is_cancelled() {
-                    tracing::warn!(incarnation = %ended, "this node's incarnation was declared over");
+                    tracing::warn!(incarnation = %ended, "this node was declared down");
                 }
                 local.ended.cancel();
             } else if let Some(link) = local.links.get(&node) {
@@ -449,6 +455,6 @@ impl Dispatch {
             }
             local.on_shared_incarnation_ended(node, ended);
         }
-        self.lives_changed.notify_waiters();
+        self.incarnations_changed.notify_waiters();
     }
 }

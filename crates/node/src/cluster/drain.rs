@@ -1,10 +1,11 @@
-//! A planned stop, or a node that is emptied for a while: everything up to the point where no
-//! client is left. `leaving.rs` is the same seen by one connection.
+//! Drains a node for a graceful shutdown or for maintenance, until no client is connected.
+//! `connection/drain.rs` implements the side of a single connection.
 //!
 //! Invariants:
-//! - Balancers see it first (`/readyz`), then nobody is accepted, then the leaderships go, and only
-//!   then the clients, at a bounded rate.
-//! - The node stays a member and votes until its process ends; drained, it can serve again.
+//! - The order is fixed: `/readyz` fails so that load balancers react, the node stops accepting
+//!   connections, it transfers its leaderships, and only then disconnects clients at a bounded
+//!   rate.
+//! - The node remains a voting member until its process exits. A drained node can serve again.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use codec::ReasonCode;
 use parking_lot::{Mutex, MutexGuard};
+use raft_store::NodeId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,35 +24,36 @@ use tokio_util::task::TaskTracker;
 
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
+use crate::cluster::listed;
 use crate::config::ShutdownConfig;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 
-/// How long connections may take to end once they are told to at once.
+/// How long connections may take to end after they are told to close immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a drain has come.
+/// The progress of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Nobody asked for one.
+    /// No drain was requested.
     Serving,
-    /// Unready, and nothing else yet.
+    /// The node reports that it is not ready, but still serves.
     Announced,
-    /// Nobody is accepted any more, and the leaderships go to other nodes.
+    /// New connections are refused, and leaderships are being transferred.
     Closed,
-    /// Clients are told to leave, one after the other.
+    /// Clients are being disconnected at a bounded rate.
     Leaving {
-        /// When the first was.
+        /// When this stage started.
         since: Instant,
     },
-    /// Whoever is left is closed at once.
+    /// The remaining clients are disconnected immediately.
     AtOnce,
     /// No client is left.
     Drained,
 }
 
 impl Stage {
-    /// For people and programs.
+    /// Returns the name of the stage in the admin API.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Serving => "serving",
@@ -62,84 +65,107 @@ impl Stage {
     }
 }
 
-/// Why a node is not drained.
+/// Why stopping a node would leave the cluster without a quorum.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "stopping node {node} would lose the quorum: {remaining} of {counted} nodes would remain, and \
+     {required} are required{}",
+    unavailable_suffix(.unavailable)
+)]
+pub(crate) struct QuorumRisk {
+    node: NodeId,
+    remaining: usize,
+    counted: usize,
+    required: usize,
+    unavailable: Vec<NodeId>,
+}
+
+fn unavailable_suffix(nodes: &[NodeId]) -> String {
+    if nodes.is_empty() {
+        return String::new();
+    }
+    let verb = if nodes.len() == 1 { "is" } else { "are" };
+    format!("; {} {verb} down, starting or drained", listed(nodes))
+}
+
+/// Why a drain request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DrainRefused {
     /// A shard would lose its majority.
     #[error("quorum critical: {0}")]
-    QuorumCritical(String),
+    QuorumCritical(QuorumRisk),
 }
 
-/// The drain of a node.
+/// The drain state of a node.
 #[derive(Debug)]
 pub(crate) struct Drain {
     stage: watch::Sender<Stage>,
-    /// Connections that have been told when to leave.
-    told: AtomicU64,
+    /// Number of connections that have been assigned a disconnect time.
+    scheduled: AtomicU64,
     config: ShutdownConfig,
-    /// The task of every client.
+    /// The tasks of all client connections.
     connections: TaskTracker,
-    /// Replaced when the node serves again. Locked while a drain begins, takes a step or is called
-    /// off.
-    period: Mutex<Period>,
+    /// Replaced when the node serves again. Locked while a drain starts, advances or is canceled.
+    tokens: Mutex<DrainTokens>,
 }
 
-/// From one drain to the next.
+/// The cancellation tokens of the current or next drain.
 #[derive(Clone, Debug, Default)]
-struct Period {
-    /// Cancelled when nobody is to be accepted any more.
+struct DrainTokens {
+    /// Canceled when the node stops accepting connections.
     accepting: CancellationToken,
-    /// Cancelled when the drain is called off.
-    called_off: CancellationToken,
+    /// Canceled by an undrain.
+    canceled: CancellationToken,
 }
 
 impl Drain {
-    /// The node serves. `connections`: the task of every client.
+    /// Creates the state of a serving node. `connections` tracks the tasks of all clients.
     pub(crate) fn new(config: ShutdownConfig, connections: TaskTracker) -> Self {
         Self {
             stage: watch::Sender::new(Stage::Serving),
-            told: AtomicU64::new(0),
+            scheduled: AtomicU64::new(0),
             config,
             connections,
-            period: Mutex::default(),
+            tokens: Mutex::default(),
         }
     }
 
-    /// A client that this node has of its own: like others, it has left before the node stops.
+    /// Spawns an internal client. Like other clients, it is disconnected before the node stops.
     pub(crate) fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
         self.connections.spawn(client);
     }
 
-    /// How far it has come.
+    /// Returns the current stage.
     pub(crate) fn stage(&self) -> Stage {
         *self.stage.borrow()
     }
 
-    /// Tells each new stage to whoever waits for one.
+    /// Subscribes to stage changes.
     pub(crate) fn watch(&self) -> watch::Receiver<Stage> {
         self.stage.subscribe()
     }
 
-    /// Cancelled when nobody is to be accepted any more.
+    /// Returns a token that is canceled when the node stops accepting connections.
     pub(crate) fn accepting(&self) -> CancellationToken {
-        self.period().accepting.clone()
+        self.tokens().accepting.clone()
     }
 
     /// Waits until clients are accepted again.
     pub(crate) async fn served_again(&self) {
         let mut stage = self.watch();
-        // The sender lives as long as this.
+        // The sender lives as long as `self`.
         drop(stage.wait_for(|stage| *stage == Stage::Serving).await);
     }
 
-    /// A connection is to leave: when. Each gets another moment, `shutdown.close_rate` a second.
+    /// Assigns a connection its disconnect time. Times are spaced to match `shutdown.close_rate`
+    /// connections per second.
     pub(crate) fn turn(&self, since: Instant) -> Instant {
-        let before = self.told.fetch_add(1, Ordering::Relaxed);
+        let before = self.scheduled.fetch_add(1, Ordering::Relaxed);
         let rate = u64::from(self.config.close_rate).max(1);
         since + Duration::from_micros(before.saturating_mul(1_000_000) / rate)
     }
 
-    /// CONNECTs that come through although nobody is accepted any more are refused.
+    /// Refuses a CONNECT that arrives after the node has stopped accepting connections.
     pub(crate) fn admit(&self) -> Result<(), Refused> {
         match self.stage() {
             Stage::Serving | Stage::Announced => Ok(()),
@@ -149,18 +175,18 @@ impl Drain {
         }
     }
 
-    /// Whoever is left is closed now.
-    pub(crate) fn close_at_once(&self) {
+    /// Tells all remaining connections to close immediately.
+    pub(crate) fn close_immediately(&self) {
         self.set(Stage::AtOnce);
     }
 
-    /// Runs `steps` until `period` is called off. Each poll holds the lock, so that a step cannot
+    /// Runs `steps` until the drain is canceled. Each poll holds the lock, so that a step cannot
     /// overwrite what a concurrent undrain has restored.
-    async fn until_called_off(&self, period: &Period, steps: impl Future<Output = ()>) {
-        let mut steps = pin!(period.called_off.run_until_cancelled(steps));
+    async fn until_canceled(&self, tokens: &DrainTokens, steps: impl Future<Output = ()>) {
+        let mut steps = pin!(tokens.canceled.run_until_cancelled(steps));
         poll_fn(|context| {
-            let _lock = self.period();
-            if period.called_off.is_cancelled() {
+            let _lock = self.tokens();
+            if tokens.canceled.is_cancelled() {
                 return Poll::Ready(());
             }
             steps.as_mut().poll(context).map(drop)
@@ -172,15 +198,19 @@ impl Drain {
         self.stage.send_replace(stage);
     }
 
-    fn period(&self) -> MutexGuard<'_, Period> {
-        self.period.lock()
+    fn tokens(&self) -> MutexGuard<'_, DrainTokens> {
+        self.tokens.lock()
     }
 }
 
 impl Broker {
-    /// Why stopping this node would leave a shard without a majority, if it would: too few of the
-    /// others answer, serve, and mean to stay. A single node has no majority to lose.
+    /// Returns the reason why stopping this node would lose the quorum: too few other nodes are
+    /// reachable, serving and not draining. Returns `None` if it is safe, and for a single node.
     pub(crate) fn quorum_critical(&self) -> Option<String> {
+        self.quorum_risk().map(|risk| risk.to_string())
+    }
+
+    fn quorum_risk(&self) -> Option<QuorumRisk> {
         let members = self.members();
         let counted: Vec<_> = members.counted().collect();
         if counted == [self.node] {
@@ -188,7 +218,7 @@ impl Broker {
         }
         let live = self.live_nodes();
         let leaving = self.reports.draining(self.lease.duration());
-        let stays = |node: &raft_store::NodeId| {
+        let stays = |node: &NodeId| {
             live.contains_key(node)
                 && !self.heard.reachable_for(*node).is_zero()
                 && !leaving.contains(node)
@@ -201,52 +231,45 @@ impl Broker {
         if staying >= self.majority() {
             return None;
         }
-        let away: Vec<String> = peers
-            .iter()
-            .filter(|peer| !stays(peer))
-            .map(ToString::to_string)
-            .collect();
-        Some(format!(
-            "without this node {staying} of {} would be left, fewer than the majority of {}; down, starting or drained: {}",
-            counted.len(),
-            self.majority(),
-            if away.is_empty() {
-                "none".to_owned()
-            } else {
-                away.join(", ")
-            },
-        ))
+        Some(QuorumRisk {
+            node: self.node,
+            remaining: staying,
+            counted: counted.len(),
+            required: self.majority(),
+            unavailable: peers.into_iter().filter(|peer| !stays(peer)).collect(),
+        })
     }
 
-    /// Begins to drain this node in the background; [`Drain::stage`] says how far it is. Does
-    /// nothing if it is being drained already.
+    /// Starts to drain this node in the background; [`Drain::stage`] reports the progress. Does
+    /// nothing if a drain has already started.
     ///
     /// # Errors
-    /// It is quorum critical, and `force` was not given.
+    /// Stopping the node would lose the quorum, and `force` is not set.
     pub(crate) fn request_drain(
         self: &Arc<Self>,
         limit: Option<Duration>,
         force: bool,
     ) -> Result<(), DrainRefused> {
-        if !force && let Some(reason) = self.quorum_critical() {
-            return Err(DrainRefused::QuorumCritical(reason));
+        if !force && let Some(risk) = self.quorum_risk() {
+            return Err(DrainRefused::QuorumCritical(risk));
         }
         let limit = limit.unwrap_or(self.drain.config.drain_timeout);
-        // At once, so that whoever asks next sees that it has begun.
-        if let Some(period) = self.begin_drain() {
+        // Change the stage before returning, so that the next query sees that the drain has
+        // started.
+        if let Some(tokens) = self.begin_drain() {
             let broker = Arc::clone(self);
-            tokio::spawn(async move { broker.carry_out_drain(limit, &period).await });
+            tokio::spawn(async move { broker.run_drain(limit, &tokens).await });
         }
         Ok(())
     }
 
-    /// Calls a drain off: the node accepts clients and leads shards again.
+    /// Cancels a drain: the node accepts clients and leaderships again.
     pub(crate) fn undrain(&self) {
-        let mut period = self.drain.period();
-        std::mem::take(&mut period.called_off).cancel();
-        // Listeners that are still open keep the token that they have.
-        if period.accepting.is_cancelled() {
-            period.accepting = CancellationToken::new();
+        let mut tokens = self.drain.tokens();
+        std::mem::take(&mut tokens.canceled).cancel();
+        // Listeners that are still open keep their current token.
+        if tokens.accepting.is_cancelled() {
+            tokens.accepting = CancellationToken::new();
         }
         let was = self.drain.stage.send_replace(Stage::Serving);
         if was == Stage::Serving {
@@ -256,25 +279,25 @@ impl Broker {
         self.shards.accept_leadership();
         self.health.undrained();
         count::draining(false);
-        tracing::info!("the drain is called off: this node serves again");
+        tracing::info!("drain canceled; accepting clients again");
     }
 
-    /// Drains this node, or waits until a drain under way is over. Returns early if it is called
-    /// off.
+    /// Drains this node, or waits for a drain in progress to finish. Returns early if the drain is
+    /// canceled.
     pub(crate) async fn drain(&self, limit: Duration) {
-        if let Some(period) = self.begin_drain() {
-            return self.carry_out_drain(limit, &period).await;
+        if let Some(tokens) = self.begin_drain() {
+            return self.run_drain(limit, &tokens).await;
         }
-        let called_off = self.drain.period().called_off.clone();
+        let canceled = self.drain.tokens().canceled.clone();
         let mut stage = self.drain.watch();
-        let over = stage.wait_for(|stage| *stage == Stage::Drained);
-        let in_time = timeout(limit.saturating_add(CLOSE_TIMEOUT), over);
-        drop(called_off.run_until_cancelled(in_time).await);
+        let drained = stage.wait_for(|stage| *stage == Stage::Drained);
+        let in_time = timeout(limit.saturating_add(CLOSE_TIMEOUT), drained);
+        drop(canceled.run_until_cancelled(in_time).await);
     }
 
-    /// `None`: one is under way, or over.
-    fn begin_drain(&self) -> Option<Period> {
-        let period = self.drain.period();
+    /// Enters the first stage. Returns `None` if a drain is in progress or has finished.
+    fn begin_drain(&self) -> Option<DrainTokens> {
+        let tokens = self.drain.tokens();
         let is_first = self.drain.stage.send_if_modified(|stage| {
             let is_first = *stage == Stage::Serving;
             if is_first {
@@ -282,67 +305,68 @@ impl Broker {
             }
             is_first
         });
-        is_first.then(|| period.clone())
+        is_first.then(|| tokens.clone())
     }
 
-    async fn carry_out_drain(&self, limit: Duration, period: &Period) {
-        let steps = self.drain_step_by_step(limit, &period.accepting);
-        self.drain.until_called_off(period, steps).await;
+    async fn run_drain(&self, limit: Duration, tokens: &DrainTokens) {
+        let steps = self.drain_steps(limit, &tokens.accepting);
+        self.drain.until_canceled(tokens, steps).await;
     }
 
-    async fn drain_step_by_step(&self, limit: Duration, accepting: &CancellationToken) {
+    async fn drain_steps(&self, limit: Duration, accepting: &CancellationToken) {
         let drain = &self.drain;
         self.health.draining();
         count::draining(true);
-        tracing::info!(?limit, "draining: this node is not ready any more");
+        tracing::info!(?limit, "drain started; reporting not ready");
         sleep(drain.config.grace).await;
         if let Some(reason) = self.quorum_critical() {
             tracing::warn!(
                 reason,
-                "stopping this node leaves shards without a majority"
+                "stopping this node will leave the cluster without a quorum"
             );
         }
         drain.set(Stage::Closed);
         accepting.cancel();
-        let began = Instant::now();
+        let started = Instant::now();
         self.shards.hand_over().await;
-        drain.told.store(0, Ordering::Relaxed);
+        drain.scheduled.store(0, Ordering::Relaxed);
         drain.connections.close();
         let clients = drain.connections.len();
         tracing::info!(
             clients,
-            "draining: the leaderships are handed over, clients are told to leave"
+            "draining: leadership transfer finished; disconnecting clients"
         );
         drain.set(Stage::Leaving {
             since: Instant::now(),
         });
-        let left = limit.saturating_sub(began.elapsed());
+        let left = limit.saturating_sub(started.elapsed());
         if timeout(left, drain.connections.wait()).await.is_err() {
             let open = drain.connections.len();
             tracing::warn!(
                 open,
-                "shutdown.drain_timeout: the remaining clients are closed at once"
+                "shutdown.drain_timeout expired; closing the remaining connections"
             );
             self.close_clients().await;
         }
         drain.set(Stage::Drained);
-        tracing::info!("drained: no client is left");
+        tracing::info!("drain complete");
     }
 
-    /// Closes whoever is left, without waiting for a turn.
+    /// Closes all remaining connections, ignoring `shutdown.close_rate`.
     pub(crate) async fn close_clients(&self) {
         self.drain.connections.close();
-        self.drain.close_at_once();
+        self.drain.close_immediately();
         if timeout(CLOSE_TIMEOUT, self.drain.connections.wait())
             .await
             .is_err()
         {
             let open = self.drain.connections.len();
-            tracing::warn!(open, "connections did not end in time");
+            tracing::warn!(open, "timed out waiting for connections to close");
         }
     }
 
-    /// What a client is told that has to leave: there are other nodes, or none.
+    /// Returns the reason code for clients that a drain disconnects. It depends on whether this
+    /// node is being removed, and on whether other nodes exist.
     pub(crate) fn leave_reason(&self) -> ReasonCode {
         if self.leaves() {
             ReasonCode::ServerMoved
@@ -366,16 +390,16 @@ mod tests {
             close_rate: 1,
         };
         let drain = Drain::new(config, TaskTracker::new());
-        let period = drain.period().clone();
+        let tokens = drain.tokens().clone();
         let steps = async {
-            assert!(drain.period.try_lock().is_none());
+            assert!(drain.tokens.try_lock().is_none());
             drain.set(Stage::Closed);
             tokio::task::yield_now().await;
             drain.set(Stage::Drained);
         };
-        let mut running = pin!(drain.until_called_off(&period, steps));
+        let mut running = pin!(drain.until_canceled(&tokens, steps));
         assert!(futures::poll!(running.as_mut()).is_pending());
-        drain.period.try_lock().unwrap().called_off.cancel();
+        drain.tokens.try_lock().unwrap().canceled.cancel();
         running.await;
         assert_eq!(drain.stage(), Stage::Closed);
     }

@@ -1,8 +1,7 @@
-//! Failure detection: which incarnations of other nodes are declared down, and how every shard
-//! learns it.
+//! Failure detection: declares incarnations of other nodes down, and propagates that to all shards.
 //!
-//! The leader of shard 0 alone declares an incarnation down; the leaders of the other shards copy
-//! that. `NodeDown` names one incarnation and never touches a later one.
+//! Only the leader of shard 0 declares an incarnation down; the leaders of the other shards copy
+//! the declaration. `NodeDown` names one incarnation and never affects a later one.
 
 use std::time::Duration;
 
@@ -17,16 +16,15 @@ use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::peers::another_cluster;
 
-/// Between the last heartbeat of a node that is drained and its end, beside the time that it is
-/// waited for.
-const DRAINED_FRESH: Duration = Duration::from_secs(10);
-/// How long a host may take to refuse a connection.
+/// How long a peer's report that it is draining stays valid, beyond `cluster.node_down_after`.
+const DRAIN_REPORT_GRACE: Duration = Duration::from_secs(10);
+/// Timeout of a probe for a refused connection.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long another node may take to try the same: a connection to it may have to be opened first.
+/// Timeout for another node to run the same probe. It allows for connecting to that node first.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Declares those down that were silent for `cluster.node_down_after`, or whose host refuses
-/// connections to this node and to another one. `waited`: the time since the last look.
+/// Declares peers down that have been silent for `cluster.node_down_after`, or whose host refuses
+/// connections from both this node and another one. `waited` is the time since the last check.
 pub(crate) async fn declare_silent_nodes_down(broker: &Broker, waited: Duration) {
     let live = broker.live_nodes();
     for peer in broker.peers() {
@@ -44,7 +42,7 @@ pub(crate) async fn declare_silent_nodes_down(broker: &Broker, waited: Duration)
     }
 }
 
-/// Declares those down that a majority cannot serve with (`partitions.rs`).
+/// Declares nodes down that are partitioned from the majority (`partitions.rs`).
 pub(crate) async fn declare_partitioned_nodes_down(broker: &Broker) {
     for (node, incarnation) in broker.partitioned_incarnations() {
         declare_down(broker, node, incarnation, "partitioned from the majority").await;
@@ -52,28 +50,28 @@ pub(crate) async fn declare_partitioned_nodes_down(broker: &Broker) {
 }
 
 async fn declare_down(broker: &Broker, node: NodeId, incarnation: Incarnation, why: &str) {
-    // Without a majority it is tried again at each tick.
+    // Log only once: without a majority, the proposal is retried on every tick.
     if broker.reports.is_first_declaration(node, incarnation) {
-        let said_so = broker.config.cluster.node_down_after + DRAINED_FRESH;
-        if broker.reports.draining(said_so).contains(&node) {
-            tracing::info!(peer = %node, %incarnation, "a node has stopped, as it said");
+        let report_age_max = broker.config.cluster.node_down_after + DRAIN_REPORT_GRACE;
+        if broker.reports.draining(report_age_max).contains(&node) {
+            tracing::info!(peer = %node, %incarnation, "peer stopped after draining");
         } else {
             tracing::warn!(peer = %node, %incarnation, why, "declaring node down");
         }
     }
     let command = [Command::NodeDown { node, incarnation }];
     if let Err(error) = broker.propose_idempotent(ShardId::ZERO, &command).await {
-        tracing::debug!(%error, "node down not written, trying again");
+        tracing::debug!(%error, "failed to declare node down; retrying");
     }
 }
 
-/// Another node finds the peer's port closed as well. What refuses the connections of this one
-/// alone may be a firewall between the two.
+/// Returns whether another node also finds the peer's port closed. If only this node is refused,
+/// the cause may be a firewall between the two.
 async fn has_witness(broker: &Broker, peer: NodeId) -> bool {
     let live = broker.live_nodes();
     let others = broker.visibility.clients(broker).into_iter();
     let others = others.filter(|(node, _)| *node != peer && live.contains_key(node));
-    let asked: FuturesUnordered<_> = others
+    let probes: FuturesUnordered<_> = others
         .map(|(_, mut client)| {
             let request = RefusesRequest {
                 cluster: broker.config.cluster.name.clone(),
@@ -82,28 +80,31 @@ async fn has_witness(broker: &Broker, peer: NodeId) -> bool {
             async move {
                 match timeout(WITNESS_TIMEOUT, client.refuses(request)).await {
                     Ok(Ok(reply)) => reply.into_inner().refuses,
-                    // A node of an earlier version cannot tell. Among those one word was enough.
+                    // Earlier releases have no such probe, and did not require a witness.
                     Ok(Err(status)) => status.code() == Code::Unimplemented,
                     Err(_) => false,
                 }
             }
         })
         .collect();
-    asked.any(std::future::ready).await
+    probes.any(std::future::ready).await
 }
 
-/// Tries for another node whether a peer's host refuses connections.
-pub(crate) async fn as_witness(broker: &Broker, asked: &RefusesRequest) -> Result<bool, Status> {
-    if asked.cluster != broker.config.cluster.name {
-        return Err(another_cluster("a node", &asked.cluster));
+/// Probes, on behalf of another node, whether a peer's host refuses connections.
+pub(crate) async fn probe_as_witness(
+    broker: &Broker,
+    request: &RefusesRequest,
+) -> Result<bool, Status> {
+    if request.cluster != broker.config.cluster.name {
+        return Err(another_cluster("a node", &request.cluster));
     }
-    let node = u16::try_from(asked.node).ok().map(NodeId);
+    let node = u16::try_from(request.node).ok().map(NodeId);
     let node = node.filter(|node| broker.is_member(*node));
-    let node = node.ok_or_else(|| Status::invalid_argument("node"))?;
+    let node = node.ok_or_else(|| Status::invalid_argument("unknown node id"))?;
     Ok(broker.shards.dialer().is_refused(node, PROBE_TIMEOUT).await)
 }
 
-/// Brings shard 0's declarations into another shard that this node leads.
+/// Copies the `NodeDown` declarations of shard 0 to another shard that this node leads.
 pub(crate) async fn copy_declarations(broker: &Broker, shard: ShardId) {
     let (Some(zero), Some(replica)) = (
         broker.shards.shard(ShardId::ZERO),

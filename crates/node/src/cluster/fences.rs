@@ -1,9 +1,10 @@
-//! The end of fences: kept a while longer than they are needed, then lifted everywhere.
+//! Lifts fences on all nodes and shards, after a delay, once they are no longer needed.
 //!
-//! Every replica of the client's shard says when a client's former connections are all recorded
-//! closed. Each node lifts its own fence against live messages; the shard's leader lifts those in
-//! the other shards. A change of leader within the while leaves a fence behind until the client is
-//! taken over again: it costs its memory and refuses nothing that is current.
+//! Every replica of a client's shard reports when all former connections of the client are recorded
+//! as closed. Each node then lifts its own fence for live messages, and the shard's leader lifts
+//! the fences in the other shards. A leader change during the delay leaves a fence in place until
+//! the client's next takeover. Such a fence only costs memory: it rejects nothing from a current
+//! connection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -14,35 +15,35 @@ use raft_store::{Command, Epoch, ShardId};
 
 use crate::cluster::broker::Broker;
 
-/// Fences waiting to be lifted at most; beyond it the oldest are lifted early.
+/// Maximum number of fences waiting to be lifted; beyond it the oldest are lifted early.
 const WAITING_MAX: usize = 100_000;
-/// Fences lifted by one batch per shard.
+/// Maximum number of fences lifted in one batch per shard.
 const BATCH_MAX: usize = 1000;
 
-/// The fences of a client that nothing needs any more.
+/// The fences of a client that are no longer needed.
 #[derive(Clone, Debug)]
 pub(crate) struct ExpiredFence {
     /// The shard of the client's session.
     pub(crate) shard: ShardId,
     /// The client whose fences have expired.
     pub(crate) client_id: ClientId,
-    /// Fences of this connection and of older ones.
+    /// Covers the fences of this epoch and of older ones.
     pub(crate) epoch: Epoch,
 }
 
-/// Expired fences, the oldest first: each is lifted a while later.
+/// Expired fences waiting to be lifted, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiredFences {
     waiting: Mutex<VecDeque<(Instant, ExpiredFence)>>,
 }
 
 impl ExpiredFences {
-    /// The fences of a client have expired.
+    /// Queues the expired fences of a client.
     pub(crate) fn expired(&self, fence: ExpiredFence) {
         self.lock().push_back((Instant::now(), fence));
     }
 
-    /// Takes those that have waited long enough.
+    /// Removes and returns the fences that have waited for `linger`.
     fn take(&self, linger: Duration) -> Vec<ExpiredFence> {
         let mut waiting = self.lock();
         let mut taken = Vec::new();
@@ -65,7 +66,7 @@ impl ExpiredFences {
 
 /// Lifts the fences that have waited long enough.
 pub(crate) async fn lift(broker: &Broker) {
-    // By then a declaration has reached every shard and node that serves.
+    // After this delay, a `NodeDown` has reached every shard and every serving node.
     let taken = broker
         .dispatch
         .fences
@@ -97,7 +98,7 @@ pub(crate) async fn lift(broker: &Broker) {
     }
     for (shard, commands) in commands {
         if let Err(error) = broker.propose_idempotent(shard, &commands).await {
-            tracing::debug!(%shard, %error, "fences stay until their clients are taken over again");
+            tracing::debug!(%shard, %error, "failed to lift fences; kept until the next takeover");
         }
     }
 }

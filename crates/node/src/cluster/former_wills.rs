@@ -1,13 +1,12 @@
-//! What a new connection publishes comes after the wills of its client's earlier connections
-//! (section
-//! 3.1.4 of the standard), for every subscriber and in the retained messages.
+//! Orders the messages of a new connection after the wills of the client's earlier connections
+//! (section 3.1.4 of the standard), for every subscriber and in the retained messages.
 //!
-//! The node of the new connection sees to that (decision 0038): its replica of the client's shard
-//! says whether such a will is to come. While one is, CONNACK waits a little, and whatever the
-//! client publishes as long as it takes. A will is out when
+//! The node of the new connection enforces this (decision 0038): its replica of the client's shard
+//! shows whether such a will is pending. While one is, CONNACK is delayed briefly, and the client's
+//! publishes are held until the will is complete. A will is complete when
 //! 1. it has left the client's shard: published, or cancelled by a DISCONNECT with 0x00;
-//! 2. the other shards have taken it from the outbox, as this node's replicas have it;
-//! 3. every node that has clients has handed out all of that.
+//! 2. the other shards have taken it from the outbox, according to this node's replicas;
+//! 3. every node that has clients has dispatched all of those entries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,17 +21,18 @@ use crate::delivery::former_wills::Waiting;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::seen::{Change, Seen};
 
-/// A client waits so many times `node_down_after` at most: its former node is declared down after
-/// one, and a node that must hand the will out after another one. What takes longer is a fault, and
-/// no reason to keep a device silent for ever.
+/// Maximum wait of a client, as a multiple of `node_down_after`. Its former node is declared down
+/// after one such period, and a node that must deliver the will after another. A longer wait
+/// indicates a fault, which must not block a device indefinitely.
 pub(crate) const PATIENCE: u32 = 3;
-/// Between two looks passes so many times what one takes: it looks at all that wait.
-const SHARE: u32 = 10;
-/// Groups of wills that are being handed out at once; what comes meanwhile goes together.
+/// The pause between two scans, as a multiple of the duration of a scan. Each scan visits all
+/// waiting connections.
+const SCAN_DELAY_FACTOR: u32 = 10;
+/// Maximum number of groups of wills in delivery. Wills that arrive beyond it form one group.
 const GROUPS_MAX: usize = 16;
 
-/// Lets the connections of an incarnation publish as soon as the wills before them are out, until
-/// it ends.
+/// Allows each connection to publish as soon as the wills that precede it are complete. Runs until
+/// the incarnation ends.
 pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
     let wills = &local.former_wills;
     let mut changes: Vec<_> = broker.shards.iter().map(Shard::wills_watch).collect();
@@ -42,13 +42,16 @@ pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
         for changes in &mut changes {
             changes.mark_unchanged();
         }
-        let began = Instant::now();
-        // However many groups there are: others may have nothing to wait for any more.
+        let started = Instant::now();
+        // Scan even at the group limit: other connections may have nothing left to wait for.
         published.extend(wills.take_published(&broker.shards));
         if !published.is_empty() && groups.len() < GROUPS_MAX {
-            groups.push(hand_out(&broker, std::mem::take(&mut published)));
+            groups.push(wait_until_delivered(
+                &broker,
+                std::mem::take(&mut published),
+            ));
         }
-        let news = wills.news(&mut changes, began.elapsed() * SHARE);
+        let news = wills.news(&mut changes, started.elapsed() * SCAN_DELAY_FACTOR);
         tokio::pin!(news);
         loop {
             tokio::select! {
@@ -64,8 +67,8 @@ pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
     }
 }
 
-/// Waits until what the wills of these clients have left in the outboxes is with every subscriber.
-async fn hand_out(broker: &Broker, published: Vec<Waiting>) {
+/// Waits until the outbox items created by these clients' wills have reached every subscriber.
+async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
     let sources: BTreeSet<ShardId> = published.iter().map(|one| one.shard).collect();
     let everywhere = async {
         for source in sources {
@@ -75,14 +78,16 @@ async fn hand_out(broker: &Broker, published: Vec<Waiting>) {
         broker.dispatch.routes.has_seen(&needed).await;
         broker.visibility.everywhere(broker, &needed).await;
     };
-    let patience = broker.config.cluster.node_down_after * PATIENCE;
-    if timeout(patience, everywhere).await.is_err() {
-        tracing::warn!("wills may come late: a shard or a node does not take them");
+    let wait_max = broker.config.cluster.node_down_after * PATIENCE;
+    if timeout(wait_max, everywhere).await.is_err() {
+        tracing::warn!(
+            "timed out waiting for a shard or node to accept wills; they may arrive late"
+        );
     }
     drop(published);
 }
 
-/// Waits until the other shards have taken what waits for them now.
+/// Waits until the other shards have taken the items that are now in the outbox of `source`.
 async fn taken(broker: &Broker, source: ShardId) {
     let Some(replica) = broker.shards.shard(source) else {
         return;
@@ -96,11 +101,11 @@ async fn taken(broker: &Broker, source: ShardId) {
     }
 }
 
-/// All that this node's replicas have applied.
+/// Returns the applied index of each local replica.
 fn applied(broker: &Broker) -> Seen {
     let mut applied = Seen::default();
     for shard in broker.shards.iter() {
-        // A machine that was installed as a snapshot has no index before its next entry.
+        // A machine installed from a snapshot has no index until it applies its next entry.
         let index = shard
             .with_machine(Machine::index)
             .max(shard.applied_index());

@@ -1,4 +1,4 @@
-//! What both sides of a heartbeat tell each other, and when that is believed.
+//! The state that both sides of a heartbeat exchange, and its validation.
 
 use raft_store::storage::history::{DirectoryId, EntryId, Provenance};
 use raft_store::transport::identify::PROCESS;
@@ -8,7 +8,7 @@ use tonic::Status;
 use crate::base::proto::{CommittedEntry, Gossip};
 use crate::cluster::broker::Broker;
 
-/// What this node tells a peer.
+/// Builds the gossip that this node sends to a peer.
 pub(crate) fn outgoing(broker: &Broker) -> Gossip {
     let history = broker.shards.history();
     let committed = history
@@ -33,12 +33,12 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
     }
 }
 
-/// Checks that gossip comes from the log that `peer` has in this node's history. Otherwise nothing
-/// in its heartbeat counts: not even that this node's incarnation is over.
+/// Checks that gossip comes from the log that `peer` has in this node's history. If not, the whole
+/// heartbeat must be ignored, even a report that this node's incarnation has ended.
 pub(crate) fn check(broker: &Broker, peer: NodeId, gossip: &Gossip) -> Result<(), Status> {
     if ReplicaId(gossip.replica) != broker.shards.replica_of(peer) {
         return Err(Status::unavailable(
-            "the cluster has another log for this node",
+            "the node's log is not the one registered in the cluster",
         ));
     }
     let contradicts = |entry: &CommittedEntry| {
@@ -57,7 +57,7 @@ pub(crate) fn check(broker: &Broker, peer: NodeId, gossip: &Gossip) -> Result<()
             .is_ok_and(|shard| broker.shards.history().contradicts(ShardId(shard), id))
     };
     if gossip.committed.iter().any(contradicts) {
-        return Err(Status::permission_denied("another history"));
+        return Err(Status::permission_denied("cluster history mismatch"));
     }
     Ok(())
 }
@@ -67,10 +67,10 @@ pub(crate) fn receive(broker: &Broker, peer: NodeId, gossip: Gossip) {
     let directory = (gossip.directory != 0).then_some(DirectoryId(gossip.directory));
     broker
         .reports
-        .note_format(peer, gossip.batch_format, directory);
+        .record_format(peer, gossip.batch_format, directory);
     let members = broker.members();
     let is_member = |node| members.members.contains_key(&node);
     broker
         .reachability
-        .receive((peer, gossip.process), gossip.reports, is_member);
+        .receive(peer, gossip.process, gossip.reports, is_member);
 }

@@ -1,7 +1,8 @@
-//! What the node knows about its own health; `admin.rs` answers probes from it.
+//! The health checks of a node, from which `admin/probes.rs` serves the probes.
 //!
 //! Setters are cheap (a mutex held for a comparison) and may be called from any task at any rate.
-//! A check that nobody has set yet fails: silence never reads as readiness.
+//! The checks that startup must complete fail until they are set, so a node is never ready by
+//! default.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 /// One condition of readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// The local log is replayed.
+    /// The local log has been replayed.
     Startup,
     /// Every shard has a leader that this node knows, confirmed within two election timeouts.
     Leaders,
@@ -22,17 +23,17 @@ pub(crate) enum Check {
     CaughtUp,
     /// The listeners accept clients.
     Listeners,
-    /// Passes while nobody asked the node to stop.
+    /// No drain or shutdown has been requested.
     Draining,
-    /// There is room on the disk.
+    /// Disk space is sufficient.
     Disk,
-    /// There is memory for more clients.
+    /// There is enough memory for more clients.
     Memory,
-    /// This node takes part in its cluster, or nothing keeps it from that.
+    /// Nothing prevents this node from participating in its cluster.
     Membership,
-    /// This node reaches the leaders, and no majority serves without it.
+    /// This node can reach the leaders, and is not partitioned from a serving majority.
     Reachability,
-    /// Writes to the Raft log return.
+    /// Writes to the Raft log complete.
     Fsync,
 }
 
@@ -51,8 +52,8 @@ impl Check {
         Self::Fsync,
     ];
 
-    /// Passes until it is found to fail.
-    fn begins_well(self) -> bool {
+    /// Returns whether the check passes until a failure is reported.
+    fn passes_initially(self) -> bool {
         matches!(
             self,
             Self::Draining
@@ -81,13 +82,13 @@ impl Check {
     }
 }
 
-/// The name of [`Check::Membership`]: whoever reads what another node says looks for it.
+/// The name of [`Check::Membership`], used to find that check in the status of another node.
 pub(crate) const MEMBERSHIP: &str = "membership";
 
-/// What a check says at a moment.
+/// The current result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CheckReport {
-    /// Its name in `/readyz?verbose`.
+    /// The name of the check in `/readyz?verbose`.
     pub(crate) name: &'static str,
     /// Whether the check passes now.
     pub(crate) ok: bool,
@@ -97,10 +98,21 @@ pub(crate) struct CheckReport {
     pub(crate) reason: String,
 }
 
-/// A watchdog tick older than this means that the runtime is wedged.
+/// Why the liveness probe fails.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LivenessError {
+    /// The watchdog task has not run for this long.
+    #[error("the async runtime has been stalled for {} s", .0.as_secs())]
+    RuntimeStalled(Duration),
+    /// An fsync has been pending for this long.
+    #[error("an fsync has been pending for {} s", .0.as_secs())]
+    FsyncStalled(Duration),
+}
+
+/// A watchdog tick older than this means that the runtime is stalled.
 const TICK_AGE_MAX: Duration = Duration::from_secs(10);
-const TICK_EVERY: Duration = Duration::from_secs(1);
-/// An fsync older than this means that the disk is wedged.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// An fsync pending for longer than this means that the disk is stalled.
 const FSYNC_AGE_MAX: Duration = Duration::from_secs(60);
 
 type FsyncAge = Box<dyn Fn() -> Duration + Send + Sync>;
@@ -109,8 +121,8 @@ type FsyncAge = Box<dyn Fn() -> Duration + Send + Sync>;
 pub(crate) struct Health {
     /// In the order of [`Check::ALL`].
     checks: Mutex<[CheckReport; 11]>,
-    born: Instant,
-    /// When the watchdog last ticked, milliseconds after `born`.
+    created: Instant,
+    /// When the watchdog last ticked, milliseconds after `created`.
     ticked_ms: AtomicU64,
     fsync_age: OnceLock<FsyncAge>,
 }
@@ -130,15 +142,15 @@ impl std::fmt::Debug for Health {
 }
 
 impl Health {
-    /// A node that has just begun to start: every check fails but those of which nobody has
-    /// found anything wrong.
+    /// Creates the health of a starting node: the checks that startup must complete fail, and the
+    /// others pass.
     pub(crate) fn new() -> Self {
         let since = SystemTime::now();
         let checks = Check::ALL.map(|check| CheckReport {
             name: check.name(),
-            ok: check.begins_well(),
+            ok: check.passes_initially(),
             since,
-            reason: if check.begins_well() {
+            reason: if check.passes_initially() {
                 String::new()
             } else {
                 "starting".to_owned()
@@ -146,48 +158,49 @@ impl Health {
         });
         Self {
             checks: Mutex::new(checks),
-            born: Instant::now(),
+            created: Instant::now(),
             ticked_ms: AtomicU64::new(0),
             fsync_age: OnceLock::new(),
         }
     }
 
-    /// The check passes from now on.
+    /// Marks the check as passing.
     pub(crate) fn pass(&self, check: Check) {
         self.set(check, "");
     }
 
-    /// The check fails from now on; `reason` is for the person on call, not empty.
+    /// Marks the check as failing. `reason` is shown to operators and should not be empty.
     pub(crate) fn fail(&self, check: Check, reason: &str) {
         self.set(check, if reason.is_empty() { "failed" } else { reason });
     }
 
-    /// Local replay is done and listeners are bound: `/startupz` answers 200 from now on.
+    /// Records that the log is replayed and the listeners are bound: `/startupz` now returns 200.
     pub(crate) fn started(&self) {
         self.pass(Check::Startup);
     }
 
-    /// The planned stop has begun: unready from now on.
+    /// Marks the node as not ready because a drain has started.
     pub(crate) fn draining(&self) {
-        self.fail(Check::Draining, "the node is stopping");
+        self.fail(Check::Draining, "the node is draining or shutting down");
     }
 
-    /// The planned stop was called off.
+    /// Records that the drain was canceled.
     pub(crate) fn undrained(&self) {
         self.pass(Check::Draining);
     }
 
-    /// Gives the age of the oldest fsync that has not returned (zero when none is under way), for
-    /// `/livez`. Only the first call counts.
+    /// Registers the function that returns the age of the oldest pending fsync (zero if there is
+    /// none), for `/livez`. Only the first call has an effect.
     pub(crate) fn watch_fsyncs(&self, age: impl Fn() -> Duration + Send + Sync + 'static) {
         self.fsync_age.set(Box::new(age)).ok();
     }
 
-    /// Starts the task whose ticks show that the runtime moves. Ends when the node is dropped.
+    /// Starts the task whose ticks show that the runtime makes progress. It ends when `self` is
+    /// dropped.
     pub(crate) fn spawn_watchdog(self: &Arc<Self>) -> tokio::task::JoinHandle<()> {
         let health = Arc::downgrade(self);
         tokio::spawn(async move {
-            let mut interval = tokio::time::interval(TICK_EVERY);
+            let mut interval = tokio::time::interval(TICK_INTERVAL);
             interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 interval.tick().await;
@@ -199,38 +212,32 @@ impl Health {
         })
     }
 
-    /// Whether the process should live on: `Err` says why not. Never depends on a quorum, since a
-    /// restart does not bring one back.
+    /// Checks liveness. The result never depends on the quorum, because a restart cannot restore
+    /// one.
     ///
     /// # Errors
-    /// A sentence, when the runtime or the disk is wedged.
-    pub(crate) fn live(&self) -> Result<(), String> {
+    /// The runtime or the disk is stalled.
+    pub(crate) fn live(&self) -> Result<(), LivenessError> {
         let ticked = Duration::from_millis(self.ticked_ms.load(Ordering::Relaxed));
-        let tick_age = self.born.elapsed().saturating_sub(ticked);
+        let tick_age = self.created.elapsed().saturating_sub(ticked);
         if tick_age > TICK_AGE_MAX {
-            return Err(format!(
-                "the runtime has not moved for {} s",
-                tick_age.as_secs()
-            ));
+            return Err(LivenessError::RuntimeStalled(tick_age));
         }
         let fsync_age = self.fsync_age.get().map_or(Duration::ZERO, |age| age());
         if fsync_age > FSYNC_AGE_MAX {
-            return Err(format!(
-                "an fsync has not returned for {} s",
-                fsync_age.as_secs()
-            ));
+            return Err(LivenessError::FsyncStalled(fsync_age));
         }
         Ok(())
     }
 
-    /// Whether [`started`](Self::started) was called.
+    /// Returns whether [`started`](Self::started) was called.
     pub(crate) fn is_started(&self) -> bool {
         self.checks()
             .iter()
             .any(|report| report.name == Check::Startup.name() && report.ok)
     }
 
-    /// Why this node takes no part in its cluster, if so.
+    /// Returns the reason why this node is not participating in its cluster, if any.
     pub(crate) fn takes_no_part(&self) -> Option<String> {
         let checks = self.checks();
         let membership = checks
@@ -239,12 +246,12 @@ impl Health {
         membership.map(|report| report.reason.clone())
     }
 
-    /// Whether every check passes.
+    /// Returns whether every check passes.
     pub(crate) fn is_ready(&self) -> bool {
         self.checks().iter().all(|report| report.ok)
     }
 
-    /// All checks, in a fixed order.
+    /// Returns all checks, in a fixed order.
     pub(crate) fn reports(&self) -> Vec<CheckReport> {
         self.checks().to_vec()
     }
@@ -260,37 +267,36 @@ impl Health {
         let ok = reason.is_empty();
         if report.ok != ok {
             report.since = SystemTime::now();
-            tell(check, reason);
+            log_transition(check, reason);
         }
         report.ok = ok;
         reason.clone_into(&mut report.reason);
     }
 
     fn tick(&self) {
-        let ms = u64::try_from(self.born.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let ms = u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.ticked_ms.store(ms, Ordering::Relaxed);
     }
 
     fn checks(&self) -> MutexGuard<'_, [CheckReport; 11]> {
-        // Reports are replaced one field after the other, but each is valid by itself.
         self.checks.lock()
     }
 }
 
-/// One line for each change, as loud as there is something to do about it.
-fn tell(check: Check, reason: &str) {
+/// Logs a transition of a check, at a level that reflects its urgency.
+fn log_transition(check: Check, reason: &str) {
     let name = check.name();
     match check {
-        _ if reason.is_empty() => tracing::info!(check = name, "readiness: passes"),
-        // Somebody asked for it, or is told why by the entrance itself.
+        _ if reason.is_empty() => tracing::info!(check = name, "readiness check passed"),
+        // A drain is requested by the operator, and `join::report` logs membership failures itself.
         Check::Draining | Check::Membership => {
-            tracing::info!(check = name, reason, "readiness: fails")
+            tracing::info!(check = name, reason, "readiness check failed")
         }
         Check::Lease => {
             tracing::error!(
                 check = name,
                 reason,
-                "readiness: fails; this node serves no client"
+                "readiness check failed; not serving clients"
             );
         }
         Check::Startup
@@ -300,7 +306,7 @@ fn tell(check: Check, reason: &str) {
         | Check::Disk
         | Check::Reachability
         | Check::Fsync
-        | Check::Memory => tracing::warn!(check = name, reason, "readiness: fails"),
+        | Check::Memory => tracing::warn!(check = name, reason, "readiness check failed"),
     }
 }
 
@@ -341,11 +347,11 @@ mod tests {
     }
 
     #[test]
-    fn a_wedged_fsync_ends_liveness_but_a_lost_quorum_does_not() {
+    fn a_stalled_fsync_ends_liveness_but_a_lost_quorum_does_not() {
         let health = Health::new();
         health.fail(Check::Lease, "no quorum");
         assert_eq!(health.live(), Ok(()));
         health.watch_fsyncs(|| Duration::from_secs(61));
-        assert!(health.live().unwrap_err().contains("fsync"));
+        assert!(health.live().unwrap_err().to_string().contains("fsync"));
     }
 }

@@ -1,5 +1,5 @@
-//! Heartbeats between all nodes: they carry the lease, what a node must have seen to hold it, and
-//! the reachability matrix. A node sends them also while it has no incarnation.
+//! Heartbeats between all nodes. They carry lease grants, the changes that a node must have seen to
+//! hold its lease, and the reachability matrix. A node sends them even while it has no incarnation.
 
 mod reply;
 
@@ -29,17 +29,18 @@ use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::seen::Seen;
 use crate::metrics::count;
 
-/// How often the lease is looked at between answers: what it waited for may have been applied.
-const RENEW_PERIOD: Duration = Duration::from_millis(50);
+/// Interval at which the lease is reevaluated between responses, because the changes that it was
+/// waiting for may have been applied.
+const RENEW_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay of an extra heartbeat after a link has come up; it bounds their rate.
 const EXTRA_DELAY: Duration = Duration::from_millis(20);
 /// Fills a jumbo frame. A path that drops large packets stalls proposals and entries, so it must
 /// fail heartbeats too.
 static PADDING: [u8; 9000] = [0; 9000];
 
-/// The status with which earlier releases express [`Grant::NotReady`].
+/// The status message for [`Grant::NotReady`] in earlier releases. Peers compare this text.
 const NOT_READY: &str = "this incarnation has not caught up yet";
-/// The status with which earlier releases express [`Grant::NoIncarnation`].
+/// The status message for [`Grant::NoIncarnation`] in earlier releases. Peers compare this text.
 const NO_INCARNATION: &str = "no incarnation yet";
 
 /// Sends heartbeats to one peer until the task is aborted.
@@ -47,7 +48,7 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
     let mut client = PeersClient::new(broker.shards.dialer().channel(peer));
     let mut tick = ticks::every(broker.beat());
     let mut up = None;
-    let mut looked = clock::now();
+    let mut checked = clock::now();
     let mut padded_at = None;
     loop {
         // Created first, so that a link that comes up during the heartbeat is not missed.
@@ -56,27 +57,27 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
         let is_padded = padded_at
             .is_none_or(|at| clock::now().saturating_sub(at) >= 2 * broker.lease.duration());
         let request = request(&broker, local.as_deref(), is_padded);
-        let answered = beat(&broker, local.as_deref(), (peer, &mut client), request).await;
+        let responded = beat(&broker, local.as_deref(), peer, &mut client, request).await;
         if broker.reachability.is_failing(peer) {
             padded_at = None;
         } else if is_padded {
             padded_at = Some(clock::now());
         }
-        // A pause of this node itself is not held against the peer.
+        // Do not count a pause of this node as silence of the peer.
         let waited = clock::now()
-            .saturating_sub(looked)
+            .saturating_sub(checked)
             .min(2 * broker.lease.duration());
-        looked = clock::now();
-        if local.is_some() && !answered {
+        checked = clock::now();
+        if local.is_some() && !responded {
             broker.answered.tick(peer, waited);
         }
-        if local.is_some() && up.replace(answered) != Some(answered) {
-            count::peer_up(peer.0, answered);
+        if local.is_some() && up.replace(responded) != Some(responded) {
+            count::peer_up(peer.0, responded);
             let address = broker.address_of(peer);
-            if answered {
-                tracing::info!(%peer, address, "peer answers heartbeats");
+            if responded {
+                tracing::info!(%peer, address, "peer is responding to heartbeats");
             } else {
-                tracing::warn!(%peer, address, "peer does not answer heartbeats");
+                tracing::warn!(%peer, address, "peer is not responding to heartbeats");
             }
         }
         tokio::select! {
@@ -105,7 +106,7 @@ fn request(broker: &Broker, local: Option<&LocalIncarnation>, is_padded: bool) -
     }
 }
 
-/// One call. Returns the reply if it comes from the right node of this history.
+/// Sends the request, and returns the reply if it comes from the expected node and history.
 async fn exchange(
     broker: &Broker,
     request: HeartbeatRequest,
@@ -135,25 +136,29 @@ async fn exchange(
             gossip::receive(broker, peer, gossip);
         }
         None if broker.shards.history().provenance().history().is_some() => {
-            return Err(Status::permission_denied("a release without cluster ids"));
+            return Err(Status::permission_denied(
+                "the peer runs a release without cluster ids",
+            ));
         }
         None => broker.reachability.responded(peer, UNKNOWN_PROCESS),
     }
     Ok(reply)
 }
 
-/// One heartbeat. True: the peer has granted a lease, or reported that the incarnation is over.
+/// Sends one heartbeat. Returns whether the peer granted a lease or reported that the incarnation
+/// has ended.
 async fn beat(
     broker: &Broker,
     local: Option<&LocalIncarnation>,
-    (peer, client): (NodeId, &mut PeersClient<PeerChannel>),
+    peer: NodeId,
+    client: &mut PeersClient<PeerChannel>,
     request: HeartbeatRequest,
 ) -> bool {
     let sent = clock::now();
     let reply = match exchange(broker, request, peer, client).await {
         Ok(reply) => reply,
         Err(status) => {
-            tracing::debug!(%peer, %status, "heartbeat not answered");
+            tracing::debug!(%peer, %status, "heartbeat failed");
             broker.reachability.failed(peer);
             return false;
         }
@@ -162,7 +167,7 @@ async fn beat(
     if matches!(grant, Grant::Granted | Grant::NotReady) {
         broker.heard.heard(peer);
         broker.answered.heard(peer);
-        broker.reports.note_starting(peer, reply.incarnation == 0);
+        broker.reports.record_starting(peer, reply.incarnation == 0);
     }
     match (grant, local) {
         (Grant::Granted, Some(local)) => {
@@ -173,7 +178,7 @@ async fn beat(
             true
         }
         (Grant::Over, Some(local)) => {
-            tracing::warn!(%peer, "the peer says that this incarnation is over");
+            tracing::warn!(%peer, "peer reports that this node was declared down");
             local.ended.cancel();
             true
         }
@@ -181,14 +186,14 @@ async fn beat(
     }
 }
 
-/// Counts a reply for the lease. Returns the nodes whose announcements this node lacks.
+/// Counts a reply toward the lease. Returns the nodes whose announcements this node lacks.
 fn extend_lease(
     broker: &Broker,
     peer: NodeId,
     sent: Duration,
     reply: HeartbeatReply,
 ) -> Vec<NodeId> {
-    // Nodes of earlier versions do not say.
+    // Earlier releases do not report their clock.
     if reply.clock_ms > 0 {
         let clock = PeerClock {
             incarnation: Incarnation(reply.incarnation),
@@ -199,14 +204,14 @@ fn extend_lease(
     }
     let (needed, seen) = (seen_from_proto(reply), broker.dispatch.routes.seen());
     let missing = missing_announcements(&needed, &seen);
-    broker.lease.answered(peer, sent, needed, &seen);
+    broker.lease.record_response(peer, sent, needed, &seen);
     renew(broker);
     missing
 }
 
-/// Looks at the lease at short intervals for ever.
+/// Reevaluates the lease at short intervals until the node stops.
 pub(crate) async fn keep_lease(broker: Arc<Broker>) {
-    let mut tick = ticks::every(RENEW_PERIOD);
+    let mut tick = ticks::every(RENEW_INTERVAL);
     loop {
         tick.tick().await;
         renew(&broker);
@@ -219,12 +224,12 @@ fn renew(broker: &Broker) {
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
     let seen = broker.dispatch.routes.seen();
-    // Not older than what was seen: a majority is counted with whom that names.
+    // Read the members after `seen`, so that the majority reflects every change in `seen`.
     broker.lease.count_with(&broker.members(), broker.node);
     broker.lease.renew(&seen, ready);
 }
 
-/// Nodes whose announcements the peer knows and this node does not.
+/// Returns the nodes for which the peer has newer announcements than this node.
 fn missing_announcements(needed: &Seen, seen: &Seen) -> Vec<NodeId> {
     let lacks = |node: &NodeId, position: &(Incarnation, u64)| {
         seen.announced
@@ -238,7 +243,7 @@ fn missing_announcements(needed: &Seen, seen: &Seen) -> Vec<NodeId> {
     missing.map(|(node, _)| *node).collect()
 }
 
-/// Fetches from this peer what a third node has announced and this node could not hear.
+/// Fetches from a peer the announcements of a third node that this node has missed.
 async fn fetch_announcements(
     broker: &Broker,
     local: &LocalIncarnation,
@@ -271,7 +276,7 @@ async fn fetch_announcements(
                 .routes
                 .announced_all(node, position, filters);
         }
-        Err(error) => tracing::error!(%node, %error, "a peer's announcements make no sense"),
+        Err(error) => tracing::error!(%node, %error, "received invalid announcements from a peer"),
     }
 }
 

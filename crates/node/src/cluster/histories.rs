@@ -1,4 +1,4 @@
-//! Peers with another history: what operators are told about them, and when this node stays out.
+//! Reports peers that have a different history, and excludes this node from serving when required.
 
 pub(crate) mod verdict;
 
@@ -24,7 +24,7 @@ use crate::metrics::count::{self, Idle};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A peer whose data directory holds another history than this node's.
+/// A peer whose data directory holds a different history from this node's.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Conflict {
     pub(crate) node: u16,
@@ -37,18 +37,18 @@ pub(crate) struct Conflict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exclusion {
     pub(crate) reason: String,
-    /// What it reports to its peers meanwhile.
+    /// The activity that the node reports to its peers while it is excluded.
     pub(crate) activity: Activity,
 }
 
-/// What follows from the peers' reports.
+/// The result of comparing the peers' histories with this node's.
 #[derive(Debug, Default)]
 pub(crate) struct Judgement {
     pub(crate) conflicts: Vec<Conflict>,
     pub(crate) exclusion: Option<Exclusion>,
 }
 
-/// Compares the directory of `own` with those of its peers, and records the metric.
+/// Compares the data directory of `own` with those of its peers, and updates the conflict metric.
 pub(crate) fn judge(
     observations: &Observations,
     own: &Introduction,
@@ -61,7 +61,7 @@ pub(crate) fn judge(
         return Judgement::default();
     }
     let report = history.report(own.history.clone(), &[]);
-    let explain = |others: &[NodeId], foreign| explain((own.node, &report), (others, foreign));
+    let explain = |others: &[NodeId], foreign| explain(own.node, &report, others, foreign);
     let conflicts = observations.conflicts().map(|(peer, foreign)| Conflict {
         node: peer.0,
         cluster_id: foreign
@@ -86,33 +86,33 @@ pub(crate) fn judge(
     }
 }
 
-/// The first sentence stands alone in lists.
-fn explain(
-    (node, own): (NodeId, &HistoryReport),
-    (others, foreign): (&[NodeId], &Foreign),
-) -> String {
+/// Describes a conflict for operators. The first sentence must stand alone: `holdfast status` shows
+/// only that one.
+fn explain(node: NodeId, own: &HistoryReport, others: &[NodeId], foreign: &Foreign) -> String {
     let others = listed(others);
     if own.provenance.history().is_some() && foreign.report.provenance == Provenance::Unknown {
         return format!(
-            "the release on {others} has no cluster ids and cannot join node {node}, which has one. Keep all data \
-             directories and upgrade the binary on {others}; the directories are compared then. On node {node}: {}",
+            "the release on {others} does not support cluster ids and cannot join node {node}, \
+             which has one. Keep all data directories and upgrade the binary on {others}; the \
+             directories will then be compared. On node {node}: {}",
             describe(own)
         );
     }
     let cause = match foreign.relation {
         Relation::Diverged => {
-            "They have committed different entries, as happens after a disk is reverted to a snapshot, or one side \
-             has missed too many elections for a comparison"
+            "Either they have committed different entries, for example after a disk was reverted \
+             to a snapshot, or one side has missed too many elections to be compared"
         }
         Relation::OtherCluster | Relation::Empty | Relation::Same => {
-            "They belong to different clusters of the same name, as happens after a restore, a recovery, or a start \
-             with unmounted volumes"
+            "They belong to different clusters with the same name, for example after a restore, a \
+             recovery, or a start with unmounted volumes"
         }
     };
     format!(
-        "the data directory of node {node} holds another history than {others}. {cause}. On node {node}: {}. On \
-         {others}: {}. Each may be the only copy of acknowledged messages: keep all directories, decide which history \
-         is to continue, and follow docs/operations/two-histories.md",
+        "the data directory of node {node} has a different history from {others}. {cause}. On node \
+         {node}: {}. On {others}: {}. Each may be the only copy of acknowledged messages: keep all \
+         data directories, decide which history to continue with, and follow \
+         docs/operations/two-histories.md",
         describe(own),
         describe(&foreign.report)
     )
@@ -163,29 +163,29 @@ fn age(seconds: u64) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct Histories {
     observations: Mutex<Observations>,
-    /// Why the cluster has replaced or removed this node's log. Final.
+    /// Set if the cluster has replaced or removed this node's log, with the reason. Never cleared.
     pub(crate) replaced: OnceLock<String>,
     conflicts: Mutex<Vec<Conflict>>,
     exclusion: watch::Sender<Option<Exclusion>>,
 }
 
 impl Histories {
-    /// The last report of each peer.
+    /// Returns the last report of each peer.
     pub(crate) fn observations(&self) -> MutexGuard<'_, Observations> {
         self.observations.lock()
     }
 
-    /// The peers that respond with another history.
+    /// Returns the responding peers that have a different history.
     pub(crate) fn conflicts(&self) -> Vec<Conflict> {
         self.conflicts.lock().clone()
     }
 
-    /// Whether this node must not serve.
+    /// Returns whether this node is excluded from serving.
     pub(crate) fn is_excluded(&self) -> bool {
         self.exclusion.borrow().is_some()
     }
 
-    /// Returns when this node must not serve.
+    /// Waits until this node is excluded from serving.
     pub(crate) async fn excluded(&self) {
         // The sender lives as long as `self`.
         drop(self.exclusion.subscribe().wait_for(Option::is_some).await);
@@ -193,7 +193,7 @@ impl Histories {
 }
 
 impl Broker {
-    /// What this node reports to a peer that asks who it is.
+    /// Returns this node's response to an `Identify` request from `caller`.
     pub(crate) fn introduction(&self, caller: NodeId) -> Introduction {
         let mut own = self.shards.introduction(caller);
         if let Some(Exclusion { reason, activity }) = self.histories.exclusion.borrow().clone() {
@@ -207,7 +207,8 @@ impl Broker {
 pub(crate) async fn run(broker: Arc<Broker>) {
     let histories = &broker.histories;
     let mut tick = ticks::every(POLL_INTERVAL);
-    let (mut of_conflicts, mut of_exclusion) = (Reminder::default(), Reminder::default());
+    let (mut conflict_reminder, mut exclusion_reminder) =
+        (Reminder::default(), Reminder::default());
     loop {
         tick.tick().await;
         let (own, observations) = (
@@ -229,18 +230,18 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .is_some();
         if let Some(Exclusion { reason, .. }) = exclusion {
             broker.health.fail(Check::Membership, &reason);
-            if of_exclusion.is_due() {
+            if exclusion_reminder.is_due() {
                 join::report(Idle::StaysOut, &reason);
             }
         } else if was_excluded {
-            of_exclusion = Reminder::default();
+            exclusion_reminder = Reminder::default();
             broker.health.pass(Check::Membership);
             count::idle(None);
         } else if conflicts.is_empty() {
-            of_conflicts = Reminder::default();
-        } else if of_conflicts.is_due() {
+            conflict_reminder = Reminder::default();
+        } else if conflict_reminder.is_due() {
             for Conflict { node, detail, .. } in &conflicts {
-                tracing::error!(peer = node, detail, "a peer has another history");
+                tracing::error!(peer = node, detail, "peer has a different cluster history");
             }
         }
         *histories.conflicts.lock() = conflicts;

@@ -1,5 +1,5 @@
-//! The incarnations of this node, one after the other: each begins with `NodeUp` in shard 0, serves
-//! when it has caught up, and ends when shard 0 declares it down.
+//! The lifecycle of this node's incarnations: each starts with `NodeUp` in shard 0, serves once it
+//! has caught up, and ends when shard 0 declares it down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use crate::cluster::health::Check;
 use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
 use crate::delivery::waiter::CommandWaiter;
 
-/// Pause between attempts to begin an incarnation.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Pause between two checks whether an incarnation may begin.
-const GATE_PAUSE: Duration = Duration::from_millis(25);
+/// Delay between attempts to start an incarnation.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Interval between checks of whether an incarnation may start.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-const REMOVED: &str =
-    "this node was removed from the cluster: stop it; with an empty folder it may be added again";
+const REMOVED: &str = "this node was removed from the cluster: stop it; it can be added again \
+                       with an empty data directory";
 
-/// Begins incarnations of this node, one after the other, for ever.
+/// Runs successive incarnations of this node until it stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         let incarnation = begin(&broker).await;
@@ -30,7 +30,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             node: broker.node,
             incarnation,
         };
-        tracing::info!(%incarnation, "an incarnation of this node begins");
+        tracing::info!(%incarnation, "starting a new incarnation");
         let local = LocalIncarnation::begin(
             id,
             &broker.dispatch.routes,
@@ -64,40 +64,40 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Gets an incarnation from shard 0, however long that takes.
+/// Obtains an incarnation from shard 0, retrying indefinitely.
 async fn begin(broker: &Broker) -> Incarnation {
-    // A new log counts for nothing before it has everything.
+    // A new log must first receive all data and become a voter in every shard.
     while !broker.shards.votes_everywhere() {
-        let reason = "its log is new: it gets the data of the shards from the others";
+        let reason = "this node has a new log and is copying shard data from its peers";
         broker.health.fail(Check::CaughtUp, reason);
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
     let (node, replica) = (broker.node, Some(broker.shards.own()));
     let command = [Command::NodeUp { node, replica }];
     loop {
         if !may_begin(broker) {
-            sleep(GATE_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
         match broker.propose_idempotent(ShardId::ZERO, &command).await {
-            Ok(answers) => {
-                if let Some(incarnation) = incarnation_of(&answers) {
+            Ok(responses) => {
+                if let Some(incarnation) = incarnation_of(&responses) {
                     return incarnation;
                 }
             }
             Err(error) => {
                 broker
                     .health
-                    .fail(Check::CaughtUp, "waiting for a quorum of shard 0");
-                tracing::debug!(%error, "no incarnation yet");
+                    .fail(Check::CaughtUp, "waiting for a quorum in shard 0");
+                tracing::debug!(%error, "failed to start an incarnation; retrying");
             }
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-/// Whether this node may serve at all; if not, its readiness says why. The others wait for every
-/// live incarnation, so none begins that they could not work with.
+/// Returns whether an incarnation may start; if not, a health check reports the reason. Peers wait
+/// for every live incarnation, so none may start that they cannot work with.
 fn may_begin(broker: &Broker) -> bool {
     if broker.histories.is_excluded() {
         return false;
@@ -113,8 +113,9 @@ fn may_begin(broker: &Broker) -> bool {
         .is_none()
 }
 
-/// Declares this node's incarnation over at a planned stop, so that the others need not wait for
-/// `cluster.node_down_after`. A deleted pod does not even refuse connections.
+/// Declares this node's incarnation down during a graceful shutdown, so that its peers need not
+/// wait for `cluster.node_down_after`. They cannot detect it sooner otherwise: a deleted pod does
+/// not even refuse connections.
 pub(crate) async fn retire(broker: &Broker, local: &LocalIncarnation) {
     local.ended.cancel();
     let IncarnationId { node, incarnation } = local.id;
@@ -125,36 +126,36 @@ pub(crate) async fn retire(broker: &Broker, local: &LocalIncarnation) {
             .await
             .is_err()
         {
-            sleep(GATE_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     if timeout(broker.config.cluster.election_timeout.1, declared)
         .await
         .is_err()
     {
-        tracing::info!("no majority has confirmed the stop of this node");
+        tracing::info!("timed out waiting for a quorum to confirm this node's shutdown");
     }
 }
 
-/// Returns when this node has applied what was committed before the call, in every shard. `false`: the
-/// incarnation ended before.
+/// Waits until this node has applied, in every shard, all entries committed before the call.
+/// Returns `false` if the incarnation ends first.
 pub(crate) async fn apply_committed(local: &LocalIncarnation) -> bool {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for shard in local.shards() {
         let (sender, receiver) = oneshot::channel();
         local.propose(shard, &Command::Hello, CommandWaiter::Task(sender));
-        answers.push(receiver);
+        responses.push(receiver);
     }
     let mut all = true;
-    for answer in answers {
-        all &= answer.await.is_ok();
+    for response in responses {
+        all &= response.await.is_ok();
     }
     all
 }
 
-/// Until this incarnation has applied what was committed before it in every shard, knows the
-/// announcements of every node not declared down, and is connected to each of them both ways: of
-/// two nodes that cannot reach each other one must not serve.
+/// Waits until this incarnation has applied all earlier entries in every shard, has the
+/// announcements of every node that is not declared down, and is connected to each of them in both
+/// directions. If two nodes cannot reach each other, one of them must not serve.
 async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
     broker
         .health
@@ -162,7 +163,7 @@ async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
     apply_committed(local).await;
     repeat_declarations(broker, local);
     loop {
-        let changed = broker.dispatch.lives_changed.notified();
+        let changed = broker.dispatch.incarnations_changed.notified();
         let unknown = broker.live_nodes().into_iter().find(|(peer, incarnation)| {
             *peer != broker.node
                 && !(broker.dispatch.routes.knows(*peer, *incarnation)
@@ -170,25 +171,25 @@ async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
         });
         let Some((peer, _)) = unknown else { break };
         let reason =
-            format!("waiting for node {peer}: its announcements, or a stream to or from it");
+            format!("waiting for streams to and from node {peer}, and for its announcements");
         broker.health.fail(Check::CaughtUp, &reason);
-        // Looked at again in any case: the announcements may come through a third node.
-        drop(timeout(RETRY_PAUSE, changed).await);
+        // Also poll, because the announcements may arrive through a third node.
+        drop(timeout(RETRY_DELAY, changed).await);
     }
     local.set_ready();
     broker.health.pass(Check::CaughtUp);
     tracing::info!(incarnation = %local.id.incarnation, "caught up");
 }
 
-/// Declarations that this process did not see being applied precede everything that this
-/// incarnation proposes for clients, as the others do (`Dispatch::node_down`).
+/// Proposes `NodeDown` again for declarations that this process did not see applied. Like those in
+/// `Dispatch::node_down`, they must precede everything that this incarnation proposes for clients.
 fn repeat_declarations(broker: &Broker, local: &LocalIncarnation) {
     let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
         return;
     };
     let incarnations: Vec<_> = zero.with_machine(|machine| machine.incarnations().collect());
     for (node, newest, down) in incarnations {
-        // Where the newest incarnation is not over, those before it are.
+        // If the newest incarnation is live, all earlier ones have ended.
         let incarnation = if down {
             newest
         } else {

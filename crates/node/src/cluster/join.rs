@@ -1,8 +1,9 @@
-//! Before a node takes part in its cluster, it asks its peers whether it may.
+//! The startup check in which a node queries its peers to learn whether it may join the cluster.
 //!
-//! `raft_store::transport::identify` says why, and what follows from the answers. Until then the node sends
-//! and accepts no Raft message, begins no incarnation and has no clients. It stays up, says why in
-//! its log and to whoever asks its admin port, tells its peers who it is, and goes on asking.
+//! `raft_store::transport::identify` explains why, and how the responses are evaluated. Until the
+//! check passes, the node exchanges no Raft messages, starts no incarnation and serves no clients.
+//! It keeps running, reports the reason in its log and on the admin port, responds to `Identify`
+//! requests, and retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,35 +29,37 @@ use crate::cluster::histories::verdict::{Observations, Phase};
 use crate::error::StartError;
 use crate::metrics::count::{self, Idle};
 
-/// Between two rounds of questions. A new cluster forms within two of them.
-const ASK_EVERY: Duration = Duration::from_millis(50);
-/// Between two rounds of questions, once the wait lasts longer than [`PATIENCE`].
-const ASK_LATER_EVERY: Duration = Duration::from_secs(1);
-/// Nodes that are started together need not hear of each other's start, nor their clients be
-/// refused.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a node whose log has votes waits for the answers of a majority. Without one nothing is
-/// committed anyway, and it can say what it has.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// Bytes that a peer may send unasked: a leader of an older version sends entries again and again.
+/// Interval between rounds of queries. A new cluster forms within two rounds.
+const QUERY_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between rounds of queries once the wait exceeds [`STARTUP_GRACE`].
+const SLOW_QUERY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a new node waits without logging or refusing clients. It covers nodes that are started
+/// together.
+const STARTUP_GRACE: Duration = Duration::from_secs(3);
+/// How long a node that has voted before waits for responses from a majority. It then continues:
+/// nothing can be committed without a majority, and meanwhile it can report its state.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The HTTP/2 window, which limits unsolicited data: a leader of an earlier release keeps resending
+/// entries.
 const WINDOW_BYTES: u32 = 64 << 10;
-/// How long connections of peers may take to close. They find what follows on the same port.
-const CLOSED_WITHIN: Duration = Duration::from_secs(1);
+/// How long peer connections may take to close. Peers then reconnect to the full service on the
+/// same port.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node that takes no part yet.
+/// The startup check of a node that has not joined its cluster yet.
 pub(crate) struct Entrance<'a> {
     pub(crate) store: &'a Store,
     /// The socket that listens on the cluster port.
     pub(crate) socket: &'a Arc<TcpListener>,
     pub(crate) health: &'a Health,
-    /// This node's number of shards is only a default.
+    /// Whether this node's shard count is only a default, which the cluster's count overrides.
     pub(crate) adopts_shards: bool,
-    /// Closes the listeners: called when it takes longer, so that clients go elsewhere.
+    /// Closes the listeners. Called when the node has to wait, so that clients use other nodes.
     pub(crate) close_listeners: &'a mut (dyn FnMut() + Send),
 }
 
 impl Entrance<'_> {
-    /// Returns when the node may take part. Cancel-safe.
+    /// Waits until the node may join its cluster. Cancel-safe.
     ///
     /// # Errors
     /// [`StartError`]: the log cannot be read or written.
@@ -65,25 +68,25 @@ impl Entrance<'_> {
         let has_voted = own.has_voted;
         let own = watch::Sender::new(own);
         let stop = CancellationToken::new();
-        let server = self.answer_peers(own.subscribe(), stop.clone());
-        // Also when this future is dropped.
+        let server = self.serve_identify(own.subscribe(), stop.clone());
+        // Stop the server even if this future is dropped.
         let stop = stop.drop_guard();
         if has_voted {
-            self.ask_for_objections(&own).await?;
+            self.wait_until_no_objection(&own).await?;
         } else {
-            self.ask_until_admitted(&own).await?;
+            self.wait_until_admitted(&own).await?;
         }
         drop(stop);
-        if timeout(CLOSED_WITHIN, server).await.is_err() {
-            tracing::debug!("peers keep their connections to the cluster port");
+        if timeout(CLOSE_TIMEOUT, server).await.is_err() {
+            tracing::debug!("timed out waiting for peer connections to close");
         }
         self.health.pass(Check::Membership);
         count::idle(None);
         Ok(())
     }
 
-    /// Says who this node is, and nothing else, on the cluster port.
-    fn answer_peers(
+    /// Serves only the `Identify` RPC on the cluster port.
+    fn serve_identify(
         &self,
         own: watch::Receiver<Introduction>,
         stop: CancellationToken,
@@ -99,13 +102,13 @@ impl Entrance<'_> {
             .serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
         tokio::spawn(async move {
             if let Err(error) = server.await {
-                tracing::error!(%error, "the cluster port stopped");
+                tracing::error!(%error, "cluster port server failed");
             }
         })
     }
 
-    /// For a node whose log has votes: returns when nobody has anything against that log.
-    async fn ask_for_objections(
+    /// Waits until no peer objects to this node's log. Used if the node has voted before.
+    async fn wait_until_no_objection(
         &mut self,
         own: &watch::Sender<Introduction>,
     ) -> Result<(), StartError> {
@@ -113,7 +116,7 @@ impl Entrance<'_> {
         let mut waiting = Waiting::new(Duration::ZERO);
         let mut lacks = None;
         let mut observations = Observations::default();
-        // A copy of this node may run at its own address.
+        // A copy of this node may be running at this node's address.
         let address = self
             .store
             .dialer()
@@ -121,27 +124,29 @@ impl Entrance<'_> {
             .unwrap_or_default();
         let twin = Inquiry::new(self.store.dialer(), &address);
         loop {
-            let asking = own.borrow().clone();
-            let (mut answers, who) =
+            let introduction = own.borrow().clone();
+            let (mut responses, who) =
                 tokio::join!(self.store.identify_peers(), twin.ask(self.store.history()));
             let address = address.clone();
-            answers.insert(asking.node, Answer { address, who });
-            // This node counts, whether it finds itself or not.
-            let is_answer = |(node, answer): &(&NodeId, &Answer)| {
-                **node == asking.node || !matches!(answer.who, Err(NoAnswer::Silent(_)))
+            responses.insert(introduction.node, Answer { address, who });
+            // This node counts toward the majority even if it cannot reach its own address.
+            let has_responded = |(node, response): &(&NodeId, &Answer)| {
+                **node == introduction.node || !matches!(response.who, Err(NoAnswer::Silent(_)))
             };
-            let has_majority = answers.iter().filter(is_answer).count() * 2 > answers.len();
-            let answers = self.observe(&asking, answers, &mut observations);
-            let who = answers.iter().filter_map(|answer| answer.who.as_ref().ok());
+            let has_majority = responses.iter().filter(has_responded).count() * 2 > responses.len();
+            let responses = self.observe(&introduction, responses, &mut observations);
+            let who = responses
+                .iter()
+                .filter_map(|response| response.who.as_ref().ok());
             let who = who.filter(|who| observations.foreign(who.node).is_none());
-            for who in who.filter(|who| who.yours == Some(asking.replica)) {
+            for who in who.filter(|who| who.yours == Some(introduction.replica)) {
                 let found = tokio::task::block_in_place(|| self.store.lacks(&who.confirmed));
-                // Once known it stays known, also if the node that knew it dies.
+                // Keep the finding even if the peer that reported it goes down.
                 lacks = lacks.or(found.map_err(StartError::storage)?);
             }
             let exclusion = judge(
                 &observations,
-                &asking,
+                &introduction,
                 self.store.history(),
                 Phase::Starting,
             )
@@ -152,53 +157,53 @@ impl Entrance<'_> {
             own.send_modify(|own| own.history.activity = activity);
             let reason = exclusion.map(|excluded| excluded.reason);
             if let Some(reason) =
-                reason.or_else(|| objection(&asking, instead_of, &answers, lacks, date))
+                reason.or_else(|| objection(&introduction, instead_of, &responses, lacks, date))
             {
                 self.wait(&mut waiting, own, Idle::StaysOut, reason).await;
                 continue;
             }
-            if has_majority || waiting.began.elapsed() >= ANSWERS_WITHIN {
+            if has_majority || waiting.started.elapsed() >= MAJORITY_TIMEOUT {
                 return Ok(());
             }
-            sleep(ASK_EVERY).await;
+            sleep(QUERY_INTERVAL).await;
         }
     }
 
-    /// Records which history each peer has. Returns the answers without those of other clusters,
-    /// whose members and logs mean nothing here.
+    /// Records the history of each peer. Returns the responses except those from other clusters,
+    /// whose members and logs are irrelevant here.
     fn observe(
         &self,
         own: &Introduction,
-        mut answers: BTreeMap<NodeId, Answer>,
+        mut responses: BTreeMap<NodeId, Answer>,
         observations: &mut Observations,
     ) -> Vec<Answer> {
-        answers.retain(|peer, answer| {
-            let Ok(who) = &answer.who else {
-                observations.note_silent(*peer);
+        responses.retain(|peer, response| {
+            let Ok(who) = &response.who else {
+                observations.record_silent(*peer);
                 return true;
             };
             let relation = self.store.history().relation(&own.history.voters, who);
             if who.node == *peer && *peer != own.node {
-                observations.note(*peer, relation, &who.history, &who.members);
+                observations.record(*peer, relation, &who.history, &who.members);
             }
             relation != Relation::OtherCluster || who.node == own.node
         });
-        answers.into_values().collect()
+        responses.into_values().collect()
     }
 
-    /// For a node with an empty log.
-    async fn ask_until_admitted(
+    /// Waits until this node is admitted to the cluster. Used if its log is empty.
+    async fn wait_until_admitted(
         &mut self,
         own: &watch::Sender<Introduction>,
     ) -> Result<(), StartError> {
-        // A cluster that starts may not have read yet who was added.
-        let mut waiting = Waiting::new(PATIENCE);
+        // A cluster that is starting may not have loaded its newly added members yet.
+        let mut waiting = Waiting::new(STARTUP_GRACE);
         loop {
-            let asking = own.borrow().clone();
-            let answers = self.store.identify_peers().await;
-            let (idle, reason) = match next_step(&asking, &answers) {
+            let introduction = own.borrow().clone();
+            let responses = self.store.identify_peers().await;
+            let (idle, reason) = match next_step(&introduction, &responses) {
                 Step::TakePart => {
-                    let history = history_to_adopt(&asking, &answers);
+                    let history = history_to_adopt(&introduction, &responses);
                     let adopted = tokio::task::block_in_place(|| self.store.adopt(history));
                     return adopted.map_err(StartError::storage);
                 }
@@ -220,9 +225,9 @@ impl Entrance<'_> {
                 }
                 Step::OtherShards(shards) => {
                     let reason = format!(
-                        "the cluster has cluster.shards = {shards}, this node {}: give it the same, or leave the key \
-                         out",
-                        asking.shards
+                        "shard count mismatch: the cluster has cluster.shards = {shards}, but this \
+                         node has {}; set the same value or remove the key",
+                        introduction.shards
                     );
                     (Idle::StaysOut, reason)
                 }
@@ -233,7 +238,7 @@ impl Entrance<'_> {
         }
     }
 
-    /// Says why the node takes no part, and returns when it is time to ask again.
+    /// Reports why the node cannot join, and sleeps until the next attempt.
     async fn wait(
         &mut self,
         waiting: &mut Waiting,
@@ -242,53 +247,58 @@ impl Entrance<'_> {
         reason: String,
     ) {
         self.health.fail(Check::Membership, &reason);
-        let lasts = waiting.began.elapsed() >= PATIENCE;
-        if waiting.began.elapsed() >= waiting.silent_for {
-            // There is nothing to replay: whoever waits for the start need not.
+        let is_prolonged = waiting.started.elapsed() >= STARTUP_GRACE;
+        if waiting.started.elapsed() >= waiting.report_after {
+            // There is no log to replay, so the startup probe need not wait.
             self.health.started();
             (self.close_listeners)();
-            if waiting.said != Some(idle) {
-                (waiting.said, waiting.reminder) = (Some(idle), Reminder::default());
+            if waiting.reported != Some(idle) {
+                (waiting.reported, waiting.reminder) = (Some(idle), Reminder::default());
             }
             if waiting.reminder.is_due() {
                 report(idle, &reason);
             }
             own.send_modify(|own| own.idle = reason);
         }
-        sleep(if lasts { ASK_LATER_EVERY } else { ASK_EVERY }).await;
+        sleep(if is_prolonged {
+            SLOW_QUERY_INTERVAL
+        } else {
+            QUERY_INTERVAL
+        })
+        .await;
     }
 }
 
-/// How long a node has waited, and what it said about that.
+/// How long a node has waited to join, and what it has reported.
 struct Waiting {
-    began: Instant,
-    /// From then on it is said, and clients are sent elsewhere.
-    silent_for: Duration,
-    said: Option<Idle>,
+    started: Instant,
+    /// After this time the reason is reported and the listeners are closed.
+    report_after: Duration,
+    reported: Option<Idle>,
     reminder: Reminder,
 }
 
 impl Waiting {
-    fn new(silent_for: Duration) -> Self {
+    fn new(report_after: Duration) -> Self {
         Self {
-            began: Instant::now(),
-            silent_for,
-            said: None,
+            started: Instant::now(),
+            report_after,
+            reported: None,
             reminder: Reminder::default(),
         }
     }
 }
 
-/// Seconds of the Unix epoch, for people.
+/// Formats a Unix timestamp in seconds as RFC 3339.
 pub(crate) fn date(unix_s: u64) -> String {
     rfc_3339(UNIX_EPOCH + Duration::from_secs(unix_s))
 }
 
-/// Tells the log and the metrics that this node takes no part, and why.
+/// Reports in the log and the metrics that this node is not participating in its cluster.
 pub(crate) fn report(idle: Idle, reason: &str) {
     count::idle(Some(idle));
     match idle {
-        Idle::Waits => tracing::warn!(reason, "this node waits before it takes part"),
-        Idle::StaysOut => tracing::error!(reason, "this node takes no part"),
+        Idle::Waits => tracing::warn!(reason, "waiting to join the cluster"),
+        Idle::StaysOut => tracing::error!(reason, "cannot participate in the cluster"),
     }
 }

@@ -1,7 +1,7 @@
-//! When each peer was last heard, and since when without a gap.
+//! Tracks when each peer was last heard from, and how long it has been continuously reachable.
 //!
-//! Silence is counted only while this node itself was awake: after a pause of its own it must not
-//! take everybody else for dead.
+//! Silence is counted only while this node is running: after a pause of its own, it must not
+//! conclude that all its peers are down.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::NodeId;
 
-/// When each peer was last heard.
+/// When each peer was last heard from.
 #[derive(Debug)]
 pub(crate) struct LastHeard {
-    /// For how long each peer has been silent, in time that this node was awake.
+    /// How long each peer has been silent, excluding pauses of this node.
     silent: Mutex<BTreeMap<NodeId, Duration>>,
-    /// A peer that is silent for longer was not continuously reachable.
+    /// A longer silence ends a period of continuous reachability.
     gap_max: Duration,
     reachable: Mutex<BTreeMap<NodeId, Reachable>>,
 }
@@ -27,7 +27,7 @@ struct Reachable {
 }
 
 impl LastHeard {
-    /// Nobody was heard yet.
+    /// Creates a tracker that has not heard from any peer.
     pub(crate) fn new(gap_max: Duration) -> Self {
         Self {
             silent: Mutex::new(BTreeMap::new()),
@@ -36,7 +36,7 @@ impl LastHeard {
         }
     }
 
-    /// A peer was heard: it answered, or asked.
+    /// Records a request or response from a peer.
     pub(crate) fn heard(&self, peer: NodeId) {
         self.silent().insert(peer, Duration::ZERO);
         let now = Instant::now();
@@ -51,7 +51,8 @@ impl LastHeard {
         reachable.last_heard = now;
     }
 
-    /// For how long the peer has been continuously reachable, by the clock; zero if it is not now.
+    /// Returns how long the peer has been continuously reachable in elapsed time, or zero if it is
+    /// unreachable now.
     pub(crate) fn reachable_for(&self, peer: NodeId) -> Duration {
         let all = self.reachable();
         let reachable = all.get(&peer);
@@ -60,12 +61,12 @@ impl LastHeard {
             .map_or(Duration::ZERO, |reachable| reachable.since.elapsed())
     }
 
-    /// Nobody is judged for the time before this node's duty began.
+    /// Clears all silence counters, so that time before this node became leader does not count.
     pub(crate) fn reset(&self) {
         self.silent().clear();
     }
 
-    /// A tick of `period` has passed here; returns how long the peer has been silent.
+    /// Adds `period` to the peer's silence, and returns the total.
     pub(crate) fn tick(&self, peer: NodeId, period: Duration) -> Duration {
         let mut peers = self.silent();
         let silent = peers.entry(peer).or_default();
@@ -73,7 +74,7 @@ impl LastHeard {
         *silent
     }
 
-    /// Peers that have been silent for at least `limit`.
+    /// Returns the peers that have been silent for at least `limit`.
     pub(crate) fn silent_for(&self, limit: Duration) -> Vec<NodeId> {
         let peers = self.silent();
         let silent = peers.iter().filter(|(_, silent)| **silent >= limit);

@@ -1,5 +1,5 @@
-//! What a node does for the shards that it leads, several times a second: failure detection,
-//! session expiry, shard time, the cluster version, the end of fences, how shared groups are served.
+//! The periodic work of a shard leader: failure detection, session expiry, advancing shard time,
+//! raising the cluster version, lifting fences, and recording shared subscription strategies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,26 +18,26 @@ use crate::cluster::session_expiry::expire_sessions;
 use crate::cluster::upgrade;
 use crate::metrics::CLUSTER_VERSION;
 
-/// How often a leader looks at its duties.
-const PERIOD: Duration = Duration::from_millis(100);
-/// Of a longer time between two looks only this much counts as silence of a peer.
+/// Interval between rounds of leader duties.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// At most this much of the time between two rounds counts as silence of a peer.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How far shard time may be ahead of the log while something waits for it. A new leader knows of
-/// unseen time only what it saw itself, and adds ten seconds of that at most: below these, so that
-/// a failover loses nothing, and not less, as each is an entry.
-const TIME_LOGGED_EVERY: Duration = Duration::from_secs(5);
+/// How far shard time may run ahead of the log while a deadline is pending. A new leader adds only
+/// the unlogged time that it observed itself, up to ten seconds. This value is below that limit so
+/// that a failover loses no time, and no lower because each update costs an entry.
+const TIME_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Carries the duties out for ever, for those shards that this node leads at each look.
+/// Runs the duties for the shards that this node currently leads, until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
-    let mut tick = ticks::every(PERIOD);
+    let mut tick = ticks::every(POLL_INTERVAL);
     let mut led_zero = false;
-    let mut looked = clock::now();
+    let mut polled = clock::now();
     loop {
         tick.tick().await;
-        // A pause of this node itself is not held against the peers.
-        let waited = clock::now().saturating_sub(looked).min(PAUSE_MAX);
-        looked = clock::now();
-        // Nothing is written to the directory of a history that stays out.
+        // Do not count a pause of this node as silence of its peers.
+        let waited = clock::now().saturating_sub(polled).min(PAUSE_MAX);
+        polled = clock::now();
+        // An excluded node must not write to its data directory.
         if broker.histories.is_excluded() {
             continue;
         }
@@ -63,9 +63,10 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Once every member has shown for long enough that it reads a newer batch format, the leader of
-/// shard 0 says so in the log, then those of the others, and what came with it is used. An older
-/// binary reads that log no more: a member that is down may come back with one, and holds it up.
+/// Raises the cluster version once every member has supported a newer batch format for long enough:
+/// first in shard 0, then in the other shards. This enables the features of that format. An older
+/// binary can no longer read the log, so a member that is down, and may return with one, blocks the
+/// change.
 async fn raise_version(broker: &Broker) {
     let due = upgrade::due_version(broker);
     let mut lowest = BATCH_FORMAT;
@@ -83,7 +84,7 @@ async fn raise_version(broker: &Broker) {
             if is_zero {
                 tracing::info!(
                     version,
-                    "every member reads the newer format: it is used from now on"
+                    "all members support the new format; raising the cluster version"
                 );
                 commands = upgrade::raise(broker, version);
             }
@@ -93,24 +94,25 @@ async fn raise_version(broker: &Broker) {
     gauge!(CLUSTER_VERSION).set(f64::from(lowest));
 }
 
-/// Shard time is what the entries say. Where there was none for a while an empty one says how late
-/// it is, if anything waits for that; a shard without deadlines stays silent. So does a node
-/// without its lease: without a quorum each attempt would leave an entry in the log.
+/// Advances shard time with an empty entry if the log has been idle and a deadline is pending.
+/// Shard time advances only through entries. A shard without deadlines writes nothing, and neither
+/// does a node without a lease: without a quorum, each attempt would leave an entry in the log.
 async fn log_time(broker: &Broker, shard: ShardId) {
     let Some(replica) = broker.shards.shard(shard) else {
         return;
     };
     let now = replica.leader_time();
     let is_due = replica.with_machine(|machine| {
-        now >= machine.time().plus(TIME_LOGGED_EVERY) && machine.waits_for_time()
+        now >= machine.time().plus(TIME_LOG_INTERVAL) && machine.waits_for_time()
     });
     if is_due && broker.serving().is_some() {
         propose_as_leader(broker, shard, &[Command::Barrier]).await;
     }
 }
 
-/// Replicas must pick the same member of a shared subscription whatever their nodes' configurations
-/// say. So a shard goes by its log, and its leader writes its own `mqtt.shared_strategy` there.
+/// Writes the leader's `mqtt.shared_strategy` to the shard's log. Replicas use the logged value,
+/// because they must pick the same member of a shared subscription regardless of their own
+/// configuration.
 async fn log_strategies(broker: &Broker, shard: ShardId) {
     let Some(replica) = broker.shards.shard(shard) else {
         return;
@@ -123,12 +125,12 @@ async fn log_strategies(broker: &Broker, shard: ShardId) {
     if let Some(change) = change.filter(|_| broker.serving().is_some())
         && propose_as_leader(broker, shard, &[change]).await.first() == Some(&Response::Done)
     {
-        tracing::info!(%shard, strategy = %wanted, "shared subscriptions have a new strategy");
+        tracing::info!(%shard, strategy = %wanted, "shared subscription strategy changed");
     }
 }
 
-/// Writes commands that are harmless when repeated; a failure is logged, and the next look tries
-/// again.
+/// Proposes commands that are safe to repeat. A failure is logged, and the caller retries in its
+/// next round.
 pub(crate) async fn propose_as_leader(
     broker: &Broker,
     shard: ShardId,
@@ -139,7 +141,7 @@ pub(crate) async fn propose_as_leader(
     }
     let written = broker.propose_idempotent(shard, commands).await;
     written.unwrap_or_else(|error| {
-        tracing::debug!(%shard, %error, "a leader's command was not written, trying again");
+        tracing::debug!(%shard, %error, "leader proposal failed; retrying");
         Answers::default()
     })
 }

@@ -1,13 +1,13 @@
-//! A node's right to serve: a majority answered its heartbeats recently enough, and it has applied
-//! what they listed (DESIGN section 6).
+//! A node's right to serve: a majority has recently responded to its heartbeats, and it has applied
+//! all changes that the responses listed (DESIGN section 6).
 //!
-//! Counted from the sending of each heartbeat, so that the lease ends here before a majority may
-//! believe that it has ended. A node that was stopped for a while (SIGSTOP, a stalled host) must
-//! hear a majority again before it does anything: its clients may have gone on elsewhere meanwhile.
+//! The lease is measured from the time a heartbeat was sent, so it expires here before a majority
+//! can consider it expired. A node that was paused (SIGSTOP, a stalled host) must hear from a
+//! majority again before it serves, because its clients may have moved to other nodes.
 //!
-//! Its own clock does not always tell: that of a virtual machine may stand still while the host has
-//! paused it. So each answer brings the peer's clock, and what has passed there must have passed
-//! here.
+//! The local clock does not always reveal a pause: the clock of a virtual machine may stop while
+//! the host suspends it. Each response therefore carries the peer's clock, and the time elapsed
+//! there is compared with the time elapsed here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,9 +25,9 @@ use crate::delivery::seen::Seen;
 pub(crate) enum LeaseState {
     /// The node may serve.
     Held,
-    /// It must not; connections stay open for now.
+    /// The node must not serve, but connections stay open.
     Lost,
-    /// It has not for `quorum_lost_after`: connections are closed.
+    /// The lease has been lost for `quorum_lost_after`, and connections are closed.
     Closing,
 }
 
@@ -36,50 +36,53 @@ pub(crate) enum LeaseState {
 pub(crate) struct Lease {
     duration: Duration,
     quorum_lost_after: Duration,
-    /// The nodes whose answers are counted.
+    /// The nodes whose responses count.
     electorate: RwLock<Electorate>,
     created: Duration,
-    /// The node has served since it started.
+    /// Whether the lease has been held since the node started.
     was_held: AtomicBool,
-    /// When the lease was last looked at, milliseconds of `clock::now`. Long ago: the node slept.
-    looked_at_ms: AtomicU64,
-    /// End of the lease, milliseconds of `clock::now`; `u64::MAX` for a cluster of one.
+    /// When the lease was last evaluated, in milliseconds of `clock::now`. An old value means that
+    /// the node was paused.
+    checked_at_ms: AtomicU64,
+    /// Expiry of the lease, in milliseconds of `clock::now`; `u64::MAX` for a single node.
     until_ms: AtomicU64,
-    answers: Mutex<Answers>,
+    responses: Mutex<Responses>,
     state: watch::Sender<LeaseState>,
 }
 
-/// The nodes that majorities are counted with, as this node knows them.
+/// The nodes that count toward a majority, as known to this node.
 #[derive(Debug, Default)]
 struct Electorate {
-    /// Answers needed besides our own; `None`: this node is not counted yet, and has no lease.
+    /// Peer responses needed for a majority; `None` if this node is not counted and so has no
+    /// lease.
     needed: Option<usize>,
-    /// The others whose answers count.
+    /// The peers whose responses count.
     peers: BTreeSet<NodeId>,
 }
 
-/// What has been answered.
+/// The heartbeat responses received so far.
 #[derive(Debug, Default)]
-struct Answers {
-    /// Heartbeats sent before this count for nothing: the node slept, or a new incarnation began.
+struct Responses {
+    /// Heartbeats sent before this time are ignored: the node was paused, or a new incarnation
+    /// started.
     not_before: Duration,
-    peers: BTreeMap<NodeId, PeerAnswers>,
+    peers: BTreeMap<NodeId, PeerResponses>,
     clocks: BTreeMap<NodeId, PeerClock>,
 }
 
-/// What a peer's clock said in an answer.
+/// A peer's clock reading from a heartbeat response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerClock {
-    /// The peer's incarnation: another one may run on another machine.
+    /// The peer's incarnation. A different incarnation may run on a different machine.
     pub(crate) incarnation: Incarnation,
-    /// When the heartbeat was sent that it answers, by the own clock.
+    /// When the heartbeat was sent, on the local clock.
     pub(crate) sent: Duration,
     /// Time since the peer's boot.
     pub(crate) time: Duration,
 }
 
-impl Answers {
-    /// Whatever was answered to heartbeats sent before `now` counts for nothing.
+impl Responses {
+    /// Discards all responses, including future ones to heartbeats sent before `now`.
     fn forget(&mut self, now: Duration) {
         *self = Self {
             not_before: now,
@@ -88,29 +91,30 @@ impl Answers {
     }
 }
 
-/// The answers of one peer.
+/// The responses of one peer.
 #[derive(Debug, Default)]
-struct PeerAnswers {
-    /// When the newest heartbeat was sent whose answer counts.
+struct PeerResponses {
+    /// Send time of the newest heartbeat whose response counts.
     counted: Option<Duration>,
-    /// The newest answer that lists something not yet applied here.
+    /// The oldest response that lists changes not yet applied here, with its send time.
     waiting: Option<(Duration, Seen)>,
 }
 
-/// A pause of this part of the lease makes the answers from before it worthless: long enough not to
-/// happen on a busy machine, short enough to notice a pause in which clients could move.
-const SLEPT_FRACTION: u32 = 4;
-/// A shorter pause is a busy machine, whatever the lease.
-const SLEPT_MIN: Duration = Duration::from_millis(200);
-/// How long after its start a node that has not served yet is expected to.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+/// A pause longer than the lease divided by this value invalidates earlier responses. That is
+/// longer than the delays of a busy machine, and short enough to detect a pause in which clients
+/// could move.
+const PAUSE_DIVISOR: u32 = 4;
+/// Shorter pauses are attributed to load, whatever the lease duration.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+/// How long after startup a node that has not served yet is still expected to serve.
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Lease {
-    /// No lease yet, and nobody to count with before [`Self::count_with`].
+    /// Creates a lease that is not held, and cannot be until [`Self::count_with`] is called.
     pub(crate) fn new(duration: Duration, quorum_lost_after: Duration) -> Self {
         Self {
             duration,
@@ -118,15 +122,15 @@ impl Lease {
             electorate: RwLock::default(),
             created: clock::now(),
             was_held: AtomicBool::new(false),
-            looked_at_ms: AtomicU64::new(0),
+            checked_at_ms: AtomicU64::new(0),
             until_ms: AtomicU64::new(0),
-            answers: Mutex::new(Answers::default()),
+            responses: Mutex::new(Responses::default()),
             state: watch::Sender::new(LeaseState::Lost),
         }
     }
 
-    /// From now on majorities are counted with these nodes. To be called with what is known after what
-    /// [`Self::renew`] is told to have been seen.
+    /// Sets the nodes that count toward a majority. `members` must be read after the `seen` that is
+    /// passed to [`Self::renew`].
     pub(crate) fn count_with(&self, members: &MemberTable, own: NodeId) {
         let mut peers: BTreeSet<NodeId> = members.counted().collect();
         let counted = peers.len();
@@ -142,137 +146,143 @@ impl Lease {
         self.electorate.write()
     }
 
-    /// How long one answered heartbeat is good for.
+    /// Returns how long a heartbeat response is valid.
     pub(crate) fn duration(&self) -> Duration {
         self.duration
     }
 
-    /// The node may serve at this instant.
+    /// Returns whether the node may serve at this instant.
     pub(crate) fn is_held(&self) -> bool {
         let now = millis(clock::now());
-        now < self.until_ms.load(Ordering::Acquire) && !self.slept(now)
+        now < self.until_ms.load(Ordering::Acquire) && !self.was_paused(now)
     }
 
-    /// The task that looks at the lease has not run for longer than a busy machine explains.
-    fn slept(&self, now_ms: u64) -> bool {
-        let looked_at = self.looked_at_ms.load(Ordering::Acquire);
-        now_ms.saturating_sub(looked_at) > millis(self.sleep_min())
+    /// Returns whether the renewal task has been stopped for longer than load can explain.
+    fn was_paused(&self, now_ms: u64) -> bool {
+        let checked_at = self.checked_at_ms.load(Ordering::Acquire);
+        now_ms.saturating_sub(checked_at) > millis(self.pause_min())
     }
 
-    /// The shortest pause that counts.
-    fn sleep_min(&self) -> Duration {
-        (self.duration / SLEPT_FRACTION).max(SLEPT_MIN)
+    /// Returns the shortest delay that counts as a pause.
+    fn pause_min(&self) -> Duration {
+        (self.duration / PAUSE_DIVISOR).max(PAUSE_MIN)
     }
 
-    /// The node will serve soon, as far as it can know: it did until a moment ago, or has just
+    /// Returns whether the node is likely to serve soon: it held the lease recently, or has just
     /// started.
     pub(crate) fn is_expected(&self) -> bool {
         *self.state.borrow() != LeaseState::Closing || self.is_starting()
     }
 
-    /// A cluster of one waits for nobody. Another node that does not find the others soon is none
-    /// to wait for.
+    /// Returns whether the first lease is still expected. A single node needs no peers, so it
+    /// always gets one; any other node is given a limited time to find its peers.
     fn is_starting(&self) -> bool {
         let since = clock::now().saturating_sub(self.created);
         !self.was_held.load(Ordering::Acquire)
-            && (self.electorate().needed == Some(0) || since < START_PATIENCE)
+            && (self.electorate().needed == Some(0) || since < STARTUP_GRACE)
     }
 
-    /// Changes of the state, for those who must act on them.
+    /// Subscribes to changes of the lease state.
     pub(crate) fn watch(&self) -> watch::Receiver<LeaseState> {
         self.state.subscribe()
     }
 
-    /// A peer answered the heartbeat sent at `sent`, listing `needed`.
-    pub(crate) fn answered(&self, peer: NodeId, sent: Duration, needed: Seen, seen: &Seen) {
+    /// Records a peer's response, which lists `needed`, to the heartbeat sent at `sent`.
+    pub(crate) fn record_response(&self, peer: NodeId, sent: Duration, needed: Seen, seen: &Seen) {
         let mut all = self.lock();
         if sent < all.not_before {
             return;
         }
-        let answers = all.peers.entry(peer).or_default();
+        let responses = all.peers.entry(peer).or_default();
         if seen.covers(&needed) {
-            answers.counted = answers.counted.max(Some(sent));
-            answers.waiting = None;
+            responses.counted = responses.counted.max(Some(sent));
+            responses.waiting = None;
         } else {
-            // The oldest one: it is the first to be covered, also while new changes keep coming.
-            answers.waiting.get_or_insert((sent, needed));
+            // Keep the oldest response: it is covered first, even while new changes keep arriving.
+            responses.waiting.get_or_insert((sent, needed));
         }
     }
 
-    /// Notes the clock of a peer that has just answered. If more has passed there than here, this
-    /// node stood still and its clock with it: it has no lease until it is answered anew.
+    /// Records the clock of a peer that has just responded. If more time has elapsed there than
+    /// here, this node was paused together with its clock, and loses its lease until a majority
+    /// responds again.
     pub(crate) fn compare(&self, peer: NodeId, clock: PeerClock) {
         let now = clock::now();
-        let mut answers = self.lock();
-        let before = answers.clocks.insert(peer, clock);
+        let mut responses = self.lock();
+        let before = responses.clocks.insert(peer, clock);
         let Some(before) = before.filter(|before| before.incarnation == clock.incarnation) else {
             return;
         };
-        // The peer read its clock after the one heartbeat was sent, and before the other was
-        // answered.
+        // The peer read its clock after the earlier heartbeat was sent, and before the later
+        // response arrived.
         let at_most = now.saturating_sub(before.sent);
         let missed = clock
             .time
             .saturating_sub(before.time)
             .saturating_sub(at_most);
-        if missed <= self.sleep_min() {
+        if missed <= self.pause_min() {
             return;
         }
-        tracing::warn!(%peer, missed_ms = millis(missed), "this machine stood still, and its clock did not notice: waiting for a majority");
-        self.give_up(&mut answers, now);
-        answers.clocks.insert(peer, clock);
+        tracing::warn!(
+            %peer,
+            missed_ms = millis(missed),
+            "machine pause detected from a peer's clock; waiting for a quorum to renew the lease"
+        );
+        self.revoke(&mut responses, now);
+        responses.clocks.insert(peer, clock);
     }
 
-    /// Forgets all answers: a new incarnation begins without a lease.
+    /// Discards all responses, so that a new incarnation starts without a lease.
     pub(crate) fn reset(&self) {
-        self.give_up(&mut self.lock(), clock::now());
+        self.revoke(&mut self.lock(), clock::now());
     }
 
-    fn give_up(&self, answers: &mut Answers, now: Duration) {
-        answers.forget(now);
+    fn revoke(&self, responses: &mut Responses, now: Duration) {
+        responses.forget(now);
         let until = self.until_ms.load(Ordering::Acquire).min(millis(now));
         self.until_ms.store(until, Ordering::Release);
         self.publish();
     }
 
-    /// Renews the lease from what has been answered; `seen` is what this node has applied by now.
-    /// `ready`: this incarnation has caught up and may serve at all.
+    /// Renews the lease from the recorded responses. `seen` is what this node has applied, and
+    /// `ready` is whether this incarnation has caught up.
     pub(crate) fn renew(&self, seen: &Seen, ready: bool) {
-        let mut answers = self.lock();
-        // A lease that has run out is seen by those who wait before it is renewed.
+        let mut responses = self.lock();
+        // Publish an expiry to the subscribers before renewing.
         self.publish();
         let now = clock::now();
-        if self.slept(millis(now)) {
-            answers.forget(now);
+        if self.was_paused(millis(now)) {
+            responses.forget(now);
         }
         let end = if ready {
-            self.end(&mut answers, seen)
+            self.end(&mut responses, seen)
         } else {
             0
         };
-        // Lost now, not long ago: `quorum_lost_after` counts from here.
+        // A lost lease ends now at the latest, because `quorum_lost_after` is measured from its
+        // end.
         let until = end.max(self.until_ms.load(Ordering::Acquire).min(millis(now)));
         self.until_ms.store(until, Ordering::Release);
-        self.looked_at_ms.store(millis(now), Ordering::Release);
+        self.checked_at_ms.store(millis(now), Ordering::Release);
         self.publish();
     }
 
-    fn end(&self, answers: &mut Answers, seen: &Seen) -> u64 {
+    fn end(&self, responses: &mut Responses, seen: &Seen) -> u64 {
         let electorate = self.electorate();
         let index = match electorate.needed {
             Some(0) => return u64::MAX,
             Some(needed) => needed.saturating_sub(1),
             None => return 0,
         };
-        for peer in answers.peers.values_mut() {
+        for peer in responses.peers.values_mut() {
             let applied = peer.waiting.take_if(|(_, needed)| seen.covers(needed));
             if let Some((sent, _)) = applied {
                 peer.counted = peer.counted.max(Some(sent));
             }
         }
-        let peers = answers.peers.iter();
+        let peers = responses.peers.iter();
         let peers = peers.filter(|(peer, _)| electorate.peers.contains(peer));
-        let counted = peers.filter_map(|(_, answers)| answers.counted);
+        let counted = peers.filter_map(|(_, responses)| responses.counted);
         let mut counted: Vec<Duration> = counted.collect();
         counted.sort_unstable_by(|a, b| b.cmp(a));
         counted
@@ -280,16 +290,16 @@ impl Lease {
             .map_or(0, |sent| millis(sent.saturating_add(self.duration)))
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Answers> {
-        self.answers.lock()
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Responses> {
+        self.responses.lock()
     }
 
-    /// Tells those who wait when the state has changed.
+    /// Notifies the subscribers if the state has changed.
     fn publish(&self) {
         let now = millis(clock::now());
         let until = self.until_ms.load(Ordering::Acquire);
         self.state.send_if_modified(|state| {
-            let new = if now < until && !self.slept(now) {
+            let new = if now < until && !self.was_paused(now) {
                 LeaseState::Held
             } else if now.saturating_sub(until) < millis(self.quorum_lost_after) {
                 LeaseState::Lost
@@ -319,7 +329,7 @@ mod tests {
         }
     }
 
-    /// The lease of node 1 of so many.
+    /// Returns the lease of node 1 in a cluster of `members` nodes.
     fn lease_of(members: u16, duration: Duration, quorum_lost_after: Duration) -> Lease {
         let member = || raft_store::Member {
             address: String::new(),
@@ -342,94 +352,94 @@ mod tests {
 
     /// DESIGN section 6, lease
     #[test]
-    fn a_majority_of_answers_gives_the_lease_and_a_minority_does_not() {
+    fn a_majority_of_responses_gives_the_lease_and_a_minority_does_not() {
         let lease = lease();
         lease.renew(&seen(5), true);
         assert!(!lease.is_held());
-        lease.answered(NodeId(2), clock::now(), seen(5), &seen(5));
+        lease.record_response(NodeId(2), clock::now(), seen(5), &seen(5));
         lease.renew(&seen(5), true);
         assert!(lease.is_held());
     }
 
-    /// DESIGN section 6, lease: "and it has applied all that they listed"
+    /// DESIGN section 6, lease: the listed changes must be applied.
     #[test]
-    fn an_answer_counts_only_once_what_it_lists_is_applied() {
+    fn a_response_counts_only_once_what_it_lists_is_applied() {
         let lease = lease();
         lease.renew(&seen(5), true);
-        lease.answered(NodeId(2), clock::now(), seen(6), &seen(5));
+        lease.record_response(NodeId(2), clock::now(), seen(6), &seen(5));
         lease.renew(&seen(5), true);
         assert!(!lease.is_held());
         lease.renew(&seen(6), true);
         assert!(lease.is_held());
     }
 
-    /// DESIGN section 6, lease: "counted from sending"
+    /// DESIGN section 6, lease: measured from the send time.
     #[test]
-    fn a_late_answer_gives_no_lease() {
+    fn a_late_response_gives_no_lease() {
         let lease = lease_of(3, Duration::from_millis(1), Duration::from_secs(3));
         lease.renew(&seen(0), true);
         let long_ago = clock::now().saturating_sub(Duration::from_millis(5));
-        lease.answered(NodeId(2), long_ago, seen(0), &seen(0));
+        lease.record_response(NodeId(2), long_ago, seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
     }
 
     #[test]
-    fn a_node_that_slept_must_be_answered_again() {
+    fn a_paused_node_needs_new_responses() {
         let lease = lease_of(3, Duration::from_secs(60), Duration::from_secs(3));
         lease.renew(&seen(0), true);
-        lease.answered(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
         let asleep = millis(clock::now()).saturating_sub(15_001);
-        lease.looked_at_ms.store(asleep, Ordering::Release);
+        lease.checked_at_ms.store(asleep, Ordering::Release);
         assert!(!lease.is_held());
         let before = clock::now();
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
         assert_eq!(*lease.watch().borrow(), LeaseState::Lost);
-        // The answer to a heartbeat from before the sleep counts for nothing.
-        lease.answered(NodeId(2), before, seen(0), &seen(0));
+        // The response to a heartbeat sent before the pause is ignored.
+        lease.record_response(NodeId(2), before, seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
-        lease.answered(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
         assert_eq!(*lease.watch().borrow(), LeaseState::Held);
     }
 
-    /// What a virtual machine sees that its host has paused.
+    /// Simulates a virtual machine that its host has suspended.
     #[test]
-    fn a_node_whose_clock_stood_still_must_be_answered_again() {
+    fn a_node_whose_clock_stopped_needs_new_responses() {
         let lease = lease();
-        let says = |seconds| PeerClock {
+        let peer_clock = |seconds| PeerClock {
             incarnation: Incarnation(7),
             sent: clock::now(),
             time: Duration::from_secs(seconds),
         };
         lease.renew(&seen(0), true);
-        lease.compare(NodeId(2), says(1000));
-        lease.answered(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.compare(NodeId(2), peer_clock(1000));
+        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
 
         let before = clock::now();
         // Twenty seconds have passed for the peer, and none here.
-        lease.compare(NodeId(2), says(1020));
+        lease.compare(NodeId(2), peer_clock(1020));
         assert!(!lease.is_held());
         assert_eq!(*lease.watch().borrow(), LeaseState::Lost);
-        // The answer to a heartbeat from before the pause counts for nothing.
-        lease.answered(NodeId(2), before, seen(0), &seen(0));
+        // The response to a heartbeat sent before the pause is ignored.
+        lease.record_response(NodeId(2), before, seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
-        lease.compare(NodeId(2), says(1020));
-        lease.answered(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.compare(NodeId(2), peer_clock(1020));
+        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
     }
 
     #[test]
-    fn neither_a_slow_answer_nor_another_machine_is_a_pause() {
+    fn neither_a_slow_response_nor_another_machine_is_a_pause() {
         let lease = lease();
         let long_ago = clock::now().saturating_sub(Duration::from_secs(30));
         let clock = |incarnation, sent, seconds| PeerClock {
@@ -439,14 +449,14 @@ mod tests {
         };
         lease.renew(&seen(0), true);
         lease.compare(NodeId(2), clock(7, long_ago, 1000));
-        lease.answered(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
-        // As much has passed here since the first of the two was asked.
+        // The same time has elapsed here since the first heartbeat was sent.
         lease.compare(NodeId(2), clock(7, clock::now(), 1030));
         assert!(lease.is_held());
-        // Its next incarnation runs on a machine that was booted long before.
+        // The peer's next incarnation runs on a machine with a much longer uptime.
         lease.compare(NodeId(2), clock(8, clock::now(), 90_000));
-        // Its clock went back: it was paused itself.
+        // The peer's clock went backward: the peer itself was paused.
         lease.compare(NodeId(2), clock(8, clock::now(), 80_000));
         assert!(lease.is_held());
     }
@@ -484,11 +494,12 @@ mod tests {
     #[test]
     fn only_nodes_that_count_give_a_lease_and_have_one() {
         let lease = lease();
-        let answered = |node| lease.answered(NodeId(node), clock::now(), seen(0), &seen(0));
-        answered(4);
+        let record_response =
+            |node| lease.record_response(NodeId(node), clock::now(), seen(0), &seen(0));
+        record_response(4);
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
-        answered(2);
+        record_response(2);
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
         let lease = lease_of(0, Duration::from_secs(60), Duration::from_secs(3));

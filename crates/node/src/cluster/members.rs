@@ -1,17 +1,18 @@
-//! Nodes come and go while others serve.
+//! Adds and removes nodes while the cluster serves clients.
 //!
-//! The table of members in shard 0 says what is wanted. Each shard's leader brings its Raft group there
-//! (`raft_store`); what is left is here: heartbeats to whoever is in the table, the order in which a
-//! node begins and ends to count, and a node that leaves.
+//! The member table in shard 0 is the desired state, and each shard's leader reconfigures its Raft
+//! group to match (`raft_store`). This module does the rest: it runs heartbeats to the members,
+//! decides when a node starts and stops counting toward a majority, and drains a node that is being
+//! removed.
 //!
 //! Invariants:
-//! - The set of nodes that majorities are counted with changes by one node at a time, and the next
-//!   change waits until every node that may serve has seen the last one. So of two majorities that are
-//!   counted at the same moment, each has a node of the other.
-//! - A node is counted, and so may serve, only after all that serve know it: who confirms a
-//!   subscription asks it, too.
-//! - A node that leaves keeps its incarnation for as long as it is counted: the others may need its
-//!   replies for their leases.
+//! - The set of counted nodes changes by one node at a time, and each change waits until every node
+//!   that may serve has seen the previous one. Any two majorities in use at the same time therefore
+//!   overlap.
+//! - A node is counted, and so may serve, only after all serving nodes know about it, so that they
+//!   also query it before they confirm a subscription.
+//! - A leaving node keeps its incarnation while it is counted, because its peers may need its
+//!   responses for their leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,14 +30,14 @@ use crate::cluster::visibility::members_seen;
 use crate::cluster::{heartbeat, peer_probe};
 use crate::delivery::seen::Seen;
 
-/// How often a node looks what is to be done for a change of the members.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Interval at which a membership change is advanced.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Sends heartbeats to each peer, and looks for those that are missing, for ever.
+/// Runs a heartbeat task and a probe task for each peer, following membership changes.
 pub(crate) async fn follow(broker: Arc<Broker>) {
     let mut changes = broker.dispatch.watch_members();
     let mut heartbeats: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
-    let mut lookouts: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
+    let mut probes: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         changes.mark_unchanged();
         let peers = broker.peers();
@@ -46,33 +47,33 @@ pub(crate) async fn follow(broker: Arc<Broker>) {
                 || AbortOnDropHandle::new(tokio::spawn(heartbeat::run(Arc::clone(&broker), *peer)));
             heartbeats.entry(*peer).or_insert_with(task);
         }
-        // A listed node that is no member may run a cluster of its own.
+        // A node in `cluster.peers` that is not a member may be running a separate cluster.
         let listed = broker
             .config
             .cluster
             .peers
             .iter()
             .map(|peer| NodeId(peer.id));
-        let sought: BTreeSet<NodeId> = listed
+        let probed: BTreeSet<NodeId> = listed
             .filter(|peer| *peer != broker.node)
             .chain(peers)
             .collect();
-        for (gone, _) in lookouts.extract_if(.., |peer, _| !sought.contains(peer)) {
+        for (gone, _) in probes.extract_if(.., |peer, _| !probed.contains(peer)) {
             broker.histories.observations().forget(gone);
         }
-        for peer in sought {
+        for peer in probed {
             let task =
                 || AbortOnDropHandle::new(tokio::spawn(peer_probe::run(Arc::clone(&broker), peer)));
-            lookouts.entry(peer).or_insert_with(task);
+            probes.entry(peer).or_insert_with(task);
         }
         // The sender lives as long as the broker.
         drop(changes.changed().await);
     }
 }
 
-/// Does what this node has to do for a change of the members, for ever.
+/// Performs this node's part of membership changes until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
-    let mut tick = ticks::every(LOOK_EVERY);
+    let mut tick = ticks::every(POLL_INTERVAL);
     let mut leaves = false;
     loop {
         tick.tick().await;
@@ -87,32 +88,32 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         if leaves {
             leave(&broker).await;
         } else if was_leaving {
-            tracing::info!("this node stays a member after all");
+            tracing::info!("removal canceled; this node remains a cluster member");
             broker.undrain();
         }
     }
 }
 
-/// What the leader of shard 0 knows of the nodes.
+/// The state of the members, as known to the leader of shard 0.
 #[derive(Debug, Default)]
-struct Known {
-    /// Their logs have a vote in every shard.
+struct MemberStates {
+    /// Nodes whose log votes in every shard.
     vote: BTreeSet<NodeId>,
-    /// They have caught up, and answer.
+    /// Nodes that have caught up and respond to heartbeats.
     are_ready: BTreeSet<NodeId>,
-    /// They have an incarnation.
+    /// Nodes that have a live incarnation.
     are_live: BTreeSet<NodeId>,
-    /// They serve no clients any more.
+    /// Nodes that no longer serve clients.
     are_drained: BTreeSet<NodeId>,
-    /// Some shard still has a log of theirs.
-    are_sent_entries: BTreeSet<NodeId>,
+    /// Nodes that still have a replica in some shard.
+    have_replicas: BTreeSet<NodeId>,
 }
 
-/// The members after the next step of a change; `None`: nothing is left to do, or it has to wait.
+/// Returns the member table after the next step of a change, or `None` if no step is possible now.
 ///
 /// Two counted nodes tolerate no failure, so the steps to and from a single node wait until the
 /// next one can follow immediately.
-fn next_members(members: &MemberTable, known: &Known) -> Option<BTreeMap<NodeId, Member>> {
+fn next_members(members: &MemberTable, known: &MemberStates) -> Option<BTreeMap<NodeId, Member>> {
     let which = |counts: bool, leaves: bool| -> BTreeSet<NodeId> {
         let all = members.members.iter();
         let all = all.filter(|(_, member)| (member.counts, member.leaves) == (counts, leaves));
@@ -121,15 +122,15 @@ fn next_members(members: &MemberTable, known: &Known) -> Option<BTreeMap<NodeId,
     let (stayers, leavers) = (which(true, false), which(true, true));
     let joiners = &which(false, false) & &known.vote;
     let ready = &joiners & &known.are_ready;
-    let is_lone = stayers.len() + leavers.len() == 1;
+    let is_single = stayers.len() + leavers.len() == 1;
     let joiner = ready
         .first()
-        .filter(|_| !is_lone || ready.len() >= joiners.len().min(2));
-    // While the others lack a majority, a drained leaver makes one with them.
-    let can_go_on = 2 * stayers.intersection(&known.are_ready).count() > stayers.len();
+        .filter(|_| !is_single || ready.len() >= joiners.len().min(2));
+    // A drained node stays counted while the remaining nodes need it for a majority.
+    let keeps_quorum = 2 * stayers.intersection(&known.are_ready).count() > stayers.len();
     let drained = leavers
         .first()
-        .filter(|_| can_go_on && leavers.is_subset(&known.are_drained));
+        .filter(|_| keeps_quorum && leavers.is_subset(&known.are_drained));
     let leaver = leavers.difference(&known.are_live).next().or(drained);
 
     let mut next = members.members.clone();
@@ -138,7 +139,7 @@ fn next_members(members: &MemberTable, known: &Known) -> Option<BTreeMap<NodeId,
         return Some(next);
     }
     let is_gone =
-        |node: &NodeId| !known.are_live.contains(node) && !known.are_sent_entries.contains(node);
+        |node: &NodeId| !known.are_live.contains(node) && !known.have_replicas.contains(node);
     next.remove(&which(false, true).into_iter().find(is_gone)?);
     Some(next)
 }
@@ -147,36 +148,37 @@ async fn advance(broker: &Broker, members: &MemberTable) {
     let live = broker.live_nodes();
     let is_ready = |node: &NodeId| {
         // A new node may lead shard 0 before it counts.
-        let is_well = if *node == broker.node {
+        let is_healthy = if *node == broker.node {
             let own = broker.dispatch.incarnation();
             own.is_some_and(|local| local.is_ready())
         } else {
-            broker.answers(*node) && !broker.reports.is_starting(*node)
+            broker.is_responding(*node) && !broker.reports.is_starting(*node)
         };
-        live.contains_key(node) && is_well && !broker.reachability.is_stalled(*node)
+        live.contains_key(node) && is_healthy && !broker.reachability.is_stalled(*node)
     };
-    let which = |is_so: &dyn Fn(&NodeId) -> bool| {
+    let which = |predicate: &dyn Fn(&NodeId) -> bool| {
         let nodes = members.members.keys().copied();
-        nodes.filter(|node| is_so(node)).collect()
+        nodes.filter(|node| predicate(node)).collect()
     };
     let shards = usize::from(broker.shards.count());
-    let known = Known {
+    let known = MemberStates {
         vote: which(&|node| broker.shards.voted_in(*node) == shards),
         are_ready: which(&is_ready),
         are_live: live.keys().copied().collect(),
         are_drained: which(&|node| broker.reachability.is_drained(*node)),
-        are_sent_entries: which(&|node| broker.shards.has_logs_of(*node)),
+        have_replicas: which(&|node| broker.shards.has_logs_of(*node)),
     };
     let zero = broker.shards.shard(ShardId::ZERO);
     let stored = zero.map(|zero| zero.with_machine(|machine| Arc::clone(machine.members())));
-    // Who was found elsewhere is to be found there by all, also after a restart.
+    // Store the new address of a peer that has moved, so that all nodes use it, even after a
+    // restart.
     let has_moved =
         stored.is_some_and(|stored| stored.change == members.change && *stored != *members);
     let moved = has_moved.then(|| members.members.clone());
     let Some(next) = next_members(members, &known).or(moved) else {
         return;
     };
-    // Whoever may serve has seen the last change.
+    // Every node that may serve must have seen the previous change.
     let mut seen = broker.dispatch.routes.seen();
     seen.subscription_index
         .retain(|shard, _| *shard == ShardId::ZERO);
@@ -190,7 +192,7 @@ async fn advance(broker: &Broker, members: &MemberTable) {
     }
 }
 
-/// `after`: the change that the new members come after.
+/// Builds the command that replaces the member table, provided that its last change is `after`.
 pub(crate) fn set_members(after: u64, members: BTreeMap<NodeId, Member>) -> Command {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     Command::SetMembers(SetMembers {
@@ -200,12 +202,12 @@ pub(crate) fn set_members(after: u64, members: BTreeMap<NodeId, Member>) -> Comm
     })
 }
 
-/// Sends the clients to other nodes, and ends the incarnation once the node is no longer counted.
+/// Drains this node, and ends its incarnation once it is no longer counted.
 async fn leave(broker: &Arc<Broker>) {
     match broker.drain.stage() {
         Stage::Serving => {
-            tracing::warn!("this node was told to leave the cluster: it sends its clients away");
-            // Who removed it has looked whether the others can do without.
+            tracing::warn!("this node is being removed from the cluster; draining clients");
+            // Force the drain: the removal request has already checked the quorum.
             drop(broker.request_drain(None, true));
         }
         Stage::Drained => {
@@ -235,12 +237,12 @@ fn may_retire(broker: &Broker) -> bool {
 }
 
 impl Broker {
-    /// Another node answers this one now.
-    pub(crate) fn answers(&self, node: NodeId) -> bool {
+    /// Returns whether `node` currently responds to this node's heartbeats.
+    pub(crate) fn is_responding(&self, node: NodeId) -> bool {
         !self.answered.reachable_for(node).is_zero()
     }
 
-    /// This node was told to leave, or was removed.
+    /// Returns whether this node is being removed or has been removed.
     pub(crate) fn leaves(&self) -> bool {
         let members = self.members();
         let own = members.members.get(&self.node);
@@ -260,8 +262,8 @@ mod tests {
         }
     }
 
-    /// The steps until nothing is left to do: how node 9 stands after each.
-    fn steps(first: Member, known: &Known) -> Vec<Option<(bool, bool)>> {
+    /// Runs a change to completion, and returns the state of node 9 after each step.
+    fn steps(first: Member, known: &MemberStates) -> Vec<Option<(bool, bool)>> {
         let mut table = MemberTable {
             change: 1,
             members: BTreeMap::from([(NodeId(1), member(true, false)), (NodeId(9), first)]),
@@ -278,9 +280,9 @@ mod tests {
     #[test]
     fn a_new_node_counts_once_it_votes_and_has_caught_up() {
         let nine = BTreeSet::from([NodeId(9)]);
-        let mut known = Known {
+        let mut known = MemberStates {
             vote: nine.clone(),
-            ..Known::default()
+            ..MemberStates::default()
         };
         assert_eq!(steps(member(false, false), &known), []);
         known.are_ready = nine;
@@ -293,29 +295,29 @@ mod tests {
 
     #[test]
     fn a_removed_node_counts_until_it_is_drained_and_goes_when_no_shard_has_it() {
-        let mut known = Known {
+        let mut known = MemberStates {
             vote: nodes(&[1, 9]),
             are_ready: nodes(&[1, 9]),
             are_live: nodes(&[1, 9]),
-            are_sent_entries: nodes(&[1, 9]),
+            have_replicas: nodes(&[1, 9]),
             are_drained: nodes(&[]),
         };
         assert_eq!(steps(member(true, true), &known), []);
         known.are_drained = nodes(&[9]);
         assert_eq!(steps(member(true, true), &known), [Some((false, true))]);
-        known.are_sent_entries.clear();
+        known.have_replicas.clear();
         assert_eq!(steps(member(true, true), &known), [Some((false, true))]);
         known.are_live = nodes(&[1]);
         assert_eq!(
             steps(member(true, true), &known),
             [Some((false, true)), None]
         );
-        // It has never come.
-        assert_eq!(steps(member(false, true), &Known::default()), [None]);
+        // The node never started.
+        assert_eq!(steps(member(false, true), &MemberStates::default()), [None]);
     }
 
-    /// The counted nodes after the next step, of nodes 1 to 3 with these `counts` and `leaves`.
-    fn counted_next(rows: [(bool, bool); 3], known: &Known) -> Option<BTreeSet<NodeId>> {
+    /// Returns the counted nodes after the next step, given `counts` and `leaves` of nodes 1 to 3.
+    fn counted_next(rows: [(bool, bool); 3], known: &MemberStates) -> Option<BTreeSet<NodeId>> {
         let rows = rows.map(|(counts, leaves)| member(counts, leaves));
         let mut table = MemberTable {
             change: 1,
@@ -328,11 +330,11 @@ mod tests {
     #[test]
     fn a_cluster_does_not_rest_at_two_counted_nodes_and_keeps_its_majority() {
         let (stays, leaves, joins) = ((true, false), (true, true), (false, false));
-        let mut known = Known {
+        let mut known = MemberStates {
             vote: nodes(&[1, 2, 3]),
             are_ready: nodes(&[1, 2]),
             are_live: nodes(&[1, 2, 3]),
-            are_sent_entries: nodes(&[1, 2, 3]),
+            have_replicas: nodes(&[1, 2, 3]),
             are_drained: nodes(&[2]),
         };
         assert_eq!(counted_next([stays, joins, joins], &known), None);

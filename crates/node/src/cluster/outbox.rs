@@ -1,8 +1,8 @@
-//! Drains the outboxes of the shards that this node leads into their target shards, and tells the
-//! shards what this node has taken from their outboxes.
+//! Drains the outboxes of the shards that this node leads into their target shards, and reports to
+//! each shard which items this node has taken from its outbox.
 //!
-//! Each target shard takes each item once, whoever leads: items are numbered, and the target
-//! remembers the last number it took from each source.
+//! A target shard takes each item exactly once, even across leader changes: items are numbered, and
+//! the target stores the last number that it took from each source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,29 +18,27 @@ use crate::cluster::broker::Broker;
 use crate::cluster::wills;
 use crate::delivery::waiter::CommandWaiter;
 
-/// Items in one batch at most.
+/// Maximum number of items in a batch.
 const ITEMS_MAX: usize = 512;
-/// Bytes in one batch, at most this plus one message.
+/// Size limit of a batch, which one message may exceed.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Pause after a batch could not be written.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How long what was taken may stay in the outbox: telling the source costs a command, and nothing
-/// waits for it.
-const TRIM_AFTER: Duration = Duration::from_millis(100);
-/// Items that were taken and are still in the outbox, at most: after a change of leader they are
-/// offered again.
+/// Delay before a failed batch is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long taken items may stay in the outbox. Trimming costs a command, and nothing waits for it.
+const TRIM_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of taken items left in the outbox. They are offered again after a leader change.
 const UNTRIMMED_ITEMS_MAX: u64 = 4096;
-/// How often an outbox is looked at although nothing was put into it.
-const IDLE_PERIOD: Duration = Duration::from_millis(200);
-/// Bytes in one outbox beyond which publishers wait. Exceeded by what comes in within
-/// `BOUND_PERIOD`.
+/// Interval at which an idle outbox is polled.
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
+/// Outbox size above which publishers wait. It can be exceeded by what arrives within one
+/// `LIMIT_CHECK_INTERVAL`.
 const OUTBOX_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// How often the bound is looked at.
-const BOUND_PERIOD: Duration = Duration::from_millis(50);
-/// How often a shard learns what this node has taken.
-const TAKEN_PERIOD: Duration = Duration::from_millis(200);
+/// Interval at which the size limit is checked.
+const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval at which this node reports its taken items to each shard.
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Drains one pair of shards for ever: the outbox of `source`, the items for `target`.
+/// Moves the items for `target` out of the outbox of `source` until the node stops.
 pub(crate) async fn drain(broker: Arc<Broker>, source: ShardId, target: ShardId) {
     let Some(replica) = broker.shards.shard(source) else {
         return;
@@ -54,21 +52,20 @@ pub(crate) async fn drain(broker: Arc<Broker>, source: ShardId, target: ShardId)
         } else if drain.batch(&broker).await {
             continue;
         }
-        // Looked at again in any case, since leadership and snapshots come without an entry of
-        // ours.
-        drop(timeout_at(drain.look_again(), pushes.changed()).await);
+        // Also poll, because leader changes and snapshots do not signal `pushes`.
+        drop(timeout_at(drain.next_poll(), pushes.changed()).await);
     }
 }
 
-/// How far the items of one pair of shards have come.
+/// The progress of the transfer between one pair of shards.
 struct Drain {
     source: ShardId,
     target: ShardId,
-    /// The target has taken all up to this one.
+    /// The last item that the target has taken.
     taken: u64,
-    /// The source has been told of all up to this one.
+    /// The last item that was reported to the source as taken.
     trimmed: u64,
-    /// When it is told of the rest.
+    /// When the remaining taken items are reported.
     trim_at: Option<Instant>,
 }
 
@@ -83,13 +80,13 @@ impl Drain {
         }
     }
 
-    fn look_again(&self) -> Instant {
-        let idle = ticks::next(IDLE_PERIOD);
+    fn next_poll(&self) -> Instant {
+        let idle = ticks::next(IDLE_INTERVAL);
         self.trim_at.map_or(idle, |trim_at| trim_at.min(idle))
     }
 
-    /// Writes one batch into the target, and tells the source when that is due. False: nothing
-    /// waits.
+    /// Writes one batch to the target, and trims the source if that is due. Returns `false` if no
+    /// items are pending.
     async fn batch(&mut self, broker: &Broker) -> bool {
         let due = self.trim_at.is_some_and(|at| at <= Instant::now());
         if due || self.taken.saturating_sub(self.trimmed) >= UNTRIMMED_ITEMS_MAX {
@@ -121,9 +118,9 @@ impl Drain {
             Ok(Some(Response::TookOutbox { refused })) if refused.is_empty() => {
                 self.taken = last;
                 self.trim_at
-                    .get_or_insert_with(|| Instant::now() + TRIM_AFTER);
+                    .get_or_insert_with(|| Instant::now() + TRIM_DELAY);
             }
-            // What was refused is known to nobody else: the source is told before anything follows.
+            // Only this task knows the refused items, so report them before sending more.
             Ok(Some(Response::TookOutbox { refused })) => {
                 let refused = refused.clone();
                 self.trim(broker, last, refused).await;
@@ -131,20 +128,20 @@ impl Drain {
             }
             Ok(answer) => {
                 let (source, target) = (self.source, self.target);
-                tracing::error!(%source, %target, ?answer, "outbox items were refused");
+                tracing::error!(%source, %target, ?answer, "target shard rejected outbox items");
                 *self = Self::new(source, target);
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             Err(error) => {
                 let (source, target) = (self.source, self.target);
-                tracing::debug!(%source, %target, %error, "outbox items not written, trying again");
-                sleep(RETRY_PAUSE).await;
+                tracing::debug!(%source, %target, %error, "failed to write outbox items; retrying");
+                sleep(RETRY_DELAY).await;
             }
         }
         true
     }
 
-    /// Tells the source what the target has taken and what it has refused.
+    /// Reports to the source which items the target has taken and which it has refused.
     async fn trim(&mut self, broker: &Broker, upto: u64, refused: Vec<u64>) {
         let command = [Command::Taken {
             target: OutboxTarget::Shard(self.target),
@@ -156,18 +153,19 @@ impl Drain {
                 self.trimmed = upto;
                 self.trim_at = None;
             }
-            // The next one covers it; what was refused is offered again, and refused again.
+            // The next trim covers these items; refused ones are offered and refused again.
             Err(error) => {
                 let (source, target) = (self.source, self.target);
-                tracing::debug!(%source, %target, %error, "outbox not trimmed yet");
-                sleep(RETRY_PAUSE).await;
+                tracing::debug!(%source, %target, %error, "failed to trim outbox; retrying");
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Declares down in the target what has ended in the source. These commands precede the items, so a
-/// message that such an incarnation still has in flight cannot follow its client's later ones (G4).
+/// Returns `NodeDown` commands for incarnations that have ended in the source but not in the
+/// target. They precede the items, so a message that such an incarnation still has in flight cannot
+/// follow its client's later ones (G4).
 fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<Command> {
     // Declarations originate in shard 0.
     let target = broker
@@ -187,8 +185,8 @@ fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<
     ended.into_iter().map(declare).collect()
 }
 
-/// Gives the items of a shard a new place whose place had no member any more, as its leader, for
-/// ever.
+/// Reassigns shared outbox items whose target no longer had a group member, while this node leads
+/// the shard. Runs until the node stops.
 pub(crate) async fn place_unplaced(broker: Arc<Broker>, shard: ShardId) {
     let Some(replica) = broker.shards.shard(shard) else {
         return;
@@ -197,12 +195,12 @@ pub(crate) async fn place_unplaced(broker: Arc<Broker>, shard: ShardId) {
         let mut placed = false;
         if replica.is_leader() && broker.serving().is_some() {
             let items = replica.outbox_items(OutboxTarget::Unplaced, 0, ITEMS_MAX, BYTES_MAX);
-            // Looked up under the lease: a member that was told to get the message is in the table.
+            // Look up under the lease, so that the table has every acknowledged subscription.
             if let Some(local) = broker.serving() {
                 let place = |(number, item): (u64, OutboxItem)| Command::Place {
                     number,
                     to: item.share.as_ref().and_then(|filter| {
-                        wills::place_of_item(&local, filter, item.body.message.qos)
+                        wills::target_of_item(&local, filter, item.body.message.qos)
                             .filter(|target| *target != OutboxTarget::Unplaced)
                     }),
                 };
@@ -211,14 +209,12 @@ pub(crate) async fn place_unplaced(broker: Arc<Broker>, shard: ShardId) {
                     && broker.propose_idempotent(shard, &commands).await.is_ok();
             }
         }
-        // The place may be the one that has just refused: its table is brought up to date
-        // meanwhile.
-        sleep(if placed { RETRY_PAUSE } else { IDLE_PERIOD }).await;
+        // The new target may be the one that has just refused; give the route table time to update.
+        sleep(if placed { RETRY_DELAY } else { IDLE_INTERVAL }).await;
     }
 }
 
-/// Watches how much waits in the outboxes of this node's replicas: beyond the bound, connections
-/// stop reading.
+/// Monitors the outbox sizes of the local replicas. Above the limit, connections stop reading.
 pub(crate) async fn watch_bound(broker: Arc<Broker>) {
     loop {
         let full = broker
@@ -228,15 +224,15 @@ pub(crate) async fn watch_bound(broker: Arc<Broker>) {
         broker
             .outbox_full
             .send_if_modified(|known| std::mem::replace(known, full) != full);
-        ticks::pause(BOUND_PERIOD).await;
+        ticks::pause(LIMIT_CHECK_INTERVAL).await;
     }
 }
 
-/// Tells every shard, now and then, which items this node's current incarnation has taken.
+/// Periodically reports to each shard which items the current incarnation has taken.
 pub(crate) async fn report_taken(broker: Arc<Broker>) {
     let mut reported = BTreeMap::new();
     loop {
-        ticks::pause(TAKEN_PERIOD).await;
+        ticks::pause(REPORT_INTERVAL).await;
         let Some(local) = broker.dispatch.incarnation() else {
             continue;
         };

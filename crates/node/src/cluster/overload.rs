@@ -1,8 +1,7 @@
-//! When new connections are refused although nothing is wrong with them: too many a second, too
-//! little memory, as many sessions as there may be.
+//! Overload protection: refuses valid new connections when the connect rate, memory use or session
+//! count reaches its limit.
 //!
-//! Who is connected already goes on in each case: what it may make the node keep has bounds of its
-//! own.
+//! Established connections are not affected; the resources that they hold have separate limits.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -19,22 +18,22 @@ use crate::metrics;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 
-/// Memory is short until a twentieth less is used than the bound: otherwise each purge of the
-/// allocator would let a few clients in, who would be refused a moment later.
-const RELIEF: u64 = 20;
+/// Memory counts as low until usage is 1/20 (5%) below the limit. Otherwise each allocator purge
+/// would admit a few clients, only for the limit to be reached again.
+const HYSTERESIS_DIVISOR: u64 = 20;
 
-/// What decides whether another connection is taken.
+/// Admission control for new connections.
 #[derive(Debug)]
 pub(crate) struct Overload {
     /// CONNECTs per second; `None`: no limit.
     connects: Mutex<Option<TokenBucket>>,
-    /// Bytes of this process from which on no new connection is taken; `u64::MAX`: no limit.
+    /// Resident bytes at which new connections are refused; `u64::MAX`: no limit.
     memory_high: AtomicU64,
     is_memory_short: AtomicBool,
 }
 
 impl Overload {
-    /// As configured, on this machine.
+    /// Creates the admission control for these limits.
     pub(crate) fn new(limits: &LimitsConfig) -> Self {
         let overload = Self {
             connects: Mutex::new(None),
@@ -45,7 +44,7 @@ impl Overload {
         overload
     }
 
-    /// The limits from now on.
+    /// Applies new limits. A percentage refers to the memory available on this machine.
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
         let memory_high = match limits.memory_high {
             MemoryHigh::Off => None,
@@ -59,18 +58,15 @@ impl Overload {
         *self.connects.lock() = connects;
         let high = memory_high.unwrap_or(u64::MAX);
         self.memory_high.store(high, Ordering::Relaxed);
-        tracing::info!(
-            memory_high,
-            "memory beyond which no new connection is taken"
-        );
+        tracing::info!(memory_high, "memory limit for new connections set");
         count::memory_limit(memory_high);
-        self.look();
+        self.check_memory();
     }
 
-    /// Looks how much memory is in use.
-    pub(crate) fn look(&self) {
+    /// Samples memory usage and updates the overload state.
+    pub(crate) fn check_memory(&self) {
         let high = self.memory_high.load(Ordering::Relaxed);
-        // Not known is not short.
+        // If usage is unknown, assume that memory is sufficient.
         let used = metrics::resident_bytes().unwrap_or(0);
         let was_short = self.is_memory_short.load(Ordering::Relaxed);
         let is_short = is_short(used, high, was_short);
@@ -80,24 +76,24 @@ impl Overload {
             tracing::warn!(
                 used,
                 high,
-                "limits.memory_high: new connections are refused"
+                "memory usage reached limits.memory_high; refusing new connections"
             );
         }
         if was_short && !is_short {
             tracing::info!(
                 used,
                 high,
-                "limits.memory_high: new connections are taken again"
+                "memory usage is below limits.memory_high; accepting new connections"
             );
         }
     }
 
-    /// No new connection is taken for want of memory.
+    /// Returns whether new connections are refused because memory is low.
     pub(crate) fn is_memory_short(&self) -> bool {
         self.is_memory_short.load(Ordering::Relaxed)
     }
 
-    /// Whether another CONNECT is looked at. Costs next to nothing.
+    /// Checks the connect rate and the memory limit before a CONNECT is processed. This is cheap.
     pub(crate) fn admit(&self) -> Result<(), Refused> {
         let mut connects = self.connects.lock();
         if let Some(connects) = connects.as_mut()
@@ -113,10 +109,10 @@ impl Overload {
     }
 }
 
-/// Above `high`, and then until it is clearly less.
+/// Returns whether memory is low: from `high` upward, and then until usage is clearly below it.
 fn is_short(used: u64, high: u64, was_short: bool) -> bool {
     let until = if was_short {
-        high - high / RELIEF
+        high - high / HYSTERESIS_DIVISOR
     } else {
         high
     };
@@ -124,8 +120,8 @@ fn is_short(used: u64, high: u64, was_short: bool) -> bool {
 }
 
 impl Broker {
-    /// Whether the cluster has room for this client's session, as this node knows it. One that is
-    /// there already needs none.
+    /// Checks `limits.sessions_max` against the local replicas. A client with an existing session
+    /// is always admitted.
     pub(crate) fn admit_session(&self, client_id: &ClientId) -> Result<(), Refused> {
         let max = self.limits().sessions_max;
         if max == 0 {

@@ -1,8 +1,9 @@
-//! What a node does about broken links and stalled disks: it follows the [`choose`]n set of nodes.
+//! Handles broken links and stalled disks by following the serving set that [`choose`] selects.
 //!
-//! A node outside that set turns unready and transfers its leaderships well within
-//! `cluster.quorum_lost_after`, so that the others keep their clients. The leader of shard 0 declares
-//! it down after `cluster.node_down_after`. It begins no incarnation until it is in the set again.
+//! A node outside that set becomes unready and transfers its leaderships well within
+//! `cluster.quorum_lost_after`, so that the other nodes keep their clients. The leader of shard 0
+//! declares it down after `cluster.node_down_after`. It starts no incarnation until it is in the
+//! set again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::cluster::reachability::choice::{Matrix, choose};
 use crate::metrics::BROKEN_LINKS;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Of a longer time between two polls only this much counts: this node itself was paused.
+/// At most this much of the time between two polls counts; the rest is a pause of this node.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// A direction in which one running node cannot call another.
@@ -39,7 +40,7 @@ impl std::fmt::Display for BrokenLink {
     }
 }
 
-/// For how long each fault has lasted, in time that this node was awake.
+/// How long each fault has lasted, excluding pauses of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Partitions(Mutex<Faults>);
 
@@ -48,11 +49,11 @@ struct Faults {
     /// Members outside the chosen set. A new incarnation starts from zero.
     outside: BTreeMap<(NodeId, Option<Incarnation>), Duration>,
     links: BTreeMap<BrokenLink, Duration>,
-    /// Leaders that this node does not reach.
+    /// Leaders that this node cannot reach.
     leaders: BTreeMap<NodeId, Duration>,
 }
 
-/// Adds `waited` to the faults that last, and forgets the others.
+/// Adds `waited` to the faults that are still present, and removes the others.
 fn advance<K: Ord>(
     faults: &mut BTreeMap<K, Duration>,
     present: impl Iterator<Item = K>,
@@ -73,8 +74,8 @@ impl Partitions {
     }
 }
 
-/// How fast this node writes its log. A stalled node still responds to heartbeats, but applies
-/// nothing in the shards that it follows, so its clients there get no acknowledgements.
+/// Classifies the speed of this node's log writes. A stalled node still responds to heartbeats, but
+/// applies nothing in the shards that it follows, so its clients there get no acknowledgments.
 fn disk_speed(broker: &Broker) -> DiskSpeed {
     let (storage, timeout) = (
         broker.shards.storage_health(),
@@ -94,11 +95,11 @@ fn is_stalled(broker: &Broker) -> bool {
     disk_speed(broker) == DiskSpeed::Stalled
 }
 
-/// The matrix at one moment, and what follows from it.
+/// A snapshot of the reachability matrix, and the decisions derived from it.
 struct View {
     matrix: Matrix,
     chosen: Option<BTreeSet<NodeId>>,
-    /// A majority that reaches each other has disks that are fast enough to elect a leader.
+    /// Whether a mutually reachable majority has disks that are fast enough to elect a leader.
     can_elect: bool,
 }
 
@@ -157,11 +158,11 @@ impl View {
         })
     }
 
-    /// Why a node may not serve; `None` if it may.
+    /// Returns the reason why `node` may not serve, or `None` if it may.
     fn objection(&self, node: NodeId) -> Option<String> {
         let Some(chosen) = &self.chosen else {
             return Some(
-                "waiting for a quorum: no majority of the nodes reach each other".to_owned(),
+                "waiting for a quorum: no majority of nodes can reach each other".to_owned(),
             );
         };
         if chosen.contains(&node) {
@@ -177,10 +178,11 @@ impl View {
             .map(|link| link.to_string())
             .collect();
         Some(format!(
-            "{} serve without this node: {}; check DNS, firewalls and the addresses of the cluster ports",
+            "this node is partitioned from the serving majority ({}): {}; check DNS, firewalls and \
+             the cluster port addresses",
             listed(chosen),
             if links.is_empty() {
-                "it is not a voter that they know".to_owned()
+                "it is not known to them as a voter".to_owned()
             } else {
                 links.join(", ")
             }
@@ -189,13 +191,14 @@ impl View {
 }
 
 impl Broker {
-    /// Why this node may not begin an incarnation now; `None` if it may.
+    /// Returns the reason why this node may not start an incarnation, or `None` if it may.
     pub(crate) fn why_partitioned(&self) -> Option<String> {
         let view = View::new(self);
         stall(self).or_else(|| view.objection(self.node))
     }
 
-    /// Links between running members that have been broken for longer than a restart explains.
+    /// Returns the links between running members that have been broken for longer than a restart
+    /// can explain.
     pub(crate) fn broken_links(&self) -> Vec<BrokenLink> {
         let faults = self.partitions.faults();
         let lasting = faults
@@ -205,21 +208,22 @@ impl Broker {
         lasting.map(|(link, _)| *link).collect()
     }
 
-    /// Whether a majority that reaches each other serves without this member.
+    /// Returns whether a mutually reachable majority is serving without `node`.
     pub(crate) fn is_outside(&self, node: NodeId) -> bool {
         let faults = self.partitions.faults();
         let mut outside = faults.outside.iter();
         outside.any(|((known, _), lasted)| *known == node && *lasted >= self.partition_delay())
     }
 
-    /// How long a fault must last, after it was detected, before this node acts on it. The rows of
-    /// the matrix do not all change at the same moment.
+    /// Returns how long a detected fault must last before this node acts on it. The rows of the
+    /// matrix do not all change at the same time.
     fn partition_delay(&self) -> Duration {
         self.reachability.timeout() / 2
     }
 
-    /// The incarnations that have been outside the chosen set for `cluster.node_down_after`, the
-    /// time to detect that included. None if this node is outside as well.
+    /// Returns the incarnations that have been outside the chosen set for
+    /// `cluster.node_down_after`, including the detection time. Returns none if this node is
+    /// outside as well.
     pub(crate) fn partitioned_incarnations(&self) -> Vec<(NodeId, Incarnation)> {
         let (down_after, timeout) = (
             self.config.cluster.node_down_after,
@@ -243,7 +247,7 @@ impl Broker {
     }
 }
 
-/// Follows the matrix until the node stops.
+/// Monitors the matrix and acts on it until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     let mut polled = clock::now();
@@ -255,7 +259,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .saturating_sub(std::mem::replace(&mut polled, now))
             .min(PAUSE_MAX);
         let view = View::new(&broker);
-        // Peers that start at the same time get as long to appear as running ones get to respond.
+        // Give peers that are starting at the same time one link timeout to appear.
         let has_settled = now.saturating_sub(broker.started) >= broker.reachability.timeout();
         record(
             &broker,
@@ -271,7 +275,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             None => broker.health.pass(Check::Reachability),
         }
         let is_due = now.saturating_sub(stepped_down) >= broker.config.cluster.election_timeout.1;
-        // A leader whose write may yet return is better than an election that nobody can win.
+        // Keep a leader whose write may still complete if no other node could win the election.
         let is_replaceable = view.can_elect || !is_stalled(&broker);
         if is_due && is_replaceable && broker.is_outside(broker.node) {
             stepped_down = now;
@@ -307,15 +311,15 @@ fn record(broker: &Broker, view: &View, waited: Duration) {
 }
 
 fn stall(broker: &Broker) -> Option<String> {
-    is_stalled(broker).then(|| "a write to the Raft log does not return: check the disk".to_owned())
+    is_stalled(broker).then(|| "a Raft log write is stalled: check the disk".to_owned())
 }
 
-/// Why clients should not be sent to this node.
+/// Returns the reason why clients should not be sent to this node, if any.
 fn problem(broker: &Broker, view: &View) -> Option<String> {
     if broker.is_outside(broker.node) && !is_stalled(broker) {
         return view.objection(broker.node);
     }
-    // A leader that is dead or outside is replaced sooner.
+    // A leader that is down or outside the chosen set is replaced within this time.
     let limit = broker.partition_delay() + 2 * broker.config.cluster.election_timeout.1;
     let faults = broker.partitions.faults();
     let (leader, _) = faults
@@ -323,6 +327,6 @@ fn problem(broker: &Broker, view: &View) -> Option<String> {
         .iter()
         .find(|(_, lasted)| **lasted >= limit)?;
     Some(format!(
-        "this node cannot reach node {leader}, which leads a shard: its proposals do not arrive"
+        "cannot reach node {leader}, which leads a shard: writes to that shard cannot complete"
     ))
 }

@@ -1,5 +1,5 @@
-//! What each peer reports of itself with its heartbeats: whether it is drained or still catches
-//! up, and which format of the log it reads.
+//! The state that each peer reports in its heartbeats: whether it is draining or still catching up,
+//! and which log format it supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ use raft_store::{BATCH_FORMAT, Incarnation, NodeId};
 /// The newest reports of the peers.
 #[derive(Debug, Default)]
 pub(crate) struct PeerReports {
-    /// Who said that it is drained, and when.
+    /// The peers that reported a drain, and when they last did.
     draining: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Who said last that it has not caught up yet.
+    /// The peers that last reported that they have not caught up.
     starting: Mutex<BTreeSet<NodeId>>,
-    /// The newest batch format that each reads, and when it said so.
+    /// The newest batch format that each peer supports, and when it was reported.
     formats: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
     /// The directory id that each last reported, until the cluster has an id.
     directories: Mutex<BTreeMap<NodeId, DirectoryId>>,
@@ -24,8 +24,8 @@ pub(crate) struct PeerReports {
 }
 
 impl PeerReports {
-    /// A peer said whether it is drained.
-    pub(crate) fn note_draining(&self, peer: NodeId, draining: bool) {
+    /// Records whether a peer is draining.
+    pub(crate) fn record_draining(&self, peer: NodeId, draining: bool) {
         let mut all = self.draining.lock();
         if draining {
             all.insert(peer, Instant::now());
@@ -34,8 +34,8 @@ impl PeerReports {
         }
     }
 
-    /// A peer said whether it has caught up.
-    pub(crate) fn note_starting(&self, peer: NodeId, starting: bool) {
+    /// Records whether a peer is still catching up.
+    pub(crate) fn record_starting(&self, peer: NodeId, starting: bool) {
         let mut all = self.starting.lock();
         if starting {
             all.insert(peer);
@@ -44,14 +44,14 @@ impl PeerReports {
         }
     }
 
-    /// By its last word, a peer has not caught up yet.
+    /// Returns whether the peer last reported that it has not caught up.
     pub(crate) fn is_starting(&self, peer: NodeId) -> bool {
         let all = self.starting.lock();
         all.contains(&peer)
     }
 
-    /// A peer reported the newest batch format that it reads, and its directory id if it has one.
-    pub(crate) fn note_format(&self, peer: NodeId, format: u32, directory: Option<DirectoryId>) {
+    /// Records the newest batch format that a peer supports, and its directory id if it has one.
+    pub(crate) fn record_format(&self, peer: NodeId, format: u32, directory: Option<DirectoryId>) {
         let mut all = self.formats.lock();
         all.insert(peer, (Instant::now(), format));
         let mut all = self.directories.lock();
@@ -61,14 +61,14 @@ impl PeerReports {
         };
     }
 
-    /// The directory id that a peer last reported.
+    /// Returns the directory id that a peer last reported.
     pub(crate) fn directory(&self, peer: NodeId) -> Option<DirectoryId> {
         let all = self.directories.lock();
         all.get(&peer).copied()
     }
 
-    /// The newest batch format that this node and all of these read, by reports not older than
-    /// `fresh`; 0: somebody has not said.
+    /// Returns the newest batch format that this node and all `peers` support, or 0 if a peer has
+    /// not reported its format within `fresh`.
     pub(crate) fn common_format(
         &self,
         peers: impl Iterator<Item = NodeId>,
@@ -76,8 +76,9 @@ impl PeerReports {
     ) -> u32 {
         let all = self.formats.lock();
         let reads = |peer| {
-            let said = all.get(&peer);
-            said.filter(|(since, _)| since.elapsed() <= fresh)
+            let reported = all.get(&peer);
+            reported
+                .filter(|(since, _)| since.elapsed() <= fresh)
                 .map_or(0, |(_, format)| *format)
         };
         peers
@@ -87,13 +88,13 @@ impl PeerReports {
             .min(BATCH_FORMAT)
     }
 
-    /// True once for each incarnation: its end is to be logged.
+    /// Returns `true` once for each incarnation, so that its end is logged only once.
     pub(crate) fn is_first_declaration(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let mut ended = self.ended.lock();
         ended.insert(node, incarnation) != Some(incarnation)
     }
 
-    /// Who is drained, by reports not older than `fresh`.
+    /// Returns the peers that have reported a drain within `fresh`.
     pub(crate) fn draining(&self, fresh: Duration) -> BTreeSet<NodeId> {
         let all = self.draining.lock();
         let fresh = all.iter().filter(|(_, since)| since.elapsed() <= fresh);
@@ -106,14 +107,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_is_common_when_each_peer_has_lately_said_that_it_reads_it() {
+    fn a_format_is_common_when_each_peer_has_recently_reported_it() {
         let (reports, fresh) = (PeerReports::default(), Duration::from_secs(60));
         let common = |fresh| reports.common_format([NodeId(2), NodeId(3)].into_iter(), fresh);
-        reports.note_format(NodeId(2), BATCH_FORMAT + 1, None);
+        reports.record_format(NodeId(2), BATCH_FORMAT + 1, None);
         assert_eq!(common(fresh), 0, "node 3 is down, or older than the field");
-        reports.note_format(NodeId(3), 0, None);
+        reports.record_format(NodeId(3), 0, None);
         assert_eq!(common(fresh), 0);
-        reports.note_format(NodeId(3), BATCH_FORMAT, None);
+        reports.record_format(NodeId(3), BATCH_FORMAT, None);
         assert_eq!(common(fresh), BATCH_FORMAT);
         assert_eq!(common(Duration::ZERO), 0);
         let alone = reports.common_format(std::iter::empty(), fresh);

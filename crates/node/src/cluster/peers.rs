@@ -1,4 +1,4 @@
-//! What this node answers its peers: the live plane's way in, heartbeats, and what it has seen.
+//! The `Peers` gRPC service: incoming live plane streams, heartbeats, and visibility queries.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,19 +34,19 @@ use crate::delivery::routes::Announcements;
 use crate::delivery::seen::{Change, Seen};
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
 
-/// What a peer is told that still speaks to an incarnation that has ended.
-pub(super) const OVER: &str = "this incarnation was declared over";
+/// The status message for a call from or to an incarnation that has ended.
+pub(super) const OVER: &str = "this incarnation was declared down";
 
-/// Items taken before their acknowledgement is sent although more are waiting.
+/// Maximum number of items received before an acknowledgment is sent, even if more are waiting.
 const ITEMS_PER_ACK_MAX: u64 = 64;
-/// Items that are there already and taken together.
+/// Maximum number of already buffered items that are processed together.
 const ITEMS_PER_BATCH_MAX: usize = 64;
-/// Acknowledgements handed to the transport and not yet written.
+/// Maximum number of acknowledgments queued for the transport.
 const ACKS_MAX: usize = 16;
-/// How long `AwaitSeen` waits before it says "not yet".
-const SEEN_WAIT: Duration = Duration::from_millis(500);
+/// How long `AwaitSeen` waits before it responds with `seen = false`.
+const SEEN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Answers the peers of one node.
+/// Serves requests from this node's peers.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerService {
     broker: Arc<Broker>,
@@ -54,7 +54,7 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// The tonic service to mount on the cluster port.
+    /// Returns the tonic service to mount on the cluster port.
     pub(crate) fn server(broker: Arc<Broker>) -> PeersServer<Self> {
         let service = Self {
             broker,
@@ -73,7 +73,7 @@ impl PeerService {
     }
 }
 
-/// The caller, if it is a member of this cluster.
+/// Returns the caller's node id if it is a member of this cluster.
 pub(super) fn member(broker: &Broker, cluster: &str, from: u32) -> Result<NodeId, Status> {
     if cluster != broker.config.cluster.name {
         return Err(another_cluster(&format!("node {from}"), cluster));
@@ -85,7 +85,7 @@ pub(super) fn member(broker: &Broker, cluster: &str, from: u32) -> Result<NodeId
     })
 }
 
-/// Whether an incarnation is known to be over.
+/// Returns whether an incarnation is known to have ended.
 pub(super) fn is_over(broker: &Broker, node: NodeId, incarnation: Incarnation) -> bool {
     let Some(shard) = broker.shards.shard(ShardId::ZERO) else {
         return false;
@@ -99,8 +99,12 @@ pub(super) fn is_over(broker: &Broker, node: NodeId, incarnation: Incarnation) -
 
 /// Refuses a call that is meant for another cluster.
 pub(crate) fn another_cluster(peer: &str, cluster: &str) -> Status {
-    refuse_peer(peer, "cluster", &format!("calls for cluster {cluster:?}"));
-    Status::permission_denied("another cluster")
+    refuse_peer(
+        peer,
+        "cluster",
+        &format!("request is for cluster {cluster:?}"),
+    );
+    Status::permission_denied("cluster name mismatch")
 }
 
 #[tonic::async_trait]
@@ -129,10 +133,10 @@ impl Peers for PeerService {
         }
         let local = self.incarnation()?;
         if local.id.incarnation.0 != to_incarnation {
-            return Err(Status::unavailable("another incarnation of this node"));
+            return Err(Status::unavailable("incarnation mismatch"));
         }
-        // This node's replica of shard 0 may not know that incarnation yet: what is sent to the
-        // peer from now on is for it.
+        // The local replica of shard 0 may not know this incarnation yet. Address everything sent
+        // to the peer to it from now on.
         local.peer_up(peer, from_incarnation);
         local.heard_from(peer, from_incarnation);
         let last = self
@@ -161,8 +165,8 @@ impl Peers for PeerService {
         };
         local.tasks.spawn(async move {
             if let Err(status) = stream.run(frames, &acks).await {
-                tracing::debug!(%peer, %status, "live stream in ended");
-                // The peer may be gone; then it needs no reason.
+                tracing::debug!(%peer, %status, "incoming live stream ended");
+                // Ignore a failure: the peer may already be gone.
                 drop(acks.try_send(Err(status)));
             }
         });
@@ -182,7 +186,7 @@ impl Peers for PeerService {
     ) -> Result<Response<AwaitSeenReply>, Status> {
         let needed = needed(&request.into_inner())?;
         let seen = self.broker.dispatch.routes.has_seen(&needed);
-        let seen = timeout(SEEN_WAIT, seen).await.is_ok();
+        let seen = timeout(SEEN_TIMEOUT, seen).await.is_ok();
         let long_over = self
             .broker
             .long_over()
@@ -200,7 +204,8 @@ impl Peers for PeerService {
         &self,
         request: Request<RefusesRequest>,
     ) -> Result<Response<RefusesReply>, Status> {
-        let refuses = failure_detection::as_witness(&self.broker, &request.into_inner()).await?;
+        let refuses =
+            failure_detection::probe_as_witness(&self.broker, &request.into_inner()).await?;
         Ok(Response::new(RefusesReply { refuses }))
     }
 
@@ -219,7 +224,7 @@ impl Peers for PeerService {
         request: Request<AnnouncedRequest>,
     ) -> Result<Response<AnnouncedReply>, Status> {
         let node = u16::try_from(request.into_inner().node)
-            .map_err(|_range| Status::invalid_argument("node"))?;
+            .map_err(|_range| Status::invalid_argument("invalid node id"))?;
         let known = self.broker.dispatch.routes.announcements_of(NodeId(node));
         let Some(((incarnation, number), filters)) = known else {
             return Ok(Response::new(AnnouncedReply::default()));
@@ -247,12 +252,12 @@ struct LiveReceiver {
     local: Arc<LocalIncarnation>,
     peer: NodeId,
     from: Incarnation,
-    /// What waits for slow subscribers; when the stream ends, nothing does.
+    /// Items held for slow subscribers. The end of the stream releases them all.
     receipts: Arc<Receipts>,
 }
 
 impl LiveReceiver {
-    /// Takes items until the stream ends. Never waits for a client.
+    /// Processes items until the stream ends. Never waits for a client.
     async fn run(
         &self,
         mut frames: Streaming<LiveFrame>,
@@ -281,7 +286,7 @@ impl LiveReceiver {
             let Some(frame) = frame else { return Ok(()) };
             let mut batch = vec![frame];
             while batch.len() < ITEMS_PER_BATCH_MAX {
-                // What is behind an error or the end comes with the next call.
+                // An error or the end of the stream is handled by the next read.
                 match frames.message().now_or_never() {
                     Some(Ok(Some(frame))) => batch.push(frame),
                     Some(Ok(None) | Err(_)) | None => break,
@@ -309,7 +314,7 @@ impl LiveReceiver {
         }
     }
 
-    /// Takes items in order. Returns the number of the last one.
+    /// Processes items in order, and returns the sequence number of the last one.
     fn take_all(&self, batch: Vec<LiveFrame>) -> Result<u64, Status> {
         let mut upto = 0;
         for frame in batch {
@@ -353,7 +358,7 @@ impl LiveReceiver {
             ItemKind::Snapshot(snapshot) => {
                 let filters = announcements(&snapshot.filters, &snapshot.members)?;
                 routes.announced_all(self.peer, (self.from, snapshot.number), filters);
-                self.broker.dispatch.lives_changed.notify_waiters();
+                self.broker.dispatch.incarnations_changed.notify_waiters();
             }
             ItemKind::Fence(fence) => {
                 self.local
@@ -374,8 +379,8 @@ impl LiveReceiver {
         Ok(())
     }
 
-    /// For one member of a shared subscription here. What became of it is reported, unless the
-    /// sender does not keep it.
+    /// Delivers a message to one local member of a shared subscription. Reports the outcome if the
+    /// sender keeps a copy.
     fn deliver_shared(&self, shared: LiveShared) -> Result<(), Status> {
         let client_id = client_id(&shared.client_id)?;
         let message = decode_message(shared.message)
@@ -438,13 +443,13 @@ impl LiveReceiver {
 fn needed(request: &AwaitSeenRequest) -> Result<Seen, Status> {
     let mut needed = Seen::default();
     for position in &request.shards {
-        let shard =
-            u16::try_from(position.shard).map_err(|_range| Status::invalid_argument("shard"))?;
+        let shard = u16::try_from(position.shard)
+            .map_err(|_range| Status::invalid_argument("invalid shard id"))?;
         needed.add(Change::Shard(ShardId(shard), position.index));
     }
     for position in &request.announcements {
-        let node =
-            u16::try_from(position.node).map_err(|_range| Status::invalid_argument("node"))?;
+        let node = u16::try_from(position.node)
+            .map_err(|_range| Status::invalid_argument("invalid node id"))?;
         let id = IncarnationId {
             node: NodeId(node),
             incarnation: Incarnation(position.incarnation),
@@ -454,7 +459,7 @@ fn needed(request: &AwaitSeenRequest) -> Result<Seen, Status> {
     Ok(needed)
 }
 
-/// Filters with their members, as peers list them.
+/// Parses the filters and member counts that a peer has announced.
 pub(crate) fn announcements(filters: &[String], members: &[u32]) -> Result<Announcements, Status> {
     let members = members.iter().copied().chain(std::iter::repeat(1));
     let filters = filters.iter().zip(members);

@@ -1,6 +1,6 @@
-//! Which node reaches which: this node's own row of the matrix, and the rows that heartbeats bring.
+//! The reachability matrix: this node's own row, and the rows received in heartbeats.
 //!
-//! Both sides of a heartbeat pass on every row that they know. Any two majorities overlap, so every
+//! Both sides of a heartbeat forward every row that they know. Any two majorities overlap, so every
 //! node that matters for the [`choice`] sees the same matrix.
 
 pub(crate) mod choice;
@@ -19,17 +19,17 @@ use self::choice::{Matrix, Row};
 use crate::base::clock;
 use crate::base::proto::{DiskSpeed, NodeReport, ReachedPeer};
 
-/// Stands for the process of an earlier release, which reports none. It matches every process.
+/// The process id assumed for an earlier release, which reports none. It matches every process.
 pub(crate) const UNKNOWN_PROCESS: u64 = 0;
 
-/// What a node reports about itself besides whom it reaches.
+/// What a node reports about itself in addition to the peers that it reaches.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Role {
     /// Its log votes in every shard.
     pub(crate) votes: bool,
     /// It has caught up, is counted, and accepts clients.
     pub(crate) serves: bool,
-    /// It is drained: no client is left.
+    /// It is drained and has no clients.
     pub(crate) drained: bool,
     /// How fast it writes its log.
     pub(crate) disk: DiskSpeed,
@@ -43,7 +43,7 @@ pub(crate) struct Reachability {
     /// A link counts as broken after this long without a response.
     timeout: Duration,
     state: Mutex<State>,
-    /// A link has come up: heartbeats need not wait for their next turn.
+    /// Notified when a link comes up, so that a heartbeat is sent early.
     pub(crate) link_up: Notify,
 }
 
@@ -70,7 +70,7 @@ fn node_of(number: u32) -> Option<NodeId> {
 }
 
 impl Reachability {
-    /// Nothing is known yet.
+    /// Creates a matrix with no known links.
     pub(crate) fn new(node: NodeId, dialer: Dialer, timeout: Duration) -> Self {
         Self {
             node,
@@ -85,7 +85,7 @@ impl Reachability {
         self.state.lock()
     }
 
-    /// How long a link may be silent before it counts as broken.
+    /// Returns how long a link may be silent before it counts as broken.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -95,7 +95,7 @@ impl Reachability {
         self.state().role = role;
     }
 
-    /// A process of the peer responded to a heartbeat.
+    /// Records that a process of the peer responded to a heartbeat.
     pub(crate) fn responded(&self, peer: NodeId, process: u64) {
         let mut state = self.state();
         let was_up = self.reached(&state, peer) == Some(process);
@@ -113,22 +113,22 @@ impl Reachability {
         }
     }
 
-    /// A heartbeat to the peer failed.
+    /// Records that a heartbeat to the peer failed.
     pub(crate) fn failed(&self, peer: NodeId) {
         if let Some(response) = self.state().responses.get_mut(&peer) {
             response.is_latest = false;
         }
     }
 
-    /// Whether the peer has responded to a heartbeat after this time of [`clock::now`]. A response
-    /// of an earlier release does not count.
+    /// Returns whether the peer has responded to a heartbeat after `since`, a time of
+    /// [`clock::now`]. Responses from earlier releases do not count.
     pub(crate) fn has_responded_since(&self, peer: NodeId, since: Duration) -> bool {
         let state = self.state();
         let last = state.responses.get(&peer);
         last.is_some_and(|last| last.at > since && last.process != UNKNOWN_PROCESS)
     }
 
-    /// Whether the last heartbeat to the peer, or the last attempt to connect to it, failed.
+    /// Returns whether the last heartbeat or the last connection attempt to the peer failed.
     pub(crate) fn is_failing(&self, peer: NodeId) -> bool {
         let responds = self
             .state()
@@ -138,8 +138,8 @@ impl Reachability {
         !responds || self.dialer.failing_for(peer).is_some()
     }
 
-    /// The process of the peer that this node reaches. A firewall may let open connections pass and
-    /// block new ones, so responses alone are not enough.
+    /// Returns the process of the peer that this node reaches. A firewall may pass established
+    /// connections and block new ones, so responses alone are not enough.
     fn reached(&self, state: &State, peer: NodeId) -> Option<u64> {
         let response = state.responses.get(&peer)?;
         let is_recent = clock::now().saturating_sub(response.at) <= self.timeout;
@@ -150,7 +150,7 @@ impl Reachability {
         (is_recent && connects).then_some(response.process)
     }
 
-    /// Whether this node reaches the peer.
+    /// Returns whether this node can reach the peer.
     pub(crate) fn reaches(&self, peer: NodeId) -> bool {
         self.reached(&self.state(), peer).is_some()
     }
@@ -180,7 +180,7 @@ impl Reachability {
         }
     }
 
-    /// The reports of peers that are recent enough to count, each with its age.
+    /// Returns the peer reports that are recent enough to count, each with its age.
     fn recent<'a>(&self, state: &'a State) -> impl Iterator<Item = (&'a NodeReport, Duration)> {
         let (now, age_max) = (clock::now(), 2 * self.timeout);
         let reports = state
@@ -190,7 +190,7 @@ impl Reachability {
         reports.filter(move |(_, age)| *age <= age_max)
     }
 
-    /// The reports to send with a heartbeat or its reply.
+    /// Returns the reports to send with a heartbeat or its reply.
     pub(crate) fn reports(&self) -> Vec<NodeReport> {
         let mut state = self.state();
         state.sequence = state.sequence.saturating_add(1);
@@ -205,11 +205,12 @@ impl Reachability {
         others.chain([self.own_report(&state)]).collect()
     }
 
-    /// Takes the reports that a process of `sender` has sent. Those about nodes that are not
-    /// `members` are dropped.
+    /// Merges the reports received from a process of `sender`. Reports about non-members are
+    /// dropped.
     pub(crate) fn receive(
         &self,
-        (sender, process): (NodeId, u64),
+        sender: NodeId,
+        process: u64,
         reports: Vec<NodeReport>,
         is_member: impl Fn(NodeId) -> bool,
     ) {
@@ -259,31 +260,31 @@ impl Reachability {
         }
     }
 
-    /// Whether a node has recently reported that it is drained.
+    /// Returns whether a node has recently reported that it is drained.
     pub(crate) fn is_drained(&self, node: NodeId) -> bool {
         self.has_reported(node, |report| report.drained)
     }
 
-    /// Whether a node has recently reported that its disk has stalled.
+    /// Returns whether a node has recently reported that its disk has stalled.
     pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
         self.has_reported(node, |report| report.disk() == DiskSpeed::Stalled)
     }
 
-    /// Whether a node has recently reported that its disk is too slow for an election.
+    /// Returns whether a node has recently reported that its disk is too slow for an election.
     pub(crate) fn is_slow(&self, node: NodeId) -> bool {
         self.has_reported(node, |report| report.disk() != DiskSpeed::Normal)
     }
 
-    fn has_reported(&self, node: NodeId, is_so: impl Fn(&NodeReport) -> bool) -> bool {
+    fn has_reported(&self, node: NodeId, predicate: impl Fn(&NodeReport) -> bool) -> bool {
         let state = self.state();
         if node == self.node {
-            return is_so(&self.own_report(&state));
+            return predicate(&self.own_report(&state));
         }
         let mut reports = self.recent(&state);
-        reports.any(|(report, _)| node_of(report.node) == Some(node) && is_so(report))
+        reports.any(|(report, _)| node_of(report.node) == Some(node) && predicate(report))
     }
 
-    /// The rows of this node and of the members that have reported recently.
+    /// Returns the rows of this node and of the members that have reported recently.
     pub(crate) fn matrix(&self, is_member: impl Fn(NodeId) -> bool) -> Matrix {
         let state = self.state();
         let own = self.own_report(&state);
@@ -291,7 +292,7 @@ impl Reachability {
         let reports = reports.filter_map(|report| Some((node_of(report.node)?, report)));
         let reports: BTreeMap<NodeId, &NodeReport> =
             reports.filter(|(node, _)| is_member(*node)).collect();
-        // A link to an earlier process of a node says nothing about the present one.
+        // A link to an earlier process of a node does not apply to the current one.
         let target = |reached: &ReachedPeer| {
             let (node, report) = reports.get_key_value(&node_of(reached.node)?)?;
             let processes = [reached.process, report.process];
@@ -310,7 +311,8 @@ impl Reachability {
     }
 }
 
-/// The row of a node of an earlier release, which lists only whom it has not reached for a while.
+/// Builds the row of a node of an earlier release, which reports only the peers that it has been
+/// unable to reach.
 pub(crate) fn report_of_earlier_release(
     node: NodeId,
     reaches: &BTreeSet<NodeId>,

@@ -1,5 +1,5 @@
-//! Sessions end when their Session Expiry Interval has passed without a connection: the leader of a
-//! session's shard proposes it. When that is: `session/expiry.rs`.
+//! Ends sessions that have had no connection for their Session Expiry Interval. The leader of the
+//! session's shard proposes the expiry; `session/expiry.rs` computes the deadline.
 
 use raft_store::{Command, Response, ShardId};
 
@@ -7,7 +7,7 @@ use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::metrics::count;
 
-/// Sessions whose end one look proposes at most.
+/// Maximum number of expiries proposed in one round.
 const EXPIRIES_MAX: usize = 1000;
 
 /// Proposes the end of sessions whose deadline has passed by the leader's clock.
@@ -24,7 +24,9 @@ pub(crate) async fn expire_sessions(broker: &Broker, shard: ShardId) {
             epoch: due.epoch,
         })
         .collect();
-    let answers = propose_as_leader(broker, shard, &commands).await;
-    let expired = answers.iter().filter(|answer| **answer == Response::Done);
+    let responses = propose_as_leader(broker, shard, &commands).await;
+    let expired = responses
+        .iter()
+        .filter(|response| **response == Response::Done);
     expired.for_each(|_| count::session_expired());
 }

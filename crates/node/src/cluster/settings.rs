@@ -1,7 +1,7 @@
-//! What operators set while the cluster runs: users and rules, the same on all nodes.
+//! Cluster-wide settings that operators change at run time, such as users and ACL rules.
 //!
-//! Invariant: once a change is reported done, no node lets anybody do anything by what was in force
-//! before it. Each node that serves has applied it, or cannot serve before it has.
+//! Invariant: once a change is reported as complete, no node authorizes anything under the previous
+//! settings. Every node has either applied the change or cannot serve until it has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,67 +15,66 @@ use tokio::time::{sleep, timeout};
 use crate::access;
 use crate::access::users::ClusterUser;
 use crate::cluster::broker::Broker;
-use crate::cluster::member_changes::Refused;
+use crate::cluster::change_error::ChangeError;
 use crate::cluster::upgrade::{self, WITH_SETTINGS};
 use crate::config::FirstUser;
 use crate::delivery::seen::Seen;
 
-/// How long a change may take.
-const CHANGED_WITHIN: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Settings of a cluster at most: every node has them in memory, and each change copies their list.
+/// Timeout of a settings change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of settings. Every node holds them in memory, and each change copies the list.
 const SETTINGS_MAX: usize = 200_000;
 
-/// New values by name; `None`: the setting is removed.
+/// New values by name; `None` removes the setting.
 pub(crate) type Wanted = BTreeMap<Utf8, Option<Bytes>>;
 
 impl Broker {
-    /// The users and rules that are in force on this node.
+    /// Returns the settings in effect on this node.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.access().users.settings)
     }
 
-    /// Changes settings, and returns once they are in force on all nodes. `change` says what is wanted of
-    /// the settings as they are; it is asked again if somebody else was faster.
+    /// Changes settings, and waits until they are in effect on all nodes. `change` computes the new
+    /// values from the current settings, and is called again if another change is committed first.
     ///
     /// # Errors
-    /// What `change` says, or the cluster could not do it in time.
+    /// `change` fails, the settings limit is reached, the cluster version is too low, or the change
+    /// is not confirmed in time.
     pub(crate) async fn change_settings(
         &self,
-        change: impl Fn(&Settings) -> Result<Wanted, Refused>,
-    ) -> Result<(), Refused> {
+        change: impl Fn(&Settings) -> Result<Wanted, ChangeError>,
+    ) -> Result<(), ChangeError> {
         let changed = async {
-            // What is wanted, once it was proposed: the answer may be lost, and it is done all the same.
+            // The last proposed values: they may have been applied even if the response was lost.
             let mut proposed: Option<Wanted> = None;
             loop {
                 let settings = self.settings();
                 let is_done = proposed
                     .take()
-                    .is_some_and(|wanted| is_in(&settings, &wanted));
+                    .is_some_and(|wanted| is_applied(&settings, &wanted));
                 if is_done {
                     return Ok(());
                 }
                 let wanted = change(&settings)?;
-                if is_in(&settings, &wanted) {
+                if is_applied(&settings, &wanted) {
                     return Ok(());
                 }
                 if settings.len().saturating_add(wanted.len()) > SETTINGS_MAX {
-                    return Err(Refused::Conflict(format!(
-                        "the cluster keeps at most {SETTINGS_MAX} users: use tokens or auth.password_file"
-                    )));
+                    return Err(ChangeError::TooManySettings { max: SETTINGS_MAX });
                 }
                 let changes = changes(&settings, &wanted);
                 let command = [Command::SetSettings(changes.clone())];
-                self.require_version(WITH_SETTINGS, "changing users, rules or traces")
+                self.require_version(WITH_SETTINGS, "changing users, ACL rules or traces")
                     .await?;
-                if let Ok(answers) = self.propose_idempotent(ShardId::ZERO, &command).await
-                    && answers.first() != Some(&Response::Refused(Refusal::OtherSettings))
+                if let Ok(responses) = self.propose_idempotent(ShardId::ZERO, &command).await
+                    && responses.first() != Some(&Response::Refused(Refusal::OtherSettings))
                 {
                     self.wait_until_known(&changes).await;
                     return Ok(());
                 }
                 proposed = Some(wanted);
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         };
         let done = async {
@@ -83,27 +82,27 @@ impl Broker {
             self.wait_until_in_force(ShardId::ZERO).await;
             Ok(())
         };
-        let late =
-            "no majority of the nodes has confirmed the change in time: look whether it was made";
-        let late = |_| Refused::Unavailable(late.to_owned());
-        timeout(CHANGED_WITHIN, done).await.map_err(late)?
+        timeout(CHANGE_TIMEOUT, done)
+            .await
+            .map_err(|_elapsed| ChangeError::SettingsTimeout)?
     }
 
-    /// What the cluster keeps of a password, when it is its turn to be computed. `None`: the node stops.
+    /// Hashes a password for storage once a hashing permit is available. Returns `None` if hashing
+    /// fails or the node is stopping.
     pub(crate) async fn hash_password(&self, password: String) -> Option<String> {
-        let turn = Arc::clone(&self.logins.hashing)
+        let permit = Arc::clone(&self.logins.hashing)
             .acquire_owned()
             .await
             .ok()?;
         let hashed = tokio::task::spawn_blocking(move || {
             let hash = access::hash_password(&password);
-            drop(turn);
+            drop(permit);
             hash
         });
         hashed.await.ok()?.ok()
     }
 
-    /// Returns when this node has applied the change, or a later one.
+    /// Waits until this node has applied the change, or a later one.
     async fn wait_until_known(&self, changes: &[SettingChange]) {
         let mut access = self.dispatch.access.subscribe();
         let is_known = |access: &Arc<access::AccessPolicy>| {
@@ -115,7 +114,7 @@ impl Broker {
         drop(access.wait_for(is_known).await);
     }
 
-    /// Returns when every node that serves has seen what this one has of a shard.
+    /// Waits until every serving node has seen the changes that this node has seen in `shard`.
     pub(crate) async fn wait_until_in_force(&self, shard: ShardId) {
         let mut seen = self.dispatch.routes.seen();
         seen.subscription_index.retain(|other, _| *other == shard);
@@ -124,12 +123,12 @@ impl Broker {
             ..seen
         };
         while !self.visibility.seen(self, &needed).await {
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-fn is_in(settings: &Settings, wanted: &Wanted) -> bool {
+fn is_applied(settings: &Settings, wanted: &Wanted) -> bool {
     wanted
         .iter()
         .all(|(name, value)| settings.get(name).map(|setting| &setting.value) == value.as_ref())
@@ -139,7 +138,7 @@ fn version(settings: &Settings, name: &Utf8) -> u64 {
     settings.get(name).map_or(0, |setting| setting.version)
 }
 
-/// What differs from what is wanted.
+/// Returns the changes needed to turn `settings` into `wanted`.
 fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
     let differ = wanted.iter().filter(|(name, value)| {
         settings.get(*name).map(|setting| &setting.value) != value.as_ref()
@@ -152,20 +151,20 @@ fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
     changes.collect()
 }
 
-/// Gives a cluster without users the one that the configuration names.
+/// Creates `auth.first_user` if the cluster has no users.
 pub(crate) async fn create_first_user(broker: Arc<Broker>) {
     let Some(FirstUser { name, password }) = &broker.config.auth.first_user else {
         return;
     };
-    // An upgrade is not hurried for it.
+    // Wait for an upgrade to be finalized instead of forcing it.
     while broker.serving().is_none() || upgrade::version(&broker).active < WITH_SETTINGS {
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
     let hash = broker.hash_password(password.clone()).await;
     let (Some(hash), Some(setting)) = (hash, ClusterUser::setting(name)) else {
         tracing::error!(
             user = name,
-            "auth.first_user cannot be a user: no user was created"
+            "failed to create auth.first_user: invalid name, or the password could not be hashed"
         );
         return;
     };
@@ -177,7 +176,10 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
         Ok((!has_users).then_some(first).into_iter().collect())
     };
     while let Err(refused) = broker.change_settings(create).await {
-        tracing::warn!(?refused, "auth.first_user is not created yet");
+        tracing::warn!(%refused, "failed to create auth.first_user; retrying");
     }
-    tracing::info!(user = name, "the cluster has users");
+    tracing::info!(
+        user = name,
+        "auth.first_user created, or skipped because users already exist"
+    );
 }

@@ -1,5 +1,5 @@
-//! What is done about subscribers that are slow, while the node runs: nobody waits for them for
-//! ever, and when all together hold too much, those that hold the most are closed.
+//! Handles slow subscribers: limits how long publishers wait for them, and closes the connections
+//! with the largest buffers when the shared budget is exhausted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,34 +11,34 @@ use crate::cluster::broker::Broker;
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
 
-/// How often slow subscribers are looked at.
-const LOOK_PERIOD: Duration = Duration::from_millis(200);
-/// Connections that are closed at one look at most: closing takes a while to free memory.
-const CLOSED_AT_ONCE_MAX: usize = 64;
+/// Interval between checks of slow subscribers.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum number of connections closed per check, since their memory is freed with a delay.
+const CLOSES_PER_CHECK_MAX: usize = 64;
 /// A connection that holds less than this is not worth closing.
 const HELD_BYTES_MIN: usize = 16 * 1024;
 
-/// Looks after slow subscribers and the budget for as long as the node runs.
+/// Monitors slow subscribers and the buffer budget until the node stops.
 pub(crate) async fn relieve(broker: Arc<Broker>) {
-    let mut tick = ticks::every(LOOK_PERIOD);
+    let mut tick = ticks::every(POLL_INTERVAL);
     let mut was_full = false;
     loop {
         tick.tick().await;
         let pressure = &broker.pressure;
         pressure.look();
         count::buffers(pressure.budget.used());
-        broker.overload.look();
+        broker.overload.check_memory();
         let is_full = pressure.budget.is_full();
-        // Twice in a row: what is on its way out may be gone by then.
+        // Require two consecutive checks: data that is being sent may be gone by the second.
         if is_full && was_full {
-            close_the_largest(&broker);
+            close_largest(&broker);
         }
         was_full = is_full && !was_full;
     }
 }
 
-/// Closes those who hold the most, until enough will be free.
-fn close_the_largest(broker: &Broker) {
+/// Closes the connections with the largest buffers until they cover the excess.
+fn close_largest(broker: &Broker) {
     let Some(local) = broker.dispatch.incarnation() else {
         return;
     };
@@ -46,7 +46,7 @@ fn close_the_largest(broker: &Broker) {
     held.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
     let mut excess = broker.pressure.budget.excess();
     let mut closed = 0_u32;
-    for (bytes, mailbox) in held.into_iter().take(CLOSED_AT_ONCE_MAX) {
+    for (bytes, mailbox) in held.into_iter().take(CLOSES_PER_CHECK_MAX) {
         if excess == 0 || bytes < HELD_BYTES_MIN {
             break;
         }
@@ -57,6 +57,6 @@ fn close_the_largest(broker: &Broker) {
     tracing::warn!(
         closed,
         used_bytes = broker.pressure.budget.used(),
-        "limits.buffers_max_bytes is used up: the connections that hold the most are closed"
+        "limits.buffers_max_bytes reached; closing the connections with the largest buffers"
     );
 }

@@ -1,7 +1,8 @@
-//! When the cluster version rises, and what it waits for.
+//! Decides when the cluster version is raised.
 //!
-//! Raising it ends the rollback window. That happens after `cluster.upgrade_grace`, with `holdfast
-//! upgrade finalize`, and as far as a disk replacement needs; never as a side effect of a command.
+//! Raising it ends the rollback window. That happens after `cluster.upgrade_grace`, on
+//! `holdfast upgrade finalize`, or as far as a disk replacement requires, but never as a side
+//! effect of another command.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,10 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::clock;
 use crate::cluster::broker::Broker;
-use crate::cluster::listed;
-use crate::cluster::member_changes::Refused;
+use crate::cluster::change_error::ChangeError;
 
-/// The cluster version from which a node with an emptied disk can come back.
+/// The cluster version that allows a node to rejoin with an empty disk.
 pub(crate) const WITH_LATER_LOGS: u32 = 4;
 /// The cluster version that introduced settings (users, rules, traces, strategies), membership
 /// changes, session import and the comparison of replicas.
@@ -26,22 +26,22 @@ pub(crate) const WITH_SETTINGS: u32 = 5;
 /// The cluster version that introduced the cluster id.
 pub(crate) const WITH_CLUSTER_ID: u32 = 6;
 
-/// How long a command waits for the cluster version to rise, where it is about to.
+/// How long a command waits for an imminent raise of the cluster version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What this node knows of an upgrade in progress.
+/// The local state of an upgrade in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Upgrade {
-    /// Since when every member reads which format.
+    /// The format that every member supports, and since when.
     common: Mutex<Option<(u32, Instant)>>,
-    /// The version that is raised without a grace period, once every member reads it.
+    /// The version that is raised without a grace period, once every member supports it.
     needed: AtomicU32,
 }
 
 impl Upgrade {
-    /// `is_founder`: the node has just bootstrapped a cluster, perhaps with nodes of an earlier
-    /// release.
+    /// Creates the upgrade state. `is_founder` is set if the node has just bootstrapped a cluster,
+    /// possibly with nodes of an earlier release.
     pub(crate) fn new(is_founder: bool) -> Self {
         Self {
             common: Mutex::default(),
@@ -49,12 +49,12 @@ impl Upgrade {
         }
     }
 
-    /// A member cannot participate below this version.
+    /// Records that a member cannot participate below this version.
     pub(crate) fn need(&self, version: u32) {
         self.needed.fetch_max(version, Ordering::Relaxed);
     }
 
-    /// Records the format that every member reads now, and returns the version that is due.
+    /// Records the format that every member supports, and returns the version that is due.
     fn settled(&self, format: u32, grace: Duration) -> u32 {
         let mut common = self.common.lock();
         let since = match *common {
@@ -69,7 +69,7 @@ impl Upgrade {
     }
 }
 
-/// The version that may be used from now on.
+/// Returns the version to which the cluster may be raised now.
 pub(crate) fn due_version(broker: &Broker) -> u32 {
     let config = &broker.config.cluster;
     let format = broker
@@ -90,7 +90,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
     }
 }
 
-/// The commands that raise the version of shard 0, and commit the cluster id with it.
+/// Returns the commands that raise the version of shard 0 and commit the cluster id with it.
 pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
     let zero = broker.shards.shard(ShardId::ZERO);
@@ -125,8 +125,8 @@ pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
 }
 
 impl Broker {
-    /// The members that do not respond to a heartbeat from now on. Reports cannot tell: that of a
-    /// member that has just stopped is still fresh.
+    /// Returns the members that do not respond to a new heartbeat. Reports are not sufficient,
+    /// because the report of a member that has just stopped is still fresh.
     async fn silent_peers(&self) -> Vec<NodeId> {
         let since = clock::now();
         let deadline = since + 2 * self.reachability.timeout();
@@ -140,7 +140,7 @@ impl Broker {
         }
     }
 
-    /// The history of this node's cluster; `None` until its upgrade is finalized.
+    /// Returns the history of this node's cluster, or `None` until its upgrade is finalized.
     pub(crate) fn history(&self) -> Option<History> {
         let stored = self.shards.history().provenance().history().cloned();
         stored.or_else(|| {
@@ -150,15 +150,15 @@ impl Broker {
         })
     }
 
-    /// Checks that the cluster version is at least `needed`. `operation` is the subject of the error.
+    /// Checks that the cluster version is at least `needed`. `operation` is named in the error.
     ///
     /// # Errors
-    /// The upgrade is not finalized, or this node cannot tell.
+    /// The upgrade is not finalized, or this node cannot determine the version in time.
     pub(crate) async fn require_version(
         &self,
         needed: u32,
-        operation: &str,
-    ) -> Result<(), Refused> {
+        operation: &'static str,
+    ) -> Result<(), ChangeError> {
         let checked = async {
             loop {
                 let active = version(self).active;
@@ -169,28 +169,25 @@ impl Broker {
                 let is_due =
                     due_version(self).max(self.upgrade.needed.load(Ordering::Relaxed)) >= needed;
                 if self.serving().is_some() && !is_due {
-                    return Err(Refused::Conflict(format!(
-                        "{operation} requires cluster version {needed}, and the cluster is at version {active}: upgrade \
-                         every node, then run `holdfast upgrade finalize`, after which no node can be rolled back"
-                    )));
+                    return Err(ChangeError::VersionTooLow {
+                        operation,
+                        needed,
+                        active,
+                    });
                 }
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let unknown = |_| {
-            Refused::Unavailable(format!(
-                "{operation} requires cluster version {needed}, which no majority has confirmed in time"
-            ))
-        };
+        let unknown = |_| ChangeError::VersionUnconfirmed { operation, needed };
         timeout(RAISE_TIMEOUT, checked).await.map_err(unknown)?
     }
 
-    /// Raises the cluster version to the newest, and returns when every shard has it. `force`: also
-    /// while members are down; they must be upgraded before they return.
+    /// Raises the cluster version to the newest, and waits until every shard has it. With `force`,
+    /// proceeds even if members are down; they must be upgraded before they return.
     ///
     /// # Errors
     /// A member runs an earlier release or is down, or there is no majority.
-    pub(crate) async fn finalize_upgrade(&self, force: bool) -> Result<(), Refused> {
+    pub(crate) async fn finalize_upgrade(&self, force: bool) -> Result<(), ChangeError> {
         let silent = match version(self).next {
             Some(_) if !force => self.silent_peers().await,
             _ => Vec::new(),
@@ -204,17 +201,10 @@ impl Broker {
         let (outdated, down): (Vec<_>, Vec<_>) = waits_for.into_iter().partition(runs);
         let down: BTreeSet<NodeId> = down.into_iter().chain(silent).collect();
         if !outdated.is_empty() {
-            return Err(Refused::Conflict(format!(
-                "an earlier release still runs on {}: upgrade every node first",
-                listed(&outdated)
-            )));
+            return Err(ChangeError::OutdatedMembers { nodes: outdated });
         }
         if !down.is_empty() && !force {
-            return Err(Refused::Conflict(format!(
-                "no response from {}: start every member with this release first, or pass --force, after which \
-                 a member that is down can only return with this release",
-                listed(&down)
-            )));
+            return Err(ChangeError::MembersDown { nodes: down });
         }
         let finalized = async {
             let is_raised = |shard: &raft_store::Shard| {
@@ -222,7 +212,7 @@ impl Broker {
             };
             while !self.shards.iter().all(is_raised) {
                 if version(self).next.is_some() {
-                    // Without a majority it is tried again.
+                    // Ignore a failure: the loop retries until there is a quorum.
                     drop(
                         self.propose_idempotent(ShardId::ZERO, &raise(self, BATCH_FORMAT))
                             .await,
@@ -233,20 +223,18 @@ impl Broker {
             self.shards.adopt_committed_history().await;
             self.wait_until_in_force(ShardId::ZERO).await;
         };
-        let late = "no majority of the nodes has confirmed the new cluster version in time: `holdfast upgrade status` \
-                    shows whether it was raised";
         timeout(RAISE_TIMEOUT, finalized)
             .await
-            .map_err(|_elapsed| Refused::Unavailable(late.to_owned()))
+            .map_err(|_elapsed| ChangeError::FinalizeTimeout)
     }
 }
 
 /// The cluster version, as `GET /cluster` shows it.
 pub(crate) struct Version {
     pub(crate) active: u32,
-    /// What it rises to, if it is not the newest that this binary knows.
+    /// The version to upgrade to, if `active` is not the newest that this binary supports.
     pub(crate) next: Option<u32>,
-    /// Who has not shown that it reads `next`.
+    /// The members that have not reported support for `next`.
     pub(crate) waits_for: Vec<NodeId>,
 }
 
@@ -259,7 +247,7 @@ pub(crate) struct VersionReport {
 }
 
 impl Version {
-    /// For the admin API.
+    /// Converts the version for the admin API.
     pub(crate) fn report(&self) -> VersionReport {
         VersionReport {
             active: self.active,
@@ -269,7 +257,7 @@ impl Version {
     }
 }
 
-/// The cluster version as this node knows it.
+/// Returns the cluster version as known to this node.
 pub(crate) fn version(broker: &Broker) -> Version {
     let zero = broker.shards.shard(ShardId::ZERO);
     let active = zero.map_or(0, |zero| zero.with_machine(Machine::cluster_version));
@@ -292,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_is_used_when_it_was_common_for_long_enough_or_somebody_needs_it() {
+    fn a_format_is_used_after_the_grace_period_or_when_a_member_needs_it() {
         let (upgrade, grace) = (Upgrade::new(false), Duration::from_hours(1));
         assert_eq!(upgrade.settled(4, grace), 0);
         assert_eq!(upgrade.settled(4, Duration::ZERO), 4);
@@ -303,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_goes_back_begins_the_wait_anew() {
+    fn a_rollback_of_one_member_restarts_the_grace_period() {
         let (upgrade, grace) = (Upgrade::new(false), Duration::from_hours(1));
         let since = |format| {
             upgrade.settled(format, grace);

@@ -1,8 +1,9 @@
-//! When a SUBACK may be sent: every node that may start a PUBLISH has seen the change (G5).
+//! Decides when a SUBACK may be sent: once every node that may start a PUBLISH has seen the change
+//! (G5).
 //!
-//! That is so when every node not declared down says so; or when a majority has and one lease has
-//! passed: whoever renews its lease after that heard of the change from that majority, and has none
-//! before it has applied it.
+//! This holds when every node that is not declared down confirms the change, or one lease duration
+//! after a majority has confirmed it. A node that renews its lease after that point learns of the
+//! change from that majority, and has no lease until it has applied it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,91 +22,91 @@ use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::seen::{Change, Seen, VisibleWaiter};
 
-/// Pause before a peer that could not be asked is asked again.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Questions to the peers under way at once; what comes meanwhile is asked together.
+/// Delay before a failed query to a peer is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Maximum number of concurrent query rounds. Further changes are batched into the next round.
 const ROUNDS_MAX: usize = 16;
 
-/// The channels on which peers are asked what they have seen.
+/// The clients used to query which changes the peers have seen.
 #[derive(Debug)]
 pub(crate) struct Visibility {
     clients: PerPeer<PeersClient<PeerChannel>>,
 }
 
 impl Visibility {
-    /// Connects to nobody yet.
+    /// Creates the clients without connecting.
     pub(crate) fn new(dialer: &Dialer) -> Self {
         let clients = PerPeer::new(dialer, |_, channel| PeersClient::new(channel));
         Self { clients }
     }
 
-    /// A way to ask each peer.
+    /// Returns a client for each peer.
     pub(crate) fn clients(&self, broker: &Broker) -> Vec<(NodeId, PeersClient<PeerChannel>)> {
         let peers = broker.peers().into_iter();
         peers.map(|peer| (peer, self.clients.get(peer))).collect()
     }
 
-    /// Waits until every peer that has clients has seen what `needed` lists: one that is declared
-    /// down or catches up has none.
+    /// Waits until every peer that has clients has seen `needed`. A peer that is declared down or
+    /// is catching up has no clients.
     pub(crate) async fn everywhere(&self, broker: &Broker, needed: &Seen) {
         let has_seen = |reply: &AwaitSeenReply| reply.seen || reply.idle;
         let clients = self.clients(broker).into_iter();
-        let asked = clients.map(|(peer, client)| {
-            let asked = (peer, client, needed);
-            ask_until(broker, asked, has_seen)
-        });
-        join_all(asked).await;
+        let queries =
+            clients.map(|(peer, client)| query_until(broker, peer, client, needed, has_seen));
+        join_all(queries).await;
     }
 
-    /// One round. False: every peer was asked, and fewer than a majority have seen the change; or the
-    /// members are others by now, and a new one was not asked.
+    /// Runs one round of queries, and returns whether the change is visible. Returns `false` if
+    /// fewer than a majority have seen it, or if the membership changed and a new member may have
+    /// been missed.
     pub(crate) async fn seen(&self, broker: &Broker, needed: &Seen) -> bool {
         let members = broker.members();
         let counts = |node: &NodeId| members.counted().any(|counted| counted == *node);
-        let mut asked: FuturesUnordered<_> = self
+        let mut queries: FuturesUnordered<_> = self
             .clients(broker)
             .into_iter()
-            .map(|(peer, client)| async move { (peer, ask(broker, peer, client, needed).await) })
+            .map(|(peer, client)| async move { (peer, query(broker, peer, client, needed).await) })
             .collect();
         let mut seen = usize::from(counts(&broker.node));
         let mut long_over = broker.long_over();
         let mut down = BTreeSet::new();
         while seen < broker.majority() {
-            match asked.next().await {
-                Some((peer, answer)) => {
-                    let has_seen = answer.note(&mut long_over, &mut down) && counts(&peer);
+            match queries.next().await {
+                Some((peer, outcome)) => {
+                    let has_seen = outcome.merge(&mut long_over, &mut down) && counts(&peer);
                     seen = seen.saturating_add(usize::from(has_seen));
                 }
                 None => return false,
             }
         }
-        // A majority has seen it: from now on one lease is enough for everybody else.
-        let everybody = async {
-            while let Some((_, answer)) = asked.next().await {
-                answer.note(&mut long_over, &mut down);
+        // A majority has seen the change, so wait at most one lease duration for the other nodes.
+        let remaining = async {
+            while let Some((_, outcome)) = queries.next().await {
+                outcome.merge(&mut long_over, &mut down);
             }
             if !down.is_subset(&long_over) {
-                // Declared down, but perhaps still serving under a lease from before.
+                // A node that was declared down may still be serving under an earlier lease.
                 std::future::pending::<()>().await;
             }
         };
         tokio::select! {
-            () = everybody => {}
+            () = remaining => {}
             () = sleep(broker.lease.duration()) => {}
         }
         broker.members().change == members.change
     }
 }
 
-/// One round for a change of the members: whether every node that may serve has seen it.
+/// Runs one round of queries for a membership change, and returns whether every node that may serve
+/// has seen it.
 ///
-/// That is so one lease after enough nodes have seen it that no lease can be renewed without one of
-/// them. Unlike a SUBACK, this must also succeed while half of the counted nodes are down, since the
-/// next change may be the one that stops counting them. A node without an incarnation counts too: it
-/// lists what it has seen once it has one.
+/// This holds one lease duration after enough nodes have seen it that no lease can be renewed
+/// without one of them. Unlike a SUBACK, this must also succeed while half of the counted nodes are
+/// down, since the next change may be the one that stops counting them. A node without an
+/// incarnation also counts: it lists what it has seen once it has one.
 pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
     let members = broker.members();
-    let asked =
+    let queries =
         broker
             .visibility
             .clients(broker)
@@ -115,7 +116,7 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
                     timeout(broker.lease.duration(), client.await_seen(to_proto(needed))).await;
                 Some((peer, reply.ok()?.ok()?.into_inner())).filter(|(_, reply)| reply.seen)
             });
-    let replies: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    let replies: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
     let seen: BTreeSet<NodeId> = replies
         .iter()
         .map(|(peer, _)| *peer)
@@ -142,7 +143,8 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
     broker.members().change == members.change
 }
 
-/// Whether every majority of `counted`, and of the nodes counted `before`, includes one of `seen`.
+/// Returns whether every majority of `counted`, and of the nodes counted `before`, includes a node
+/// of `seen`.
 fn blocks_leases(
     seen: &BTreeSet<NodeId>,
     counted: &BTreeSet<NodeId>,
@@ -155,7 +157,7 @@ fn blocks_leases(
             && before.is_some_and(|before| twice(before) >= before.len()))
 }
 
-/// Tells a connection by `Mail::Visible` when its change is visible.
+/// Sends `Mail::Visible` to a connection once its change is visible.
 pub(crate) fn wait_until_seen(
     broker: &Arc<Broker>,
     local: &Arc<LocalIncarnation>,
@@ -174,18 +176,18 @@ pub(crate) fn wait_until_seen(
         let (broker, ended) = (Arc::clone(broker), local.ended.clone());
         let this = Arc::clone(local);
         local.tasks.spawn(async move {
-            let rounds = ask_for_gathered(&broker, &this);
+            let rounds = query_gathered(&broker, &this);
             ended.run_until_cancelled(rounds).await;
         });
     }
 }
 
-/// Asks for what has gathered until nothing is left.
-async fn ask_for_gathered(broker: &Broker, local: &LocalIncarnation) {
+/// Runs query rounds until no change is pending.
+async fn query_gathered(broker: &Broker, local: &LocalIncarnation) {
     while let Some((needed, waiters)) = local.awaiting_seen.take() {
         while !broker.visibility.seen(broker, &needed).await {
-            // Too few nodes were up; ask again those that are by now.
-            sleep(RETRY_PAUSE).await;
+            // Too few nodes were up; retry with those that are up now.
+            sleep(RETRY_DELAY).await;
         }
         for (mailbox, tag) in waiters {
             mailbox.push(Mail::Visible { tag });
@@ -193,17 +195,19 @@ async fn ask_for_gathered(broker: &Broker, local: &LocalIncarnation) {
     }
 }
 
-/// What came of asking a peer.
-enum Answer {
-    /// It has seen the change, and says who has not served for longer than a lease.
+/// The outcome of querying one peer.
+enum PeerOutcome {
+    /// The peer has seen the change, and lists the nodes that have been down for longer than a
+    /// lease.
     Seen(BTreeSet<NodeId>),
-    /// No incarnation of it serves.
+    /// The peer has no live incarnation.
     Down(NodeId),
 }
 
-impl Answer {
-    /// Takes the answer into account. True: the peer has seen the change.
-    fn note(self, long_over: &mut BTreeSet<NodeId>, down: &mut BTreeSet<NodeId>) -> bool {
+impl PeerOutcome {
+    /// Merges the outcome into `long_over` and `down`. Returns whether the peer has seen the
+    /// change.
+    fn merge(self, long_over: &mut BTreeSet<NodeId>, down: &mut BTreeSet<NodeId>) -> bool {
         match self {
             Self::Seen(theirs) => {
                 long_over.retain(|node| theirs.contains(node));
@@ -217,37 +221,39 @@ impl Answer {
     }
 }
 
-/// Asks one peer until it has seen the change or is declared down.
-async fn ask(
+/// Queries one peer until it has seen the change or is declared down.
+async fn query(
     broker: &Broker,
     peer: NodeId,
     client: PeersClient<PeerChannel>,
     needed: &Seen,
-) -> Answer {
+) -> PeerOutcome {
     let has_seen = |reply: &AwaitSeenReply| reply.seen;
-    let Some(reply) = ask_until(broker, (peer, client, needed), has_seen).await else {
-        return Answer::Down(peer);
+    let Some(reply) = query_until(broker, peer, client, needed, has_seen).await else {
+        return PeerOutcome::Down(peer);
     };
     let nodes = reply.long_over.into_iter();
     let nodes = nodes.filter_map(|node| u16::try_from(node).ok());
-    Answer::Seen(nodes.map(NodeId).collect())
+    PeerOutcome::Seen(nodes.map(NodeId).collect())
 }
 
-/// Asks one peer until its answer is good enough; `None`: it is declared down.
-async fn ask_until(
+/// Queries one peer until its reply satisfies `is_enough`. Returns `None` if it is declared down.
+async fn query_until(
     broker: &Broker,
-    (peer, mut client, needed): (NodeId, PeersClient<PeerChannel>, &Seen),
+    peer: NodeId,
+    mut client: PeersClient<PeerChannel>,
+    needed: &Seen,
     is_enough: impl Fn(&AwaitSeenReply) -> bool,
 ) -> Option<AwaitSeenReply> {
     loop {
         if !broker.live_nodes().contains_key(&peer) {
             return None;
         }
-        let asked = client.await_seen(to_proto(needed));
-        match timeout(broker.lease.duration(), asked).await {
+        let call = client.await_seen(to_proto(needed));
+        match timeout(broker.lease.duration(), call).await {
             Ok(Ok(reply)) if is_enough(reply.get_ref()) => return Some(reply.into_inner()),
             Ok(Ok(_)) => {}
-            Ok(Err(_)) | Err(_) => sleep(RETRY_PAUSE).await,
+            Ok(Err(_)) | Err(_) => sleep(RETRY_DELAY).await,
         }
     }
 }
@@ -284,8 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn no_lease_of_the_present_or_the_former_members_is_renewed_without_a_node_that_has_seen_the_change()
-     {
+    fn every_current_or_former_majority_includes_a_node_that_has_seen_the_change() {
         let pairs =
             subsets().flat_map(|counted| subsets().map(move |before| (counted.clone(), before)));
         for (counted, before) in

@@ -1,8 +1,8 @@
 //! Wills: the leader of a session's shard publishes them when they are due (DESIGN section 6).
 //!
-//! `PublishWill` consumes a will and hands its message on in one step, so it is published once,
-//! whichever leaders try. What comes before it may be repeated: a retained will is stored first,
-//! and stored again if the leader dies in between.
+//! `PublishWill` consumes a will and forwards its message in one step, so it is published once even
+//! if several leaders try. The preceding steps may be repeated: a retained will is stored first,
+//! and is stored again if the leader fails in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
 use router::covers;
 
-/// How often a leader looks for wills whose delay is over. Those that are due without one it sees
-/// at once.
-const PERIOD: Duration = Duration::from_millis(100);
-/// Wills published by one batch at most.
+/// Interval at which a leader checks for wills whose delay has expired. Wills without a delay are
+/// handled immediately.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of wills in one batch.
 const BATCH_MAX: usize = 256;
 
-/// Publishes the wills of one shard when this node leads it, for ever.
+/// Publishes the due wills of a shard while this node leads it. Runs until the node stops.
 pub(crate) async fn publish_due(broker: Arc<Broker>, shard: ShardId) {
     let Some(replica) = broker.shards.shard(shard) else {
         return;
@@ -37,14 +37,14 @@ pub(crate) async fn publish_due(broker: Arc<Broker>, shard: ShardId) {
     let mut changes = replica.wills_watch();
     loop {
         changes.mark_unchanged();
-        // A full batch: there may be more.
+        // After a full batch, continue immediately: more wills may be due.
         if !publish_batch(&broker, shard).await {
-            drop(timeout_at(ticks::next(PERIOD), changes.changed()).await);
+            drop(timeout_at(ticks::next(POLL_INTERVAL), changes.changed()).await);
         }
     }
 }
 
-/// One batch. True: it was full, and all of it was written.
+/// Publishes one batch. Returns whether more wills may be due immediately.
 async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     let Some(replica) = broker.shards.shard(shard) else {
         return false;
@@ -59,17 +59,17 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         (due, is_late)
     });
     if is_late {
-        // The log decides: a CONNECT that is under way may still cancel it. Then nothing must be
-        // stored.
-        let told = broker.propose_idempotent(shard, &[Command::Barrier]).await;
-        return told.is_ok();
+        // Advance shard time first: a CONNECT in flight may still cancel the will, in which case it
+        // must not be stored.
+        let proposed = broker.propose_idempotent(shard, &[Command::Barrier]).await;
+        return proposed.is_ok();
     }
     if due.is_empty() {
         return false;
     }
     let is_full = due.len() == BATCH_MAX;
     let stored = store_retained(broker, &due).await;
-    // Matched under the lease: what a subscriber was told to get is in the table (G5).
+    // Match under the lease, so that the table has every acknowledged subscription (G5).
     let Some(local) = broker.serving() else {
         return false;
     };
@@ -87,8 +87,8 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     match broker.propose_idempotent(shard, &commands).await {
         Ok(_) => is_full && commands.len() == due.len(),
         Err(error) => {
-            tracing::debug!(%shard, %error, "wills not published, trying again");
-            sleep(PERIOD).await;
+            tracing::debug!(%shard, %error, "failed to publish wills; retrying");
+            sleep(POLL_INTERVAL).await;
             false
         }
     }
@@ -98,8 +98,9 @@ fn is_stored(broker: &Broker, will: &DueWill) -> bool {
     will.message.retain && broker.config.mqtt.retain_available
 }
 
-/// Stores the retained ones, each in the shard of its topic. Those that are missing in the result
-/// are to be tried again; `None`: a bound was reached, the will is published without being stored.
+/// Stores each retained will in the shard of its topic, and returns the versions. Wills missing
+/// from the result must be retried. `None` means that a limit was reached, and the will is
+/// published without being stored.
 async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Option<u64>> {
     let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
     for will in due.iter().filter(|will| is_stored(broker, will)) {
@@ -119,21 +120,21 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Opt
                 })
             })
             .collect();
-        let answers = match broker.propose_idempotent(shard, &commands).await {
-            Ok(answers) => answers,
+        let responses = match broker.propose_idempotent(shard, &commands).await {
+            Ok(responses) => responses,
             Err(error) => {
-                tracing::debug!(%shard, %error, "retained wills not stored, trying again");
+                tracing::debug!(%shard, %error, "failed to store retained wills; retrying");
                 continue;
             }
         };
-        for (will, answer) in wills.iter().zip(answers.iter()) {
-            if let Response::RetainedSet { version } = answer {
+        for (will, response) in wills.iter().zip(responses.iter()) {
+            if let Response::RetainedSet { version } = response {
                 stored.insert(will.epoch, Some(*version));
             } else {
                 count::dropped(LossCause::RetainedFull);
                 let loss = Loss {
                     client_id: will.client_id.as_str(),
-                    // Nobody is connected in whose name it is.
+                    // A will has no connection, and so no user.
                     user: None,
                     topic: will.message.topic.as_str(),
                     reason: LossCause::RetainedFull,
@@ -147,7 +148,7 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Opt
     stored
 }
 
-/// Consumes the will and hands it to everybody who matches now.
+/// Builds the command that consumes the will and sends it to all currently matching subscribers.
 fn publish_will(
     local: &LocalIncarnation,
     will: &DueWill,
@@ -166,7 +167,7 @@ fn publish_will(
     })
 }
 
-/// The incarnations of nodes that live messages reach.
+/// Returns the incarnations of `nodes` to which live messages are sent.
 pub(crate) fn incarnations(
     local: &LocalIncarnation,
     nodes: &[NodeId],
@@ -177,7 +178,7 @@ pub(crate) fn incarnations(
         .collect()
 }
 
-/// The outbox lanes for the groups of shared subscriptions.
+/// Returns the outbox target for each matching shared subscription.
 pub(crate) fn shared_targets(
     local: &LocalIncarnation,
     routes: Vec<SharedRoute>,
@@ -192,8 +193,8 @@ pub(crate) fn shared_targets(
         .collect()
 }
 
-/// The outbox lane of a place. A node that has no incarnation at the moment has no members either:
-/// the next place is asked, and if there is none, the shard's leader places the item later.
+/// Returns the outbox target for `place`. A node without an incarnation has no group members, so
+/// the next candidate is tried. If there is none, the shard's leader assigns the item later.
 fn outbox_target(
     local: &LocalIncarnation,
     filter: &TopicFilter,
@@ -217,8 +218,8 @@ fn outbox_target(
     OutboxTarget::Unplaced
 }
 
-/// Where an item of an outbox goes that has no place; `None`: the group has no member.
-pub(crate) fn place_of_item(
+/// Returns a target for an unplaced outbox item, or `None` if the group has no members.
+pub(crate) fn target_of_item(
     local: &LocalIncarnation,
     filter: &TopicFilter,
     qos: Qos,
@@ -228,12 +229,12 @@ pub(crate) fn place_of_item(
 }
 
 impl Broker {
-    /// The shard that keeps the retained message of a topic.
+    /// Returns the shard that stores the retained message of a topic.
     pub(crate) fn shard_of_topic(&self, topic: &TopicName) -> ShardId {
         ShardId::of_topic(topic.as_str(), self.shards.count())
     }
 
-    /// A retained message as it is stored: with the end that `limits.retained_expiry` gives its topic.
+    /// Returns the message to retain, with its expiry capped by `limits.retained_expiry`.
     pub(crate) fn to_retain(&self, message: &Message) -> Message {
         let mut stored = message.clone();
         let limits = self.limits();
@@ -246,7 +247,7 @@ impl Broker {
         stored
     }
 
-    /// This node's bounds of the retained messages of one shard: an equal part of the cluster's.
+    /// Returns the retained message limits of one shard: an equal share of the configured limits.
     pub(crate) fn retained_limits(&self) -> raft_store::RetainedLimits {
         let shards = u64::from(self.shards.count().max(1));
         let limits = self.limits();

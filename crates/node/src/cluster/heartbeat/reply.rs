@@ -14,7 +14,8 @@ use crate::cluster::reachability::{UNKNOWN_PROCESS, report_of_earlier_release};
 /// Records what a heartbeat reports, and grants a lease if both nodes have caught up.
 ///
 /// # Errors
-/// The caller is no member of this history; or it runs an earlier release and gets no lease.
+/// The caller is not a member with this history, or it runs an earlier release and is not granted a
+/// lease.
 pub(crate) fn reply(
     broker: &Broker,
     mut request: HeartbeatRequest,
@@ -46,8 +47,10 @@ fn reply_to_earlier_release(
     if reply.grant() == Grant::Over {
         return Err(Status::failed_precondition(OVER));
     }
-    broker.reports.note_format(peer, request.batch_format, None);
-    // Its list is seconds behind; that it reaches this node is evident.
+    broker
+        .reports
+        .record_format(peer, request.batch_format, None);
+    // The peer's list lags by seconds, and this request proves that it can reach this node.
     let is_reached =
         |node: &NodeId| *node == broker.node || !request.unreachable.contains(&node.0.into());
     let reaches = broker
@@ -61,7 +64,7 @@ fn reply_to_earlier_release(
     let report = report_of_earlier_release(peer, &reaches, serves);
     broker
         .reachability
-        .receive((peer, UNKNOWN_PROCESS), vec![report], |_| true);
+        .receive(peer, UNKNOWN_PROCESS, vec![report], |_| true);
     match reply.grant() {
         Grant::Granted => Ok(reply),
         Grant::NoIncarnation => Err(Status::unavailable(NO_INCARNATION)),
@@ -81,7 +84,7 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
             return bare(Grant::Over);
         }
         broker.heard.heard(peer);
-        broker.reports.note_draining(peer, request.draining);
+        broker.reports.record_draining(peer, request.draining);
     }
     let Some(local) = broker.dispatch.incarnation() else {
         return bare(Grant::NoIncarnation);
@@ -89,7 +92,7 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
     if !local.is_ready() {
         return bare(Grant::NotReady);
     }
-    // An incarnation that this node does not know yet gets no lease either: `long_over` relies on it.
+    // Grant no lease to an incarnation that is not known here yet: `long_over` relies on that.
     if broker.live_nodes().get(&peer) != Some(&incarnation) {
         return HeartbeatReply {
             incarnation: local.id.incarnation.0,

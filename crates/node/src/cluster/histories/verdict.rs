@@ -1,7 +1,7 @@
-//! Which of two histories may run: a pure function of what the peers have reported.
+//! Decides which of two histories may run, as a pure function of the peers' reports.
 //!
-//! Calls between histories are always refused, so their data never mixes. These rules keep two of
-//! them from serving side by side, and never stop a cluster that has a majority of several voters.
+//! Calls between histories are always refused, so their data never mixes. These rules prevent two
+//! histories from serving concurrently, and never stop a multi-voter cluster that has a majority.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +18,8 @@ enum Observation {
     Other(Box<Foreign>),
 }
 
-/// A peer with another history. It is remembered while the peer is silent: a restored node must not
-/// start to serve old data just because the real cluster restarts.
+/// A peer with a different history. The entry is kept while the peer is silent: a restored node
+/// must not start to serve old data just because the real cluster restarts.
 #[derive(Clone, Debug)]
 pub(crate) struct Foreign {
     pub(crate) relation: Relation,
@@ -31,21 +31,21 @@ pub(crate) struct Foreign {
     responds: bool,
 }
 
-/// Whether the node that judges runs Raft already.
+/// Whether this node has already started Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Starting,
     Running,
 }
 
-/// Another history keeps this node out.
+/// A different history that excludes this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Claim<'a> {
     /// The peers that hold that history.
     pub(crate) nodes: BTreeSet<NodeId>,
-    /// The one of them with the most entries.
+    /// The peer among them with the most log entries.
     pub(crate) newest: &'a Foreign,
-    /// It was seen with a quorum.
+    /// Whether that history was seen with a quorum.
     pub(crate) has_served: bool,
 }
 
@@ -59,7 +59,7 @@ fn cluster_id(report: &HistoryReport) -> Option<ClusterId> {
 
 impl Observations {
     /// Records a peer's report.
-    pub(crate) fn note(
+    pub(crate) fn record(
         &mut self,
         peer: NodeId,
         relation: Relation,
@@ -92,12 +92,12 @@ impl Observations {
     }
 
     /// Records that a peer exchanges heartbeats with this node.
-    pub(crate) fn note_member(&mut self, peer: NodeId) {
+    pub(crate) fn record_member(&mut self, peer: NodeId) {
         self.0.insert(peer, Observation::Same(Activity::Running));
     }
 
     /// Records that a peer does not respond.
-    pub(crate) fn note_silent(&mut self, peer: NodeId) {
+    pub(crate) fn record_silent(&mut self, peer: NodeId) {
         match self.0.get_mut(&peer) {
             Some(Observation::Other(foreign)) => foreign.responds = false,
             Some(Observation::Same(_)) => self.forget(peer),
@@ -105,12 +105,12 @@ impl Observations {
         }
     }
 
-    /// The peer is of no concern any more.
+    /// Removes the last report of a peer.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.0.remove(&peer);
     }
 
-    /// What a peer reported, if it has another history.
+    /// Returns a peer's report if it has a different history.
     pub(crate) fn foreign(&self, peer: NodeId) -> Option<&Foreign> {
         match self.0.get(&peer)? {
             Observation::Other(foreign) => Some(foreign),
@@ -124,17 +124,17 @@ impl Observations {
             .filter_map(|peer| Some((*peer, self.foreign(*peer)?)))
     }
 
-    /// Whether any peer was last seen with another history.
+    /// Returns whether any peer was last seen with a different history.
     pub(crate) fn has_foreign(&self) -> bool {
         self.all_foreign().next().is_some()
     }
 
-    /// The peers that respond with another history now.
+    /// Returns the responding peers that have a different history.
     pub(crate) fn conflicts(&self) -> impl Iterator<Item = (NodeId, &Foreign)> {
         self.all_foreign().filter(|(_, foreign)| foreign.responds)
     }
 
-    /// The history because of which `node`, with the directory `own`, must stay out.
+    /// Returns the history that excludes `node`, whose data directory is described by `own`.
     pub(crate) fn verdict(
         &self,
         node: NodeId,
@@ -161,25 +161,25 @@ impl Observations {
         {
             return None;
         }
-        let takes_part = |voter: &&NodeId| {
+        let participates = |voter: &&NodeId| {
             allies.get(voter).is_some_and(|activity| {
                 phase == Phase::Starting || *activity != Activity::Deferring
             })
         };
-        if own.voters.iter().filter(takes_part).count() * 2 <= own.voters.len() {
+        if own.voters.iter().filter(participates).count() * 2 <= own.voters.len() {
             return claims.next();
         }
         claims.find(|claim| {
             let Foreign {
                 report, members, ..
             } = claim.newest;
-            // A single node that grows expects this one to be empty.
+            // A single node that has added this one as a member expects it to be empty.
             let has_added = report.voters.len() == 1 && members.contains(&node);
             phase == Phase::Starting && claim.has_served && (has_added || succeeds(report, own))
         })
     }
 
-    /// The other histories that have a majority of their voters, or may still have one.
+    /// Returns the other histories that have, or may still have, a majority of their voters.
     fn claims(&self, node: NodeId, phase: Phase) -> impl Iterator<Item = Claim<'_>> {
         let mut histories: BTreeMap<_, Vec<(NodeId, &Foreign)>> = BTreeMap::new();
         for (peer, foreign) in self.all_foreign() {
@@ -217,7 +217,7 @@ impl Observations {
     }
 }
 
-/// Whether an operator made `other` to replace `own`.
+/// Returns whether an operator created `other` to replace `own`.
 fn succeeds(other: &HistoryReport, own: &HistoryReport) -> bool {
     other.provenance.history().is_some_and(|other| {
         let is_newer = own
@@ -230,7 +230,8 @@ fn succeeds(other: &HistoryReport, own: &HistoryReport) -> bool {
     })
 }
 
-/// Of two running histories the one with more voters goes on, then the older one.
+/// Returns whether `other` wins when both histories are running: the one with more voters wins,
+/// then the older one.
 fn outranks(other: &HistoryReport, own: &HistoryReport) -> bool {
     let rank = |report: &HistoryReport| {
         let history = report.provenance.history();
@@ -290,11 +291,11 @@ mod tests {
                 Relation::OtherCluster
             };
             self.2
-                .note(NodeId(peer), relation, &cluster.report(activity), &[]);
+                .record(NodeId(peer), relation, &cluster.report(activity), &[]);
             self
         }
 
-        fn stays_out(&self, activity: Activity) -> bool {
+        fn is_excluded(&self, activity: Activity) -> bool {
             let phase = if activity == Starting {
                 Phase::Starting
             } else {
@@ -307,21 +308,21 @@ mod tests {
     }
 
     #[test]
-    fn real_directories_wait_for_their_majority_and_then_go_on() {
+    fn real_directories_wait_for_their_majority_and_then_continue() {
         let (real, empty) = (Cluster::of(&[1, 2, 3]), Cluster::of(&[1, 2, 3]));
         let first = Node::new(1, &real)
             .sees(2, &empty, Serving)
             .sees(3, &empty, Serving);
-        assert!(first.stays_out(Starting));
-        assert!(!first.sees(2, &real, Starting).stays_out(Starting));
+        assert!(first.is_excluded(Starting));
+        assert!(!first.sees(2, &real, Starting).is_excluded(Starting));
         let second = Node::new(2, &real)
             .sees(1, &real, Deferring)
             .sees(3, &empty, Serving);
-        assert!(!second.stays_out(Starting));
+        assert!(!second.is_excluded(Starting));
         let third = Node::new(3, &empty)
             .sees(1, &real, Serving)
             .sees(2, &real, Serving);
-        assert!(third.stays_out(Running));
+        assert!(third.is_excluded(Running));
     }
 
     #[test]
@@ -330,17 +331,17 @@ mod tests {
         let mut node = Node::new(1, &old.restored())
             .sees(2, &old, Serving)
             .sees(3, &old, Serving);
-        assert!(node.stays_out(Starting) && node.stays_out(Serving));
-        node.2.note_silent(NodeId(2));
-        node.2.note_silent(NodeId(3));
-        assert!(node.stays_out(Starting) && node.2.conflicts().count() == 0);
+        assert!(node.is_excluded(Starting) && node.is_excluded(Serving));
+        node.2.record_silent(NodeId(2));
+        node.2.record_silent(NodeId(3));
+        assert!(node.is_excluded(Starting) && node.2.conflicts().count() == 0);
         node.2
-            .note(NodeId(2), Relation::Empty, &HistoryReport::default(), &[]);
-        assert!(!node.stays_out(Starting));
+            .record(NodeId(2), Relation::Empty, &HistoryReport::default(), &[]);
+        assert!(!node.is_excluded(Starting));
     }
 
     #[test]
-    fn of_a_restored_node_and_the_old_majority_exactly_one_goes_on() {
+    fn of_a_restored_node_and_the_old_majority_exactly_one_continues() {
         let old = Cluster::of(&[1, 2, 3]);
         let new = old.restored();
         let restored = |activity| {
@@ -353,19 +354,23 @@ mod tests {
                 .sees(1, &new, activity)
                 .sees(3, &old, Starting)
         };
-        // Together, or the old nodes first.
-        assert!(restored(Starting).stays_out(Starting) && restored(Running).stays_out(Starting));
-        assert!(!old_node(Starting).stays_out(Starting));
-        // The restored node first; it may also restart.
-        assert!(old_node(Serving).stays_out(Starting));
-        assert!(!restored(Starting).stays_out(Serving) && !restored(Deferring).stays_out(Starting));
-        // They were partitioned, and both run.
-        assert!(restored(Running).stays_out(Serving) && !old_node(Serving).stays_out(Running));
-        // One old node is no majority.
+        // All nodes start together, or the old nodes start first.
+        assert!(
+            restored(Starting).is_excluded(Starting) && restored(Running).is_excluded(Starting)
+        );
+        assert!(!old_node(Starting).is_excluded(Starting));
+        // The restored node starts first; it may also restart.
+        assert!(old_node(Serving).is_excluded(Starting));
+        assert!(
+            !restored(Starting).is_excluded(Serving) && !restored(Deferring).is_excluded(Starting)
+        );
+        // They were partitioned, and both sides are running.
+        assert!(restored(Running).is_excluded(Serving) && !old_node(Serving).is_excluded(Running));
+        // One old node is not a majority.
         assert!(
             !Node::new(1, &new)
                 .sees(2, &old, Running)
-                .stays_out(Starting)
+                .is_excluded(Starting)
         );
     }
 
@@ -379,7 +384,7 @@ mod tests {
             Node::new(2, &old)
                 .sees(1, &other, Serving)
                 .sees(3, &old, Starting)
-                .stays_out(Starting)
+                .is_excluded(Starting)
         };
         assert!(yields_to(old.0.created_unix_s + 1));
         assert!(!yields_to(old.0.created_unix_s - 1));
@@ -391,33 +396,36 @@ mod tests {
         let mut node = Node::new(2, &leftover).sees(3, &leftover, Starting);
         let (report, members) = (single.report(Serving), [1, 2, 3].map(NodeId));
         node.2
-            .note(NodeId(1), Relation::OtherCluster, &report, &members);
-        assert!(node.stays_out(Starting) && !node.stays_out(Serving));
-        node.2.note_silent(NodeId(1));
-        assert!(node.stays_out(Starting), "the single node only restarts");
+            .record(NodeId(1), Relation::OtherCluster, &report, &members);
+        assert!(node.is_excluded(Starting) && !node.is_excluded(Serving));
+        node.2.record_silent(NodeId(1));
+        assert!(node.is_excluded(Starting), "the single node only restarts");
         let node = node.sees(1, &single, Starting);
-        assert!(node.stays_out(Starting), "it lists no members yet");
+        assert!(node.is_excluded(Starting), "it lists no members yet");
         let single = Node::new(1, &single)
             .sees(2, &leftover, Starting)
             .sees(3, &leftover, Deferring);
-        assert!(!single.stays_out(Serving));
+        assert!(!single.is_excluded(Serving));
     }
 
     #[test]
-    fn a_stranger_never_stops_a_majority() {
+    fn a_foreign_node_never_stops_a_majority() {
         let (own, stranger) = (Cluster::of(&[1, 2, 3]), Cluster::of(&[3]));
         let node = Node::new(1, &own).sees(3, &stranger, Serving);
-        assert!(!node.stays_out(Serving));
-        assert!(!node.sees(2, &own, Starting).stays_out(Starting));
+        assert!(!node.is_excluded(Serving));
+        assert!(!node.sees(2, &own, Starting).is_excluded(Starting));
     }
 
     #[test]
     fn standalone_nodes_do_not_serve_side_by_side() {
         let (one, two) = (Cluster::of(&[1]), Cluster::of(&[2]));
         let first = |activity| Node::new(1, &one).sees(2, &two, activity);
-        assert!(first(Starting).stays_out(Starting) && first(Serving).stays_out(Starting));
-        assert!(!first(Starting).stays_out(Serving) && !first(Deferring).stays_out(Starting));
+        assert!(first(Starting).is_excluded(Starting) && first(Serving).is_excluded(Starting));
+        assert!(!first(Starting).is_excluded(Serving) && !first(Deferring).is_excluded(Starting));
         let second = Node::new(2, &two).sees(1, &one, Serving);
-        assert_ne!(first(Serving).stays_out(Serving), second.stays_out(Serving));
+        assert_ne!(
+            first(Serving).is_excluded(Serving),
+            second.is_excluded(Serving)
+        );
     }
 }

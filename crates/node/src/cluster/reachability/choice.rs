@@ -1,4 +1,4 @@
-//! Which nodes serve when not all can reach each other: a pure function of the reachability matrix.
+//! Selects the nodes that serve during a partition, as a pure function of the reachability matrix.
 //!
 //! Nodes that serve together must all reach each other in both directions, because what one of them
 //! acknowledges on the live plane must reach the others. They must also be a majority.
@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_store::NodeId;
 
-/// Nodes that are considered; the subsets of more would take too long. A cluster has at most seven.
+/// Maximum number of nodes considered, since all subsets are enumerated. A cluster has at most
+/// seven.
 const NODES_MAX: usize = 10;
 
 /// One row of the matrix.
@@ -25,12 +26,12 @@ pub(crate) struct Row {
 /// The rows of the nodes that are known to run.
 pub(crate) type Matrix = BTreeMap<NodeId, Row>;
 
-/// The nodes that are to serve: mutually reachable, with a majority of each of `quorums`. `None`:
-/// there is no such set.
+/// Returns the serving set: mutually reachable nodes that include a majority of each of `quorums`,
+/// or `None` if there is no such set.
 ///
 /// The set with the most nodes that already serve wins, so the choice is stable while the matrix
-/// is, and a returning node never displaces a serving one. Then come the most voters, the most nodes
-/// and the lowest ids.
+/// is, and a returning node never displaces a serving one. Ties are broken by the most voters, then
+/// the most nodes, then the lowest ids.
 pub(crate) fn choose(
     matrix: &Matrix,
     quorums: &BTreeSet<BTreeSet<NodeId>>,
@@ -97,7 +98,7 @@ mod tests {
             .collect()
     }
 
-    /// Voters 1 to `count`; `reaches` says whether one can call another.
+    /// Builds a matrix of voters 1 to `count`; `reaches` decides whether one can call another.
     fn matrix(count: u16, serving: &Nodes, mut reaches: impl FnMut(u16, u16) -> bool) -> Matrix {
         let mut row = |from: u16| Row {
             reaches: (1..=count)
@@ -120,7 +121,7 @@ mod tests {
             .all(|from| set.iter().all(|to| reaches(from, to)))
     }
 
-    /// The guarantee, checked against every subset.
+    /// Checks the guarantees of `choose` against every subset.
     fn check(count: u16, mut matrix: Matrix) {
         let subsets = (0..1 << count).map(|mask| nodes(count, mask));
         let healthy =
@@ -130,14 +131,14 @@ mod tests {
             return assert!(healthy.is_empty(), "{matrix:?}");
         };
         assert!(healthy.contains(&choice), "{matrix:?}");
-        // Nobody is left out without need.
+        // No node is excluded unnecessarily.
         assert!(
             !healthy
                 .iter()
                 .any(|set| *set != choice && set.is_superset(&choice)),
             "{matrix:?}"
         );
-        // Serving nodes that can go on together do.
+        // Serving nodes that can continue together are all chosen.
         let serving: Nodes = matrix
             .iter()
             .filter(|(_, row)| row.serves)
