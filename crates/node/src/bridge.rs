@@ -32,7 +32,8 @@ use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
 use crate::metrics::count::bridges;
 use crate::transport::dial::{Stream, dial};
-use crate::transport::{Origin, Transport, trust};
+use crate::transport::trust::{self, CaSource, ClientIdentity};
+use crate::transport::{Origin, Transport};
 
 /// How often a node looks whether a bridge is its own.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -152,8 +153,13 @@ impl Way {
     /// Opens a stream of bytes to the broker that the bridge's URL names.
     async fn dial(&self) -> Result<Box<dyn Stream>, Broken> {
         let bridge = &self.bridge;
-        let own = bridge.cert.as_deref().zip(bridge.key.as_deref());
-        let tls = || trust::client_config(trust::authorities("ca", bridge.ca.as_deref())?, own);
+        let ca = CaSource {
+            setting: "ca",
+            file: bridge.ca.as_deref(),
+        };
+        let identity = bridge.cert.as_deref().zip(bridge.key.as_deref());
+        let identity = identity.map(|(cert, key)| ClientIdentity { cert, key });
+        let tls = || trust::client_config(ca, identity);
         let dialled = dial(&bridge.url, tls).await;
         dialled.map_err(|error| Broken(error.to_string()))
     }

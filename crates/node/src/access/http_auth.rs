@@ -16,8 +16,7 @@ use tokio::sync::Semaphore;
 use ureq::Agent;
 
 use crate::config::{AclRule, Actions, HttpAuthConfig, Permission, Who};
-use crate::error::StartError;
-use crate::transport::trust;
+use crate::transport::trust::{self, CaSource, HttpLimits, TrustError};
 
 /// Questions under way at once: each has a thread while it waits.
 const ASKED_AT_ONCE: usize = 64;
@@ -87,9 +86,12 @@ impl LoginService {
     ///
     /// # Errors
     /// There is no authority to trust.
-    pub(crate) fn new(config: &HttpAuthConfig) -> Result<Self, StartError> {
-        let trusted = ("auth.http.ca", config.ca.as_deref());
-        let agent = trust::http_agent(&config.url, trusted, config.timeout)?;
+    pub(crate) fn new(config: &HttpAuthConfig) -> Result<Self, TrustError> {
+        let ca = CaSource {
+            setting: "auth.http.ca",
+            file: config.ca.as_deref(),
+        };
+        let agent = trust::http_agent(&config.url, ca, HttpLimits::new(config.timeout))?;
         Ok(Self {
             agent,
             config: config.clone(),

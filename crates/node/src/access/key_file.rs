@@ -35,7 +35,7 @@ pub(crate) enum KeyFile {
 /// Neither a public key nor a secret, and what it is instead; nothing of the content is told.
 pub(crate) fn read(content: &[u8]) -> Result<KeyFile, String> {
     let text = text_file::decode_lossy(content).map_err(|error| error.to_string())?;
-    let blocks = pem::blocks(&text)?;
+    let blocks = pem::blocks(&text).map_err(|error| error.to_string())?;
     if !blocks.is_empty() {
         return public_keys(&blocks).map(KeyFile::PublicKeys);
     }
@@ -51,17 +51,23 @@ fn public_keys(blocks: &[Block<'_>]) -> Result<Vec<PublicKey>, String> {
     let of = |label: &'static str| blocks.iter().filter(move |block| block.label == label);
     let mut keys = Vec::new();
     for block in of("PUBLIC KEY") {
-        keys.push(PublicKey::parse(&block.der()?)?);
+        keys.push(
+            PublicKey::parse(&block.der().map_err(|e| e.to_string())?)
+                .map_err(|e| e.to_string())?,
+        );
     }
     for block in of("RSA PUBLIC KEY") {
-        keys.push(PublicKey::rsa(block.der()?)?);
+        keys.push(
+            PublicKey::rsa(block.der().map_err(|e| e.to_string())?).map_err(|e| e.to_string())?,
+        );
     }
     if !keys.is_empty() {
         return Ok(keys);
     }
     if let Some(certificate) = of("CERTIFICATE").next() {
-        let key = key_of_certificate(&certificate.der()?).map_err(|error| error.to_string())?;
-        return Ok(vec![PublicKey::parse(&key)?]);
+        let key = key_of_certificate(&certificate.der().map_err(|e| e.to_string())?)
+            .map_err(|error| error.to_string())?;
+        return Ok(vec![PublicKey::parse(&key).map_err(|e| e.to_string())?]);
     }
     if blocks
         .iter()

@@ -229,8 +229,8 @@ fn utf_16_is_named_in_each_file() {
         admin::Tokens::read(&path).unwrap_err().to_string(),
         Loaded::load(&configuration).unwrap_err().to_string(),
         key_file::read(&bytes).unwrap_err(),
-        pem::certificates(&bytes).unwrap_err(),
-        pem::private_key(&bytes).unwrap_err(),
+        pem::certificates(&bytes).unwrap_err().to_string(),
+        pem::private_key(&bytes).unwrap_err().to_string(),
     ] {
         assert!(problem.contains("UTF-16: save it as UTF-8"), "{problem}");
     }

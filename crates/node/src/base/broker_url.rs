@@ -1,55 +1,100 @@
 //! The URL of a broker: `mqtt://`, `mqtts://`, `ws://` or `wss://`.
 
-/// What the URL of a broker says.
+use std::net::Ipv6Addr;
+
+use http::Uri;
+use http::uri::InvalidUri;
+
+/// The WebSocket path of a URL that has none.
+const DEFAULT_PATH: &str = "/mqtt";
+
+/// A parsed broker URL.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct BrokerUrl<'a> {
-    pub(crate) host: &'a str,
+pub(crate) struct BrokerUrl {
+    /// A host name or an IP address. An IPv6 address is in brackets.
+    pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) is_tls: bool,
-    /// Path of a WebSocket URL; `None`: MQTT without WebSocket.
-    pub(crate) path: Option<&'a str>,
+    /// The path and query of a WebSocket URL, or `None` for MQTT without WebSocket.
+    pub(crate) path: Option<String>,
 }
 
-impl<'a> BrokerUrl<'a> {
-    /// Takes a URL apart, without a look at the network.
+/// Why a broker URL is invalid. The message does not repeat the URL.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UrlError {
+    /// The text is not a URL.
+    #[error("{0}: expected mqtt://, mqtts://, ws:// or wss://, followed by HOST or HOST:PORT")]
+    Syntax(#[from] InvalidUri),
+    /// The scheme is missing or not supported.
+    #[error("expected mqtt://, mqtts://, ws:// or wss://, followed by HOST or HOST:PORT")]
+    Scheme,
+    /// The host is empty.
+    #[error("missing host: expected HOST or HOST:PORT after the scheme")]
+    MissingHost,
+    /// The URL contains `USER@` or `USER:PASSWORD@`.
+    #[error("credentials in the URL are not supported: specify the user and password separately")]
+    Credentials,
+    /// The host is followed by something other than a port.
+    #[error("invalid port: expected a number up to 65535")]
+    Port,
+    /// An `mqtt://` or `mqtts://` URL has a path.
+    #[error("unexpected path: only ws:// and wss:// URLs have one")]
+    UnexpectedPath,
+}
+
+impl BrokerUrl {
+    /// Parses a URL without resolving its host.
     ///
     /// # Errors
-    /// What is expected, for people.
-    pub(crate) fn parse(url: &'a str) -> Result<Self, String> {
-        let wrong = || {
-            format!(
-                "{url}: expected mqtt://, mqtts://, ws:// or wss://, and then HOST or HOST:PORT"
-            )
+    /// The URL is malformed, or has a part that a broker URL cannot have.
+    pub(crate) fn parse(url: &str) -> Result<Self, UrlError> {
+        let uri: Uri = bracket_ipv6(url).as_deref().unwrap_or(url).parse()?;
+        let (is_tls, is_websocket, default_port) = match uri.scheme_str() {
+            Some("mqtt") => (false, false, 1883),
+            Some("mqtts") => (true, false, 8883),
+            Some("ws") => (false, true, 80),
+            Some("wss") => (true, true, 443),
+            _ => return Err(UrlError::Scheme),
         };
-        let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
-        let (is_tls, is_web, default_port) = match scheme {
-            "mqtt" => (false, false, 1883),
-            "mqtts" => (true, false, 8883),
-            "ws" => (false, true, 80),
-            "wss" => (true, true, 443),
-            _ => return Err(wrong()),
-        };
-        let (address, path) = match rest.find('/') {
-            Some(slash) => rest.split_at(slash),
-            None => (rest, "/"),
-        };
-        // The colons of an IPv6 address are inside its brackets.
-        let (host, port) = match address.rsplit_once(':') {
-            Some((host, port)) if !port.contains(']') => {
-                (host, port.parse().ok().ok_or_else(wrong)?)
-            }
-            _ => (address, default_port),
-        };
-        if host.is_empty() || host.contains('@') || (!is_web && path != "/") {
-            return Err(wrong());
+        let authority = uri.authority().ok_or(UrlError::MissingHost)?;
+        if authority.as_str().contains('@') {
+            return Err(UrlError::Credentials);
         }
+        let host = authority.host();
+        if host.is_empty() {
+            return Err(UrlError::MissingHost);
+        }
+        // `Uri` reports an invalid port as absent.
+        let port = match authority.port_u16() {
+            Some(port) => port,
+            None if authority.as_str() == host => default_port,
+            None => return Err(UrlError::Port),
+        };
+        let path = match (uri.path(), uri.query()) {
+            // `Uri` drops the fragment.
+            ("/", None) if !url.contains('#') => is_websocket.then(|| DEFAULT_PATH.to_owned()),
+            _ if !is_websocket => return Err(UrlError::UnexpectedPath),
+            (path, None) => Some(path.to_owned()),
+            (path, Some(query)) => Some(format!("{path}?{query}")),
+        };
         Ok(Self {
-            host,
+            host: host.to_owned(),
             port,
             is_tls,
-            path: is_web.then_some(if path == "/" { "/mqtt" } else { path }),
+            path,
         })
     }
+}
+
+/// Adds the brackets that `Uri` requires to a URL such as `mqtt://::1:1883`. Returns `None` for any
+/// other URL.
+fn bracket_ipv6(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (host, port) = authority.rsplit_once(':')?;
+    let (address, _zone) = host.split_once('%').unwrap_or((host, ""));
+    address.parse::<Ipv6Addr>().ok()?;
+    Some(format!("{scheme}://[{host}]:{port}{path}"))
 }
 
 #[cfg(test)]
@@ -57,38 +102,84 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_names_host_port_and_what_is_spoken() {
-        for (url, host, port, is_tls, path) in [
-            ("mqtt://localhost", "localhost", 1883, false, None),
-            ("mqtt://localhost:1884/", "localhost", 1884, false, None),
-            ("mqtt://[::1]", "[::1]", 1883, false, None),
-            ("mqtts://[::1]:1884", "[::1]", 1884, true, None),
-            (
-                "ws://localhost:8083",
-                "localhost",
-                8083,
-                false,
-                Some("/mqtt"),
-            ),
-            ("wss://localhost/x", "localhost", 443, true, Some("/x")),
+    fn the_scheme_selects_tls_and_the_default_port() {
+        for (url, port, is_tls, path) in [
+            ("mqtt://localhost", 1883, false, None),
+            ("mqtts://localhost/", 8883, true, None),
+            ("ws://localhost", 80, false, Some("/mqtt")),
+            ("wss://localhost/", 443, true, Some("/mqtt")),
         ] {
             let expected = BrokerUrl {
-                host,
+                host: "localhost".to_owned(),
                 port,
                 is_tls,
-                path,
+                path: path.map(str::to_owned),
             };
             assert_eq!(BrokerUrl::parse(url).unwrap(), expected, "{url}");
         }
-        for url in [
-            "localhost:1883",
-            "http://localhost",
-            "mqtt://x@x",
-            "mqtt://",
-            "mqtt://localhost:x",
-            "mqtt://localhost/x",
+    }
+
+    #[test]
+    fn hosts_and_ports_are_parsed() {
+        for (url, host, port) in [
+            ("mqtt://localhost:1884/", "localhost", 1884),
+            ("mqtt://localhost:01884", "localhost", 1884),
+            ("mqtt://localhost:+1884", "localhost", 1884),
+            ("mqtt://my_broker_1:65535", "my_broker_1", 65535),
+            ("mqtt://Broker-1.example.", "Broker-1.example.", 1883),
+            ("mqtt://192.0.2.1:0", "192.0.2.1", 0),
+            ("mqtt://[::1]", "[::1]", 1883),
+            ("mqtts://[::1]:1884", "[::1]", 1884),
+            ("ws://[1:2:3:4:5:6:7:8]:81/x", "[1:2:3:4:5:6:7:8]", 81),
+            ("mqtt://[::ffff:192.0.2.1]", "[::ffff:192.0.2.1]", 1883),
+            ("mqtt://[fe80::1%eth0]:1884", "[fe80::1%eth0]", 1884),
+            ("mqtt://::1:1884/", "[::1]", 1884),
+            ("mqtt://fe80::1%eth0:1884", "[fe80::1%eth0]", 1884),
         ] {
-            assert!(BrokerUrl::parse(url).is_err(), "{url}");
+            let parsed = BrokerUrl::parse(url).unwrap();
+            assert_eq!((parsed.host.as_str(), parsed.port), (host, port), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_websocket_path_keeps_its_query_and_encoding() {
+        for (url, path) in [
+            ("wss://localhost/x", "/x"),
+            ("ws://localhost:8083/a/b/", "/a/b/"),
+            ("ws://localhost//", "//"),
+            ("ws://localhost/a%20b@c:d", "/a%20b@c:d"),
+            (
+                "ws://localhost/mqtt?token=a/b&c=%2F",
+                "/mqtt?token=a/b&c=%2F",
+            ),
+            ("ws://localhost/?a=b", "/?a=b"),
+            // A fragment is not sent to the server.
+            ("ws://localhost/#x", "/"),
+        ] {
+            let parsed = BrokerUrl::parse(url).unwrap();
+            assert_eq!(parsed.path.as_deref(), Some(path), "{url}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_url_is_rejected_with_the_reason() {
+        for (url, expected) in [
+            ("", "expected mqtt://"),
+            ("localhost:1883", "expected mqtt://"),
+            ("http://localhost", "expected mqtt://"),
+            ("mqtt://", "expected mqtt://"),
+            ("mqtt://local host", "invalid uri character"),
+            ("mqtt://:1883", "missing host"),
+            ("mqtt://x@x", "credentials"),
+            ("mqtt://localhost:x", "invalid port"),
+            ("mqtt://localhost:", "invalid port"),
+            ("mqtt://localhost:65536", "invalid port"),
+            ("mqtt://localhost/x", "unexpected path"),
+            ("mqtt://localhost/?x", "unexpected path"),
+            ("mqtt://localhost/#", "unexpected path"),
+        ] {
+            let error = BrokerUrl::parse(url).unwrap_err().to_string();
+            assert!(error.contains(expected), "{url}: {error}");
         }
     }
 }

@@ -1,144 +1,184 @@
-//! PEM (RFC 7468): blocks between a line that says what they are and one that ends them. What
-//! stands around them is a comment.
+//! Reads PEM files (RFC 7468).
+//!
+//! `rustls-pki-types` decodes the blocks. It accepts only well-formed input and reports no
+//! position, so this module first locates each block and normalizes it. A block may be indented,
+//! be joined into one line, or have headers. Text around the blocks is ignored.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use tokio_rustls::rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
-};
+use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::base::text_file;
+use crate::base::text_file::{self, EncodingError};
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
+const PRIVATE_KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 
-/// A PEM block: what is between a line `BEGIN` and a line `END`.
+/// The text between a `BEGIN` line and its `END` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Block<'a> {
-    /// What it is, as its first line says it, e.g. `PUBLIC KEY`.
+    /// The label of the `BEGIN` line, such as `PUBLIC KEY`.
     pub(crate) label: &'a str,
-    /// Where it begins, from 1.
+    /// The number of the `BEGIN` line, starting at 1.
     line: usize,
     body: &'a str,
 }
 
-/// All blocks of a text. None: it is no PEM.
+/// Why a PEM file is invalid. No message quotes the body of a block, which may be secret.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PemError {
+    /// The file is UTF-16.
+    #[error(transparent)]
+    Encoding(#[from] EncodingError),
+    /// A block has no matching `END` line.
+    #[error("line {line}: the PEM block has no matching -----END line")]
+    MissingEnd { line: usize },
+    /// The body of a block cannot be decoded.
+    #[error("line {line}: invalid base64 after -----BEGIN {label}-----")]
+    Base64 { line: usize, label: String },
+    /// The file contains no certificate.
+    #[error("no PEM certificate found: {0}")]
+    NoCertificate(Found),
+    /// The file contains no private key.
+    #[error("no PEM private key found: {0}")]
+    NoPrivateKey(Found),
+    /// The only private keys in the file require a password.
+    #[error(
+        "encrypted private keys are not supported: decrypt the key with `openssl pkey -in FILE -out NEW`"
+    )]
+    EncryptedKey,
+}
+
+/// The content of a file that lacks the expected block.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Found {
+    /// PEM blocks with these labels.
+    #[error("the file contains {}", .0.join(", "))]
+    Labels(Vec<String>),
+    /// No bytes.
+    #[error("the file is empty")]
+    Empty,
+    /// A binary ASN.1 structure.
+    #[error("the file is DER or PKCS #12; convert it to PEM with openssl")]
+    Der,
+    /// Anything else.
+    #[error("the file has no line that starts with -----BEGIN")]
+    NoBlock,
+}
+
+/// Returns all blocks in `text`. The result is empty if the text is not PEM.
 ///
 /// # Errors
-/// One begins and does not end; with the line.
-pub(crate) fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
+/// [`PemError::MissingEnd`].
+pub(crate) fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
     let mut blocks = Vec::new();
     let mut end = 0;
     for (start, _) in text.match_indices(BEGIN) {
-        let (before, behind) = text.split_at(start);
-        let in_front = before.rsplit('\n').next().unwrap_or_default();
-        // Within a block, or in a comment that speaks of one.
-        if start < end || !in_front.trim().is_empty() {
+        let (before, rest) = text.split_at(start);
+        let line_prefix = before.rsplit('\n').next().unwrap_or_default();
+        // Skip a marker inside a block, or in a comment that mentions one.
+        if start < end || !line_prefix.trim().is_empty() {
             continue;
         }
         let line = 1 + before.matches('\n').count();
-        let (label, body) = parts(behind).ok_or_else(|| {
-            format!(
-                "line {line}: a block of PEM begins there, and the line that ends it is missing"
-            )
-        })?;
+        let (label, body) = label_and_body(rest).ok_or(PemError::MissingEnd { line })?;
         end = start + BEGIN.len() + label.len() + DASHES.len() + body.len();
         blocks.push(Block { label, line, body });
     }
     Ok(blocks)
 }
 
-/// All certificates of a file, at least one.
+/// Returns all certificates in a file.
 ///
 /// # Errors
-/// There is none, and what is there instead; or a block is broken.
-pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = text_file::decode_lossy(content).map_err(|problem| problem.to_string())?;
+/// The file contains no certificate, or a malformed block.
+pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
+    let text = text_file::decode_lossy(content)?;
     let blocks = blocks(&text)?;
     let certificates = blocks.iter().filter(|block| block.label == "CERTIFICATE");
-    let certificates: Vec<_> = certificates
-        .map(|block| block.der().map(CertificateDer::from))
-        .collect::<Result<_, _>>()?;
+    let certificates: Vec<_> = certificates.map(Block::decode).collect::<Result<_, _>>()?;
     if certificates.is_empty() {
-        return Err(format!(
-            "no certificate in PEM: {}",
-            instead(content, &blocks)
-        ));
+        return Err(PemError::NoCertificate(Found::new(content, &blocks)));
     }
     Ok(certificates)
 }
 
-/// The first private key of a file.
+/// Returns the first unencrypted private key in a file.
 ///
 /// # Errors
-/// There is none that can be read, and what is there instead.
-pub(crate) fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    let text = text_file::decode_lossy(content).map_err(|problem| problem.to_string())?;
+/// The file contains no such key, or a malformed block.
+pub(crate) fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
+    let text = text_file::decode_lossy(content)?;
     let blocks = blocks(&text)?;
-    for block in blocks.iter().filter(|block| !block.is_encrypted()) {
-        match block.label {
-            "PRIVATE KEY" => return Ok(PrivatePkcs8KeyDer::from(block.der()?).into()),
-            "RSA PRIVATE KEY" => return Ok(PrivatePkcs1KeyDer::from(block.der()?).into()),
-            "EC PRIVATE KEY" => return Ok(PrivateSec1KeyDer::from(block.der()?).into()),
-            _ => {}
-        }
+    let key = blocks
+        .iter()
+        .find(|block| PRIVATE_KEY_LABELS.contains(&block.label) && !block.is_encrypted());
+    match key {
+        Some(key) => key.decode(),
+        None if blocks.iter().any(Block::is_encrypted) => Err(PemError::EncryptedKey),
+        None => Err(PemError::NoPrivateKey(Found::new(content, &blocks))),
     }
-    if blocks.iter().any(Block::is_encrypted) {
-        return Err("the private key is encrypted, and nobody is there to type its password: `openssl pkey -in FILE -out NEW` writes it without one".to_owned());
-    }
-    Err(format!(
-        "no private key in PEM: {}",
-        instead(content, &blocks)
-    ))
-}
-
-/// What a file holds that has not what was looked for.
-fn instead(content: &[u8], blocks: &[Block<'_>]) -> String {
-    if !blocks.is_empty() {
-        let labels: Vec<&str> = blocks.iter().map(|block| block.label).collect();
-        return format!("the file has {}", labels.join(", "));
-    }
-    match content {
-        [] => "the file is empty".to_owned(),
-        // What DER and PKCS #12 begin with; as a text it would be a digit.
-        [0x30, 0x80..=0xFF, ..] => {
-            "the file is DER or PKCS #12, which openssl turns into PEM".to_owned()
-        }
-        _ => "the file has no line that begins with -----BEGIN".to_owned(),
-    }
-}
-
-/// What stands on the first line, and between it and the last.
-fn parts(text: &str) -> Option<(&str, &str)> {
-    let (label, rest) = text.strip_prefix(BEGIN)?.split_once(DASHES)?;
-    let (body, _) = rest.split_once(&format!("-----END {label}{DASHES}"))?;
-    (!label.contains('\n')).then_some((label, body))
 }
 
 impl Block<'_> {
-    /// Whether nobody can read it without a password.
-    pub(crate) fn is_encrypted(&self) -> bool {
+    /// Returns the decoded body, regardless of the label.
+    ///
+    /// # Errors
+    /// [`PemError::Base64`].
+    pub(crate) fn der(&self) -> Result<Vec<u8>, PemError> {
+        // The library skips labels that it does not know, such as `RSA PUBLIC KEY`.
+        let (_, der): (SectionKind, _) = self.decode_as("PUBLIC KEY")?;
+        Ok(der)
+    }
+
+    fn is_encrypted(&self) -> bool {
         self.label == "ENCRYPTED PRIVATE KEY" || self.body.contains("4,ENCRYPTED")
     }
 
-    /// Decodes what the block holds.
-    ///
-    /// # Errors
-    /// It is not base64; with the line where it begins.
-    pub(crate) fn der(&self) -> Result<Vec<u8>, String> {
+    fn decode<T: PemObject>(&self) -> Result<T, PemError> {
+        self.decode_as(self.label)
+    }
+
+    fn decode_as<T: PemObject>(&self, label: &str) -> Result<T, PemError> {
         // Headers end with an empty line (RFC 1421, section 4.4).
         let body = match self.body.split_once("\n\n") {
             Some((headers, body)) if headers.contains(':') => body,
             Some(_) | None => self.body,
         };
-        // On one line in an environment file, line ends are often written so.
+        // Environment files often have the block on one line, with escaped line breaks.
         let body = body.replace("\\r", "").replace("\\n", "");
-        let body: String = body.chars().filter(|c| !c.is_whitespace()).collect();
-        STANDARD.decode(body).map_err(|_why| {
-            let Self { label, line, .. } = self;
-            format!("line {line}: what follows -----BEGIN {label}----- is not base64")
-        })
+        let body: String = body.split_whitespace().collect();
+        let normalized = format!("{BEGIN}{label}{DASHES}\n{body}\n-----END {label}{DASHES}\n");
+        // The library tolerates a missing character, which would surface as malformed DER. Its error
+        // is dropped because it quotes the body.
+        T::from_pem_slice(normalized.as_bytes())
+            .ok()
+            .filter(|_| body.len().is_multiple_of(4))
+            .ok_or_else(|| PemError::Base64 {
+                line: self.line,
+                label: self.label.to_owned(),
+            })
     }
+}
+
+impl Found {
+    fn new(content: &[u8], blocks: &[Block<'_>]) -> Self {
+        if !blocks.is_empty() {
+            return Self::Labels(blocks.iter().map(|block| block.label.to_owned()).collect());
+        }
+        match content {
+            [] => Self::Empty,
+            // An ASN.1 sequence. 0x30 alone could be the digit 0 of a text.
+            [0x30, 0x80..=0xFF, ..] => Self::Der,
+            _ => Self::NoBlock,
+        }
+    }
+}
+
+/// Splits the block at the start of `text`. Returns `None` if the block does not end.
+fn label_and_body(text: &str) -> Option<(&str, &str)> {
+    let (label, rest) = text.strip_prefix(BEGIN)?.split_once(DASHES)?;
+    let (body, _) = rest.split_once(&format!("-----END {label}{DASHES}"))?;
+    (!label.contains('\n')).then_some((label, body))
 }
 
 #[cfg(test)]
@@ -148,7 +188,7 @@ mod tests {
     const BLOCK: &str = "-----BEGIN X Y-----\nAAEC\nAwQF\n-----END X Y-----";
 
     #[test]
-    fn text_around_blocks_and_how_they_are_broken_says_nothing() {
+    fn surrounding_text_and_line_breaks_are_ignored() {
         for text in [
             BLOCK.to_owned(),
             format!("# of -----BEGIN X Y----- and so on\nsubject=/CN=a\n{BLOCK}\nthe end"),
@@ -170,15 +210,39 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_block_is_named_with_its_line() {
+    fn a_malformed_block_is_reported_with_its_line() {
         let open = format!("\n{}", BLOCK.replace("-----END", "---END"));
-        let error = blocks(&open).unwrap_err();
+        let error = blocks(&open).unwrap_err().to_string();
         assert!(error.starts_with("line 2: "), "{error}");
         let broken = format!("\n\n{}", BLOCK.replace("AAEC", "A?EC"));
-        let error = blocks(&broken).unwrap()[0].der().unwrap_err();
+        let error = blocks(&broken).unwrap()[0].der().unwrap_err().to_string();
         assert!(
             error.starts_with("line 3: ") && !error.contains('?'),
             "{error}"
         );
+    }
+
+    #[test]
+    fn the_label_selects_the_key_format() {
+        let key = |label| private_key(BLOCK.replace("X Y", label).as_bytes());
+        assert!(matches!(key("PRIVATE KEY"), Ok(PrivateKeyDer::Pkcs8(_))));
+        assert!(matches!(
+            key("RSA PRIVATE KEY"),
+            Ok(PrivateKeyDer::Pkcs1(_))
+        ));
+        assert!(matches!(key("EC PRIVATE KEY"), Ok(PrivateKeyDer::Sec1(_))));
+        assert_eq!(key("ENCRYPTED PRIVATE KEY"), Err(PemError::EncryptedKey));
+    }
+
+    #[test]
+    fn a_file_without_a_certificate_is_described() {
+        for (content, found) in [
+            (BLOCK.as_bytes(), Found::Labels(vec!["X Y".to_owned()])),
+            (b"", Found::Empty),
+            (b"\x30\x82\x01\x0A", Found::Der),
+            (b"0 certificates", Found::NoBlock),
+        ] {
+            assert_eq!(certificates(content), Err(PemError::NoCertificate(found)));
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Public keys as certificates and PEM have them (SubjectPublicKeyInfo: RFC 5280, section 4.1.2.7),
-//! of the kinds that signatures are checked with here.
+//! Public keys for verifying signatures, parsed from the SubjectPublicKeyInfo of a certificate or a
+//! PEM block (RFC 5280, section 4.1.2.7).
 
 use x509_parser::asn1_rs::{Oid, oid};
 use x509_parser::oid_registry::{
@@ -10,11 +10,11 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-/// Bits of an RSA key: shorter ones are broken, longer ones are not taken by `ring`.
+/// The supported RSA key sizes. Shorter keys are insecure, and `ring` rejects longer ones.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
-/// Kinds that are met and not supported, by name.
-const OTHERS: [(Oid<'_>, &str); 8] = [
+/// The names of common unsupported key types, for error messages.
+const UNSUPPORTED: [(Oid<'_>, &str); 8] = [
     (oid!(1.2.840.113549.1.1.10), "RSASSA-PSS"),
     (oid!(1.2.840.10040.4.1), "DSA"),
     (oid!(1.3.101.113), "Ed448"),
@@ -25,27 +25,51 @@ const OTHERS: [(Oid<'_>, &str); 8] = [
     (oid!(1.3.36.3.3.2.8.1.1.11), "brainpoolP384r1"),
 ];
 
-/// A key that is of use here.
+/// A public key of a supported type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PublicKey {
     /// An `RSAPublicKey` (RFC 8017, appendix A.1.1), DER.
     Rsa(Vec<u8>),
-    /// A point of the curve P-256, uncompressed.
+    /// An uncompressed point on the P-256 curve.
     P256(Vec<u8>),
-    /// A point of the curve P-384, uncompressed.
+    /// An uncompressed point on the P-384 curve.
     P384(Vec<u8>),
     /// The 32 bytes of an Ed25519 key.
     Ed25519(Vec<u8>),
 }
 
+/// Why a public key cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PublicKeyError {
+    /// The bytes are not a SubjectPublicKeyInfo.
+    #[error("malformed public key")]
+    Malformed,
+    /// The bytes are not an `RSAPublicKey`.
+    #[error("malformed RSA public key")]
+    MalformedRsa,
+    /// The algorithm or the curve is not supported.
+    #[error(
+        "unsupported key type {}: expected RSA, ECDSA with P-256 or P-384, or Ed25519",
+        name_of(.0)
+    )]
+    Unsupported(Oid<'static>),
+    /// The size of the modulus is outside [`RSA_BITS`].
+    #[error(
+        "unsupported RSA key size of {bits} bits: expected {} to {}",
+        RSA_BITS.start(),
+        RSA_BITS.end()
+    )]
+    RsaSize { bits: usize },
+}
+
 impl PublicKey {
-    /// Reads a SubjectPublicKeyInfo, as certificates and `BEGIN PUBLIC KEY` have it.
+    /// Parses a SubjectPublicKeyInfo, the format of certificates and `BEGIN PUBLIC KEY`.
     ///
     /// # Errors
-    /// It is none, or of a kind that is not supported, which is named.
-    pub(crate) fn parse(der: &[u8]) -> Result<Self, String> {
+    /// The key is malformed, or its type or size is not supported.
+    pub(crate) fn parse(der: &[u8]) -> Result<Self, PublicKeyError> {
         let (_, info) =
-            SubjectPublicKeyInfo::from_der(der).map_err(|_why| "no public key".to_owned())?;
+            SubjectPublicKeyInfo::from_der(der).map_err(|_why| PublicKeyError::Malformed)?;
         let kind = &info.algorithm.algorithm;
         let curve = info.algorithm.parameters.as_ref();
         let curve = curve.and_then(|parameters| Oid::try_from(parameters).ok());
@@ -60,30 +84,24 @@ impl PublicKey {
         match curve.filter(|_| is_on_curve) {
             Some(curve) if curve == OID_EC_P256 => Ok(Self::P256(key)),
             Some(curve) if curve == OID_NIST_EC_P384 => Ok(Self::P384(key)),
-            other => Err(format!(
-                "a key of the kind {}, which is not supported: expected RSA, ECDSA on P-256 or P-384, or Ed25519",
-                name_of(other.as_ref().unwrap_or(kind))
-            )),
+            other => Err(PublicKeyError::Unsupported(Oid::to_owned(
+                other.as_ref().unwrap_or(kind),
+            ))),
         }
     }
 
-    /// Reads an `RSAPublicKey`, as `BEGIN RSA PUBLIC KEY` has it.
+    /// Parses an `RSAPublicKey`, the format of `BEGIN RSA PUBLIC KEY`.
     ///
     /// # Errors
-    /// It is none, or too short or too long.
-    pub(crate) fn rsa(der: Vec<u8>) -> Result<Self, String> {
-        let (_, key) =
-            RSAPublicKey::from_der(&der).map_err(|_why| "no public key of RSA".to_owned())?;
+    /// The key is malformed, too short or too long.
+    pub(crate) fn rsa(der: Vec<u8>) -> Result<Self, PublicKeyError> {
+        let (_, key) = RSAPublicKey::from_der(&der).map_err(|_why| PublicKeyError::MalformedRsa)?;
         let modulus = key.modulus;
         let bits = bits_of(modulus);
         if RSA_BITS.contains(&bits) {
             return Ok(Self::Rsa(der));
         }
-        Err(format!(
-            "an RSA key of {bits} bits: expected {} to {}",
-            RSA_BITS.start(),
-            RSA_BITS.end()
-        ))
+        Err(PublicKeyError::RsaSize { bits })
     }
 }
 
@@ -95,7 +113,7 @@ fn bits_of(number: &[u8]) -> usize {
 }
 
 fn name_of(identifier: &Oid<'_>) -> String {
-    let others = OTHERS;
-    let known = others.iter().find(|(known, _)| known == identifier);
+    let unsupported = UNSUPPORTED;
+    let known = unsupported.iter().find(|(known, _)| known == identifier);
     known.map_or_else(|| identifier.to_id_string(), |(_, name)| (*name).to_owned())
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Why bytes are not the text that somebody meant to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotText {
+pub(crate) enum EncodingError {
     /// What PowerShell's `>` and Notepad's "Unicode" write.
     #[error("the file is UTF-16: save it as UTF-8")]
     Utf16,
@@ -22,8 +22,8 @@ const UNITS_LOOKED_AT: usize = 4;
 /// joined.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-impl From<NotText> for io::Error {
-    fn from(problem: NotText) -> Self {
+impl From<EncodingError> for io::Error {
+    fn from(problem: EncodingError) -> Self {
         Self::new(io::ErrorKind::InvalidData, problem)
     }
 }
@@ -57,17 +57,17 @@ pub(crate) fn without_comment(value: &str) -> &str {
 /// The text of a file: UTF-8 without byte order marks, each line ended by `\n`.
 ///
 /// # Errors
-/// [`NotText`], to be told with the name of the file.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+/// [`EncodingError`], to be told with the name of the file.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     if is_utf16(bytes) {
-        return Err(NotText::Utf16);
+        return Err(EncodingError::Utf16);
     }
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(normalized(text)),
         Err(error) => {
             let (good, _) = bytes.split_at(error.valid_up_to());
             let before = normalized(&String::from_utf8_lossy(good));
-            Err(NotText::Line(1 + before.matches('\n').count()))
+            Err(EncodingError::Line(1 + before.matches('\n').count()))
         }
     }
 }
@@ -75,10 +75,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
 /// Decodes a text in which only some parts count, as in PEM: what is not UTF-8 is replaced.
 ///
 /// # Errors
-/// [`NotText::Utf16`].
-pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
+/// [`EncodingError::Utf16`].
+pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<String, EncodingError> {
     if is_utf16(bytes) {
-        return Err(NotText::Utf16);
+        return Err(EncodingError::Utf16);
     }
     Ok(normalized(&String::from_utf8_lossy(bytes)))
 }
@@ -138,10 +138,10 @@ mod tests {
             utf16(&format!("\u{feff}{text}"), u16::to_le_bytes),
             utf16(&format!("\u{feff}{text}"), u16::to_be_bytes),
         ] {
-            assert_eq!(decode(&bytes), Err(NotText::Utf16));
-            assert_eq!(decode_lossy(&bytes), Err(NotText::Utf16));
+            assert_eq!(decode(&bytes), Err(EncodingError::Utf16));
+            assert_eq!(decode_lossy(&bytes), Err(EncodingError::Utf16));
         }
-        assert_eq!(decode(b"a\rb\r\nK\xE4the\n"), Err(NotText::Line(3)));
+        assert_eq!(decode(b"a\rb\r\nK\xE4the\n"), Err(EncodingError::Line(3)));
         assert_eq!(decode_lossy(b"K\xE4the\r\n").unwrap(), "K\u{fffd}the\n");
         assert_eq!(decode(b"").unwrap(), "");
     }

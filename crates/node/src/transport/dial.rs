@@ -1,7 +1,7 @@
-//! As a client: from the URL of a broker to a stream of bytes of MQTT, over TCP, TLS, WebSocket, or
-//! both.
+//! Outgoing connections: opens a byte stream to a broker URL over TCP, TLS, WebSocket, or
+//! WebSocket with TLS.
 
-use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,76 +12,108 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 
-use super::trust::advice;
-use crate::base::broker_url::BrokerUrl;
-use crate::error::StartError;
+use super::trust::{TrustError, advice};
+use crate::base::broker_url::{BrokerUrl, UrlError};
 
-/// Until the connection stands.
-const CONNECTED_WITHIN: Duration = Duration::from_secs(20);
-/// Bytes between the WebSocket and the client.
+/// The timeout for connecting, including the TLS and WebSocket handshakes.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The size of the buffer between the WebSocket and the client.
 const PIPE_BYTES: usize = 64 * 1024;
 
-/// What a client of the broker reads and writes.
+/// The byte stream of an MQTT client.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Connects to the listener that `url` names. `tls`: asked for only where it is needed.
-///
-/// # Errors
-/// The URL is none, or nobody answers there in time and as it says.
-pub(crate) async fn dial(
-    url: &str,
-    tls: impl FnOnce() -> Result<Arc<ClientConfig>, StartError>,
-) -> Result<Box<dyn Stream>, StartError> {
-    let target = BrokerUrl::parse(url).map_err(StartError::Usage)?;
-    let tls = target.is_tls.then(tls).transpose()?;
-    let unreachable = |source: Box<dyn Error + Send + Sync>| {
-        let text = source.to_string();
-        let source = match advice(&text) {
-            "" => source,
-            advice => format!("{text}{advice}").into(),
-        };
-        StartError::Unreachable {
-            url: url.to_owned(),
-            source,
-        }
-    };
-    let connect = async {
-        let host = target.host.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, target.port)).await?;
-        stream.set_nodelay(true)?;
-        let stream: Box<dyn Stream> = match tls {
-            None => Box::new(stream),
-            Some(config) => {
-                let name = ServerName::try_from(host.to_owned())?;
-                Box::new(TlsConnector::from(config).connect(name, stream).await?)
-            }
-        };
-        match target.path {
-            None => Ok(stream),
-            Some(path) => web_socket(stream, &target, path).await,
-        }
-    };
-    let connected = timeout(CONNECTED_WITHIN, connect).await;
-    connected
-        .map_err(|elapsed| unreachable(elapsed.into()))?
-        .map_err(unreachable)
+/// Why [`dial`] failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DialError {
+    /// The URL is invalid.
+    #[error("invalid broker URL {url:?}: {source}")]
+    Url { url: String, source: UrlError },
+    /// The TLS client cannot be configured.
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    /// The connection or one of its handshakes failed.
+    #[error("cannot connect to {url}: {source}")]
+    Unreachable { url: String, source: ConnectError },
 }
 
-/// Asks for the upgrade, and carries bytes to and fro in binary messages.
-async fn web_socket(
+/// Why a connection attempt failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    /// Name resolution, the TCP connection or the TLS handshake failed.
+    #[error("{source}{}", advice(.source))]
+    Io {
+        #[from]
+        source: io::Error,
+    },
+    /// The host cannot be used as a TLS server name.
+    #[error("invalid TLS server name: {0}")]
+    ServerName(#[from] InvalidDnsNameError),
+    /// The WebSocket handshake failed.
+    #[error("WebSocket handshake failed: {0}")]
+    WebSocket(#[from] Box<tungstenite::Error>),
+    /// [`CONNECT_TIMEOUT`] expired.
+    #[error("timed out after {CONNECT_TIMEOUT:?}")]
+    Timeout,
+}
+
+/// Connects to the broker at `url`. Calls `tls` only if the URL requires TLS.
+///
+/// # Errors
+/// The URL or the TLS configuration is invalid, or the connection fails or times out.
+pub(crate) async fn dial(
+    url: &str,
+    tls: impl FnOnce() -> Result<Arc<ClientConfig>, TrustError>,
+) -> Result<Box<dyn Stream>, DialError> {
+    let target = BrokerUrl::parse(url).map_err(|source| DialError::Url {
+        url: url.to_owned(),
+        source,
+    })?;
+    let tls = target.is_tls.then(tls).transpose()?;
+    timeout(CONNECT_TIMEOUT, connect(&target, tls))
+        .await
+        .unwrap_or(Err(ConnectError::Timeout))
+        .map_err(|source| DialError::Unreachable {
+            url: url.to_owned(),
+            source,
+        })
+}
+
+async fn connect(
+    target: &BrokerUrl,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<Box<dyn Stream>, ConnectError> {
+    let host = target.host.trim_matches(['[', ']']);
+    let stream = TcpStream::connect((host, target.port)).await?;
+    stream.set_nodelay(true)?;
+    let stream: Box<dyn Stream> = match tls {
+        None => Box::new(stream),
+        Some(config) => {
+            let name = ServerName::try_from(host.to_owned())?;
+            Box::new(TlsConnector::from(config).connect(name, stream).await?)
+        }
+    };
+    match &target.path {
+        None => Ok(stream),
+        Some(path) => Ok(upgrade(stream, target, path).await?),
+    }
+}
+
+/// Upgrades `stream` to WebSocket, and returns a stream whose bytes travel in binary messages.
+async fn upgrade(
     stream: Box<dyn Stream>,
-    target: &BrokerUrl<'_>,
+    target: &BrokerUrl,
     path: &str,
-) -> Result<Box<dyn Stream>, Box<dyn Error + Send + Sync>> {
-    // TLS is done already: the request only names the host.
+) -> Result<Box<dyn Stream>, Box<tungstenite::Error>> {
+    // `stream` is already encrypted if necessary, so the scheme is always `ws`.
     let mut request =
         format!("ws://{}:{}{path}", target.host, target.port).into_client_request()?;
     let subprotocol = HeaderValue::from_static("mqtt");
@@ -90,12 +122,12 @@ async fn web_socket(
         .insert("Sec-WebSocket-Protocol", subprotocol);
     let (socket, _) = tokio_tungstenite::client_async(request, stream).await?;
     let (client, pipe) = tokio::io::duplex(PIPE_BYTES);
-    tokio::spawn(carry(socket, pipe));
+    tokio::spawn(relay(socket, pipe));
     Ok(Box::new(client))
 }
 
-/// Ends with either side; the client then reads the end of its stream.
-async fn carry(mut socket: WebSocketStream<Box<dyn Stream>>, pipe: tokio::io::DuplexStream) {
+/// Copies bytes in both directions until either side closes. The client then reads end of file.
+async fn relay(mut socket: WebSocketStream<Box<dyn Stream>>, pipe: tokio::io::DuplexStream) {
     let (mut from_client, mut to_client) = tokio::io::split(pipe);
     let mut buffer = vec![0; PIPE_BYTES];
     loop {
@@ -103,12 +135,12 @@ async fn carry(mut socket: WebSocketStream<Box<dyn Stream>>, pipe: tokio::io::Du
             message = socket.next() => match message {
                 Some(Ok(Message::Binary(bytes))) => to_client.write_all(&bytes).await.is_ok(),
                 Some(Ok(Message::Close(_)) | Err(_)) | None => false,
-                // Pings are answered by the next call.
+                // The next call on the socket responds to a ping.
                 Some(Ok(_)) => true,
             },
             read = from_client.read(&mut buffer) => match buffer.get(..read.unwrap_or(0)) {
                 None | Some([]) => {
-                    // Who does not hear it has gone before.
+                    // An error means that the peer has already disconnected.
                     drop(socket.close(None).await);
                     false
                 }

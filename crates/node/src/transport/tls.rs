@@ -16,13 +16,13 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use raft_store::PeerTls;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{MissedTickBehavior, interval};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
 use super::certificate;
+use super::trust::provider;
 use crate::base::pem;
 use crate::base::public_key::PublicKey;
 use crate::config::{ClientCertificate, Config};
@@ -402,8 +402,8 @@ impl Files {
         let Some(own) = own.filter(|_| !matches!(error, Error::InvalidCertificate(_))) else {
             return self.cert.problem(error);
         };
-        if let Err(kind) = PublicKey::parse(&own) {
-            return self.cert.problem(format!("it is for {kind}"));
+        if let Err(error) = PublicKey::parse(&own) {
+            return self.cert.problem(error);
         }
         if matches!(error, Error::InconsistentKeys(_)) {
             let cert = self.cert.path.display();
@@ -454,8 +454,4 @@ fn trace(looked: &[Reloaded]) {
         } = reloaded;
         tracing::trace!(listener, ?result, expires, "looked at a certificate");
     }
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }

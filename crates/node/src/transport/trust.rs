@@ -1,118 +1,261 @@
-//! As a client: whose certificates are trusted, and what this side shows.
+//! TLS and HTTP clients: the CAs that they trust, and the certificate that they present.
 
-use std::path::Path;
+use std::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
+use crate::base::pem::{self, PemError};
 use crate::error::StartError;
 
-/// The authorities in a file, or those of the system: at least one. `key` names the file for people.
-///
-/// # Errors
-/// There is none.
-pub(crate) fn authorities(
-    key: &str,
-    file: Option<&Path>,
-) -> Result<Vec<CertificateDer<'static>>, StartError> {
-    let (what, found) = match file {
-        Some(file) => (file.display().to_string(), certificates(file)?),
-        None => {
-            // Some may be broken: what is left still stands for somebody.
-            let found = rustls_native_certs::load_native_certs().certs;
-            ("the system's certificates".to_owned(), found)
-        }
-    };
-    if found.is_empty() {
-        return Err(StartError::Usage(format!(
-            "{what}: there is no certificate authority to trust; name one with {key}"
-        )));
-    }
-    Ok(found)
+/// The source of the CA certificates that a client trusts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CaSource<'a> {
+    /// The flag, config key or environment variable that sets the file, for error messages.
+    pub(crate) setting: &'static str,
+    /// A PEM file, or `None` for the system trust store.
+    pub(crate) file: Option<&'a Path>,
 }
 
-/// TLS as a client that shows a certificate, if it has one.
+/// The PEM files of a client certificate.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientIdentity<'a> {
+    pub(crate) cert: &'a Path,
+    pub(crate) key: &'a Path,
+}
+
+/// The limits of each request of an HTTP client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HttpLimits {
+    /// The timeout of the whole request, including the response body.
+    pub(crate) timeout: Duration,
+    /// A shorter timeout for connecting.
+    pub(crate) connect_timeout: Option<Duration>,
+    /// The number of redirects to follow. With 0, a redirect is returned as the response.
+    pub(crate) redirects_max: u32,
+}
+
+/// Why a TLS client cannot be configured.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TrustError {
+    /// The system trust store is empty.
+    #[error("no CA certificates in the system trust store: specify a CA file with {setting}")]
+    NoSystemCa { setting: &'static str },
+    /// The CA file contains no certificate.
+    #[error("invalid {setting} {path:?}: {source}")]
+    NoCa {
+        setting: &'static str,
+        path: PathBuf,
+        source: PemError,
+    },
+    /// A file cannot be read.
+    #[error("cannot read {}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    /// A file is not valid PEM.
+    #[error("cannot load {}: {source}", .path.display())]
+    Pem { path: PathBuf, source: PemError },
+    /// rustls rejects the configuration, for example a key that does not match its certificate.
+    #[error("invalid TLS client configuration: {0}")]
+    Tls(#[from] rustls::Error),
+}
+
+impl CaSource<'_> {
+    /// Returns the system trust store. `setting` is how a user can override it.
+    pub(crate) const fn system(setting: &'static str) -> Self {
+        Self {
+            setting,
+            file: None,
+        }
+    }
+
+    /// Loads the CA certificates. The result is never empty.
+    fn load(self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+        let setting = self.setting;
+        let Some(path) = self.file else {
+            // Errors are ignored: the certificates that did load are still usable.
+            let certificates = rustls_native_certs::load_native_certs().certs;
+            if certificates.is_empty() {
+                return Err(TrustError::NoSystemCa { setting });
+            }
+            return Ok(certificates);
+        };
+        match read_pem(path, pem::certificates) {
+            Err(TrustError::Pem {
+                path,
+                source: source @ (PemError::NoCertificate(_) | PemError::Encoding(_)),
+            }) => Err(TrustError::NoCa {
+                setting,
+                path,
+                source,
+            }),
+            result => result,
+        }
+    }
+}
+
+impl HttpLimits {
+    /// Returns limits with one overall timeout and no redirects.
+    pub(crate) const fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            connect_timeout: None,
+            redirects_max: 0,
+        }
+    }
+}
+
+impl TrustError {
+    /// Returns whether this is a usage or configuration error (exit code 2), not a failure (1).
+    pub(crate) fn is_usage(&self) -> bool {
+        matches!(self, Self::NoSystemCa { .. } | Self::NoCa { .. })
+    }
+}
+
+impl From<TrustError> for StartError {
+    fn from(error: TrustError) -> Self {
+        if error.is_usage() {
+            Self::Usage(error.to_string())
+        } else {
+            Self::failed("cannot configure TLS", error)
+        }
+    }
+}
+
+/// Builds the configuration of a TLS client, with a client certificate if `identity` is set.
 ///
 /// # Errors
-/// The certificate or its key cannot be read, or do not fit.
+/// A file cannot be loaded, there is no CA, or the key does not match the certificate.
 pub(crate) fn client_config(
-    authorities: Vec<CertificateDer<'static>>,
-    own: Option<(&Path, &Path)>,
-) -> Result<Arc<ClientConfig>, StartError> {
-    let unusable = |error| StartError::failed("TLS cannot be used", error);
+    ca: CaSource<'_>,
+    identity: Option<ClientIdentity<'_>>,
+) -> Result<Arc<ClientConfig>, TrustError> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities);
+    roots.add_parsable_certificates(ca.load()?);
     let config = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(unusable)?
+        .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
-    let config = match own {
+    let config = match identity {
         None => config.with_no_client_auth(),
-        Some((certificate, key)) => {
-            let private = PrivateKeyDer::from_pem_file(key);
-            let private = private.map_err(|error| {
-                StartError::failed(format!("cannot read {}", key.display()), error)
-            })?;
-            let chain = certificates(certificate)?;
-            config
-                .with_client_auth_cert(chain, private)
-                .map_err(unusable)?
+        Some(identity) => {
+            let key = read_pem(identity.key, pem::private_key)?;
+            let chain = read_pem(identity.cert, pem::certificates)?;
+            config.with_client_auth_cert(chain, key)?
         }
     };
     Ok(Arc::new(config))
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, StartError> {
-    let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-    read.map_err(|error| StartError::failed(format!("cannot read {}", file.display()), error))
-}
-
-/// Asks a web service, over TLS if its URL says so. `key` names the file with the authorities.
+/// Builds an HTTP client for `url`. It ignores proxy environment variables, and returns a response
+/// for every status code. `ca` is loaded only for an `https://` URL.
 ///
 /// # Errors
-/// There is no authority to trust.
+/// The CA certificates cannot be loaded.
 pub(crate) fn http_agent(
     url: &str,
-    (key, file): (&str, Option<&Path>),
-    within: Duration,
-) -> Result<Agent, StartError> {
+    ca: CaSource<'_>,
+    limits: HttpLimits,
+) -> Result<Agent, TrustError> {
     let mut agent = Agent::config_builder();
     if url.starts_with("https://") {
-        let authorities = authorities(key, file)?;
-        let authorities: Vec<Certificate<'static>> = authorities
+        let roots: Vec<Certificate<'static>> = ca
+            .load()?
             .iter()
-            .map(|authority| Certificate::from_der(authority).to_owned())
+            .map(|root| Certificate::from_der(root).to_owned())
             .collect();
         let tls = TlsConfig::builder()
-            .root_certs(RootCerts::new_with_certs(&authorities))
+            .root_certs(RootCerts::new_with_certs(&roots))
             .unversioned_rustls_crypto_provider(provider());
         agent = agent.tls_config(tls.build());
     }
     let agent = agent
-        .timeout_global(Some(within))
+        .timeout_global(Some(limits.timeout))
+        .timeout_connect(limits.connect_timeout)
+        .max_redirects(limits.redirects_max)
         .http_status_as_error(false)
-        .max_redirects(0)
         .proxy(None);
     Ok(agent.build().into())
 }
 
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+/// Returns a hint to append to the message of `error` if it is a rejected server certificate, and
+/// an empty string otherwise.
+pub(crate) fn advice(error: &(dyn Error + 'static)) -> &'static str {
+    match certificate_error(error) {
+        Some(CertificateError::UnknownIssuer) => {
+            " (the certificate is signed by an unknown CA: specify the CA with --ca-file, or with `ca` for a bridge)"
+        }
+        Some(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => " (connect with a host name or IP address that the certificate lists)",
+        Some(_) | None => "",
+    }
+}
+
+/// Returns the cryptography provider for all TLS in this crate.
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// What to do about a certificate that is not trusted, behind the error that says so.
-pub(crate) fn advice(error: &str) -> &'static str {
-    if error.contains("UnknownIssuer") {
-        " (whoever signed the certificate is not trusted here: name the authority with --ca-file, or ca of a bridge)"
-    } else if error.contains("not valid for name") || error.contains("NotValidForName") {
-        " (ask the node by a name or address that its certificate has)"
-    } else {
-        ""
+/// Finds the certificate error among the causes of `error`.
+fn certificate_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CertificateError> {
+    if let Some(rustls::Error::InvalidCertificate(error)) = error.downcast_ref() {
+        return Some(error);
+    }
+    // Neither `ureq::Error` nor `io::Error` returns the error that it wraps from `source`.
+    match (error.downcast_ref(), error.downcast_ref::<io::Error>()) {
+        (Some(ureq::Error::Io(cause)), _) => certificate_error(cause),
+        (Some(ureq::Error::Rustls(cause)), _) => certificate_error(cause),
+        (_, Some(error)) => certificate_error(error.get_ref()?),
+        _ => certificate_error(error.source()?),
+    }
+}
+
+fn read_pem<T>(path: &Path, parse: fn(&[u8]) -> Result<T, PemError>) -> Result<T, TrustError> {
+    let path = path.to_owned();
+    match std::fs::read(&path) {
+        Ok(content) => parse(&content).map_err(|source| TrustError::Pem { path, source }),
+        Err(source) => Err(TrustError::Read { path, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_depends_on_the_type_of_the_error() {
+        for (cause, expected) in [
+            (CertificateError::UnknownIssuer, "--ca-file"),
+            (CertificateError::NotValidForName, "host name"),
+        ] {
+            let tls = || rustls::Error::InvalidCertificate(cause.clone());
+            let io = || io::Error::new(io::ErrorKind::InvalidData, tls());
+            assert!(advice(&io()).contains(expected));
+            assert!(advice(&ureq::Error::Io(io())).contains(expected));
+            assert!(advice(&ureq::Error::Rustls(tls())).contains(expected));
+        }
+        assert_eq!(advice(&io::Error::other("UnknownIssuer")), "");
+        assert_eq!(advice(&ureq::Error::HostNotFound), "");
+    }
+
+    #[test]
+    fn only_a_ca_file_without_certificates_is_a_usage_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("ca.pem");
+        let ca = CaSource {
+            setting: "--ca-file",
+            file: Some(&path),
+        };
+        assert!(!ca.load().unwrap_err().is_usage());
+        for (content, is_usage) in [("", true), ("-----BEGIN CERTIFICATE-----\n", false)] {
+            std::fs::write(&path, content).unwrap();
+            assert_eq!(ca.load().unwrap_err().is_usage(), is_usage, "{content}");
+        }
     }
 }

@@ -427,7 +427,7 @@ fn a_file_that_is_no_key_is_named_and_its_content_is_not() {
         (&b"secret"[..], "less than 32 bytes"),
         (
             b"-----BEGIN PUBLIC KEY-----\nsecret\n-----END PUBLIC KEY-----",
-            "not base64",
+            "invalid base64",
         ),
     ] {
         let error = tokens(Some(content), None, "").unwrap_err();

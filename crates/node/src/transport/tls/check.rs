@@ -324,14 +324,17 @@ mod tests {
                 of(&cert, &others),
                 "it is not the key of the certificate in",
             ),
-            (of(&cert, &encrypted), "the private key is encrypted"),
+            (
+                of(&cert, &encrypted),
+                "encrypted private keys are not supported",
+            ),
             (
                 of(&cert, &cert),
-                "no private key in PEM: the file has CERTIFICATE",
+                "no PEM private key found: the file contains CERTIFICATE",
             ),
             (of(&cert, "no key"), "listener.0.key"),
-            (of("no certificate", &key), "no certificate in PEM"),
-            (of(&key, &key), "the file has PRIVATE KEY"),
+            (of("no certificate", &key), "no PEM certificate found"),
+            (of(&key, &key), "the file contains PRIVATE KEY"),
             (of("", &key), "the file is empty"),
         ] {
             let problem = only(&checked.problems);
