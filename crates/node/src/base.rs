@@ -1,4 +1,4 @@
-//! What knows nothing of a broker: clocks, files, texts.
+//! Building blocks that do not depend on the rest of the broker: clocks, files and text formats.
 
 pub(crate) mod broker_url;
 pub(crate) mod clock;

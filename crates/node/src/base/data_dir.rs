@@ -1,13 +1,13 @@
-//! The data folder: whose it is, and that only one process uses it.
+//! The data directory: its identity, and the lock that restricts it to one process.
 //!
 //! ```text
-//! DIR/LOCK            locked while a process uses the folder; holds its process id for people
-//! DIR/identity.json   cluster, node and shard count this folder was made for
+//! DIR/LOCK            locked while a process uses the directory; contains its process ID
+//! DIR/identity.json   the cluster, node and shard count that the directory was created for
 //! DIR/log, DIR/state  Raft log and applied state (crate raft-store)
 //! DIR/clocks          shard time for the next start (crate raft-store)
 //! ```
-//! Invariants: nothing of a folder is changed before it is known to be ours or empty; the identity
-//! is written once, before the first state, and never again.
+//! Invariants: a directory is not modified until it is known to be ours or empty. The identity is
+//! written before the first state, and does not change once the directory holds data.
 
 pub(crate) mod ownership;
 
@@ -18,29 +18,30 @@ use std::path::{Path, PathBuf};
 use raft_store::storage::directory_sync::{create_durably, sync_parent};
 use serde::{Deserialize, Serialize};
 
-/// Version of the folder's layout. Raised when an older broker could not read it any more.
+/// The version of the directory layout. Raise it when older versions can no longer read the layout.
 const FORMAT: u32 = 1;
 const LOCK_FILE: &str = "LOCK";
 const IDENTITY_FILE: &str = "identity.json";
 const IDENTITY_TEMPORARY: &str = "identity.json.new";
-/// Entries of an otherwise empty folder that mean nothing: ours from a first start that was killed,
-/// and what a file system puts at its root.
-const MEANINGLESS: [&str; 3] = [LOCK_FILE, IDENTITY_TEMPORARY, "lost+found"];
-/// Longest identity file that is read, bytes; a real one has about 100.
+/// Entries that an empty directory may contain: leftovers of a first start that was killed, and
+/// what a file system creates at its root.
+const IGNORED_ENTRIES: [&str; 3] = [LOCK_FILE, IDENTITY_TEMPORARY, "lost+found"];
+/// The read limit for the identity file, which normally has about 100 bytes.
 const IDENTITY_BYTES_MAX: u64 = 64 * 1024;
 
-/// Whom a data folder belongs to.
+/// The owner of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// `cluster.name`: the cluster that the data belong to.
     pub(crate) cluster: String,
     /// `node.id`: the node that the data belong to.
     pub(crate) node: u16,
-    /// `cluster.shards`: fixed for the life of the data, since it decides where a session lives.
+    /// `cluster.shards`: fixed for the life of the data, because it determines each session's
+    /// shard.
     pub(crate) shards: u16,
 }
 
-/// What `identity.json` says: whose folder it is.
+/// The content of `identity.json`.
 #[derive(Debug, Serialize, Deserialize)]
 struct IdentityFile {
     format: u32,
@@ -48,91 +49,80 @@ struct IdentityFile {
     identity: Option<Identity>,
 }
 
-/// Why a data folder cannot be used. Nothing in it was changed.
+/// Why a data directory cannot be used. Its data were not modified.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DataDirError {
-    /// Two processes on one folder would corrupt it.
-    #[error("data folder {}: already in use by another process{}", path.display(), process(.process_id))]
+    /// Another process holds the lock. Two processes would corrupt the directory.
+    #[error("data directory {}: already in use by another process{}", path.display(), process(.process_id))]
     InUse {
-        /// Path of the data folder.
         path: PathBuf,
-        /// The process id that the lock file names.
+        /// The process ID in the lock file.
         process_id: Option<String>,
     },
-    /// The folder holds files, but no identity of ours.
-    #[error("data folder {}: not empty and not made by holdfast (it holds {entry:?}); give an empty or a new folder as node.data_dir", path.display())]
+    /// The directory contains files, but no identity.
+    #[error("data directory {}: not empty and not created by holdfast (contains {entry:?}); set node.data_dir to an empty or new directory", path.display())]
     NotOurs {
-        /// Path of the data folder.
         path: PathBuf,
-        /// One of the files.
+        /// The name of one of the files.
         entry: String,
     },
-    /// There are a node's data in it already.
-    #[error("data folder {}: a node has used it; give an empty or a new folder", path.display())]
-    Used {
-        /// Path of the data folder.
-        path: PathBuf,
-    },
-    /// The folder belongs to another node, cluster or shard count.
-    #[error("data folder {}: made for {key} = {found}, but the configuration says {configured}; correct node.data_dir or {key}", path.display())]
+    /// The caller requires a node's data, but the directory has no identity.
+    #[error("data directory {}: {IDENTITY_FILE} not found; specify the data directory of an existing node", path.display())]
+    NoIdentity { path: PathBuf },
+    /// The caller requires an empty directory, but this one has an identity.
+    #[error("data directory {}: already contains a node's data; specify an empty or new directory", path.display())]
+    Used { path: PathBuf },
+    /// The directory was created for another node, cluster or shard count.
+    #[error("data directory {}: created for {key} = {found}, but the configuration specifies {configured}; correct node.data_dir or {key}", path.display())]
     OtherIdentity {
-        /// Path of the data folder.
         path: PathBuf,
-        /// The key that differs.
+        /// The config key that differs.
         key: &'static str,
-        /// What the folder was made for.
+        /// The value in the identity file.
         found: String,
-        /// What the configuration says.
+        /// The value in the configuration.
         configured: String,
     },
-    /// A newer broker wrote the folder.
-    #[error("data folder {}: written in format {found} by a newer holdfast, this one reads up to {FORMAT}; start the newer version", path.display())]
-    NewerFormat {
-        /// Path of the data folder.
+    /// A newer version wrote the directory.
+    #[error("data directory {}: written in format {found} by a newer holdfast, but this version supports formats up to {FORMAT}; run the newer version", path.display())]
+    NewerFormat { path: PathBuf, found: u32 },
+    /// The identity file cannot be parsed.
+    #[error("data directory {}: {IDENTITY_FILE} is corrupt: {source}; restore it from a copy, or give this node a new directory and ID", path.display())]
+    CorruptIdentity {
         path: PathBuf,
-        /// The format that the folder is written in.
-        found: u32,
+        source: serde_json::Error,
     },
-    /// The identity cannot be read as what it must be.
-    #[error("data folder {}: {IDENTITY_FILE} is damaged: {reason}; restore it from a copy, or give this node a new folder and id", path.display())]
-    DamagedIdentity {
-        /// Path of the data folder.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The operating system refused.
-    #[error("data folder {}: cannot {action}: {source}{hint}", path.display())]
+    /// A file system operation failed.
+    #[error("data directory {}: cannot {action}: {source}{hint}", path.display())]
     Io {
-        /// Path of the data folder.
         path: PathBuf,
-        /// What was tried, to stand behind "cannot".
+        /// The operation, as the words that follow "cannot".
         action: &'static str,
-        /// What the operating system said.
         source: io::Error,
-        /// What to do when the folder is another user's: the rest of the sentence.
+        /// A suffix with the fix if another user owns the directory; otherwise empty.
         hint: String,
     },
 }
 
 impl DataDirError {
-    /// Whether it is about whose folder it is, or what is in it.
+    /// Returns whether the error concerns the identity or the format of the directory.
     pub(crate) fn is_about_content(&self) -> bool {
         matches!(
             self,
-            Self::OtherIdentity { .. } | Self::NewerFormat { .. } | Self::DamagedIdentity { .. }
+            Self::OtherIdentity { .. } | Self::NewerFormat { .. } | Self::CorruptIdentity { .. }
         )
     }
 
-    /// Whether starting again with the same configuration must fail again.
+    /// Returns whether a restart with the same configuration would fail again.
     pub(crate) fn is_permanent(&self) -> bool {
         match self {
             Self::InUse { .. }
             | Self::NotOurs { .. }
+            | Self::NoIdentity { .. }
             | Self::Used { .. }
             | Self::OtherIdentity { .. }
             | Self::NewerFormat { .. }
-            | Self::DamagedIdentity { .. } => true,
+            | Self::CorruptIdentity { .. } => true,
             Self::Io { source, .. } => matches!(
                 source.kind(),
                 ErrorKind::PermissionDenied
@@ -152,7 +142,7 @@ fn process(process_id: &Option<String>) -> String {
         .unwrap_or_default()
 }
 
-/// A data folder that is ours while this value lives.
+/// A data directory that is locked for the lifetime of this value.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
@@ -161,45 +151,44 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the folder, or makes it: takes the lock, then checks or writes the identity.
+    /// Opens or creates the directory: takes the lock, then checks or writes the identity.
     ///
     /// Blocks on the disk (two fsyncs at the first start).
     ///
     /// # Errors
-    /// [`DataDirError`]: the folder is in use, somebody else's, or cannot be written.
+    /// The directory is in use, belongs to another node or program, or cannot be written.
     pub(crate) fn open(path: &Path, identity: &Identity) -> Result<Self, DataDirError> {
-        let at = Folder { path };
-        at.create()?;
-        at.refuse_foreign()?;
-        let lock = at.lock()?;
-        // Another process may have made it its own between the look and the lock.
-        match at.read_identity()? {
-            Some(found) => at.compare(&found, identity)?,
+        let directory = Directory { path };
+        directory.create()?;
+        directory.reject_foreign()?;
+        let lock = directory.lock()?;
+        // Another process may have initialized the directory between the check and the lock.
+        match directory.read_identity()? {
+            Some(found) => directory.compare(&found, identity)?,
             None => {
-                at.refuse_foreign()?;
-                at.write_identity(identity)?;
+                directory.reject_foreign()?;
+                directory.write_identity(identity)?;
             }
         }
-        at.sign(&lock)?;
+        directory.write_process_id(&lock)?;
         Ok(Self {
             path: path.to_owned(),
             _lock: lock,
         })
     }
 
-    /// Opens a folder that a node has used, whosever it is: takes the lock and reads the identity.
+    /// Opens the directory of any existing node: takes the lock and reads the identity.
     ///
     /// # Errors
-    /// [`DataDirError`]: the folder is in use, or has no identity.
+    /// The directory is in use, or has no valid identity.
     pub(crate) fn open_existing(path: &Path) -> Result<(Self, Identity), DataDirError> {
-        let at = Folder { path };
-        let absent = || DataDirError::NotOurs {
+        let directory = Directory { path };
+        let absent = || DataDirError::NoIdentity {
             path: path.to_owned(),
-            entry: "no identity.json".to_owned(),
         };
-        at.read_identity()?.ok_or_else(absent)?;
-        let lock = at.lock()?;
-        let identity = at.read_identity()?.ok_or_else(absent)?;
+        directory.read_identity()?.ok_or_else(absent)?;
+        let lock = directory.lock()?;
+        let identity = directory.read_identity()?.ok_or_else(absent)?;
         let data_dir = Self {
             path: path.to_owned(),
             _lock: lock,
@@ -207,88 +196,89 @@ impl DataDir {
         Ok((data_dir, identity))
     }
 
-    /// Opens an empty folder, or makes it, for data that are still to come. Until it is taken, no node
-    /// starts with it.
+    /// Opens or creates an empty directory for data that the caller will write. No node can start
+    /// with it before [`UnusedDir::take`].
     ///
     /// # Errors
-    /// [`DataDirError`]: there is something in it, or it cannot be written.
+    /// The directory is not empty, or cannot be written.
     pub(crate) fn open_unused(path: &Path) -> Result<UnusedDir, DataDirError> {
-        let at = Folder { path };
-        at.create()?;
-        at.refuse_foreign()?;
-        let lock = at.lock()?;
-        if at.read_identity()?.is_some() {
+        let directory = Directory { path };
+        directory.create()?;
+        directory.reject_foreign()?;
+        let lock = directory.lock()?;
+        if directory.read_identity()?.is_some() {
             return Err(DataDirError::Used {
                 path: path.to_owned(),
             });
         }
-        at.refuse_foreign()?;
-        at.sign(&lock)?;
+        directory.reject_foreign()?;
+        directory.write_process_id(&lock)?;
         Ok(UnusedDir(Self {
             path: path.to_owned(),
             _lock: lock,
         }))
     }
 
-    /// Gives what root has written to whom the folder belongs: otherwise the node could not use it.
+    /// Returns the files that root has written to the owner of the directory, so that the node can
+    /// use them.
     pub(crate) fn return_to_owner(&self) {
         ownership::return_to_owner(&self.path);
     }
 
-    /// How many shards the data of a folder have, if it has an identity that can be read.
+    /// Returns the shard count of a directory, if it has a readable identity.
     pub(crate) fn shards(path: &Path) -> Option<u16> {
-        let identity = Folder { path }.read_identity();
+        let identity = Directory { path }.read_identity();
         identity.ok().flatten().map(|identity| identity.shards)
     }
 
-    /// Makes the folder anew for data with another number of shards. Nothing may be in it that
-    /// counts.
+    /// Reinitializes the directory for another shard count. This discards the log and the state, so
+    /// they must hold nothing of value.
     ///
     /// # Errors
-    /// [`DataDirError`]: it cannot be written.
+    /// The directory cannot be written.
     pub(crate) fn begin_again(&self, identity: &Identity) -> Result<(), DataDirError> {
-        let at = Folder { path: &self.path };
+        let directory = Directory { path: &self.path };
         for name in ["log", "state"] {
-            // As a whole or not at all: what is left after a crash must not look like a damaged one.
+            // Rename first, so that a crash cannot leave a partial database that looks corrupt.
             let discarded = self.path.join(format!("{name}.discarded"));
             remove(&discarded)
-                .and_then(|()| rename_if_there(&self.path.join(name), &discarded))
+                .and_then(|()| rename_if_exists(&self.path.join(name), &discarded))
                 .and_then(|()| sync_parent(&discarded))
                 .and_then(|()| remove(&discarded))
-                .map_err(at.failed("discard its empty log"))?;
+                .map_err(directory.io_error("discard its empty log"))?;
         }
-        at.write_identity(identity)
+        directory.write_identity(identity)
     }
 
-    /// The path of the data folder.
+    /// Returns the path of the directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// A folder without an identity, which is ours while this value lives.
+/// A directory without an identity, locked for the lifetime of this value.
 #[derive(Debug)]
 pub(crate) struct UnusedDir(DataDir);
 
 impl UnusedDir {
-    /// Says whose the data are that are in it now.
+    /// Writes the identity of the data that the directory now contains.
     ///
     /// # Errors
-    /// [`DataDirError`]: it cannot be written.
+    /// The directory cannot be written.
     pub(crate) fn take(self, identity: &Identity) -> Result<DataDir, DataDirError> {
-        let at = Folder { path: &self.0.path };
-        at.write_identity(identity)?;
+        let directory = Directory { path: &self.0.path };
+        directory.write_identity(identity)?;
         Ok(self.0)
     }
 }
 
-/// A folder that may or may not be ours.
-struct Folder<'a> {
+/// A directory that has not been verified to be ours.
+struct Directory<'a> {
     path: &'a Path,
 }
 
-impl Folder<'_> {
-    fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> DataDirError {
+impl Directory<'_> {
+    fn io_error(&self, action: &'static str) -> impl FnOnce(io::Error) -> DataDirError {
         let path = self.path.to_owned();
         move |source| DataDirError::Io {
             hint: if source.kind() == ErrorKind::PermissionDenied {
@@ -307,26 +297,26 @@ impl Folder<'_> {
         if self.path.is_dir() {
             return Ok(());
         }
-        create_durably(self.path).map_err(self.failed("create it"))
+        create_durably(self.path).map_err(self.io_error("create it"))
     }
 
-    /// Refuses a folder that has files but no identity.
-    fn refuse_foreign(&self) -> Result<(), DataDirError> {
-        let mut stranger = None;
-        for entry in fs::read_dir(self.path).map_err(self.failed("list it"))? {
+    /// Rejects a directory that contains files but no identity.
+    fn reject_foreign(&self) -> Result<(), DataDirError> {
+        let mut foreign = None;
+        for entry in fs::read_dir(self.path).map_err(self.io_error("list its files"))? {
             let name = entry
-                .map_err(self.failed("list it"))?
+                .map_err(self.io_error("list its files"))?
                 .file_name()
                 .to_string_lossy()
                 .into_owned();
             if name == IDENTITY_FILE {
                 return Ok(());
             }
-            if !MEANINGLESS.contains(&name.as_str()) {
-                stranger = Some(name);
+            if !IGNORED_ENTRIES.contains(&name.as_str()) {
+                foreign = Some(name);
             }
         }
-        match stranger {
+        match foreign {
             None => Ok(()),
             Some(entry) => Err(DataDirError::NotOurs {
                 path: self.path.to_owned(),
@@ -339,13 +329,13 @@ impl Folder<'_> {
         let path = self.path.join(LOCK_FILE);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let mut file = options.open(path).map_err(self.failed("write to it"))?;
+        let mut file = options.open(path).map_err(self.io_error("write to it"))?;
         match file.try_lock() {
             Ok(()) => Ok(file),
-            Err(TryLockError::Error(source)) => Err(self.failed("lock it")(source)),
+            Err(TryLockError::Error(source)) => Err(self.io_error("lock it")(source)),
             Err(TryLockError::WouldBlock) => {
                 let mut process_id = String::new();
-                // Only for the message: without it the refusal stands as well.
+                // The process ID only improves the message, so a read error is ignored.
                 (&mut file).take(20).read_to_string(&mut process_id).ok();
                 let process_id = process_id.trim().to_owned();
                 let is_number =
@@ -359,29 +349,28 @@ impl Folder<'_> {
         }
     }
 
-    /// Leaves our process id in the lock file.
-    fn sign(&self, mut lock: &File) -> Result<(), DataDirError> {
+    /// Writes our process ID to the lock file.
+    fn write_process_id(&self, mut lock: &File) -> Result<(), DataDirError> {
         lock.set_len(0)
             .and_then(|()| writeln!(lock, "{}", std::process::id()))
-            .map_err(self.failed("write its lock file"))
+            .map_err(self.io_error("write its lock file"))
     }
 
     fn read_identity(&self) -> Result<Option<Identity>, DataDirError> {
         let file = match File::open(self.path.join(IDENTITY_FILE)) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.failed("read its identity")(error)),
+            Err(error) => return Err(self.io_error("read its identity")(error)),
         };
         let mut bytes = Vec::new();
         file.take(IDENTITY_BYTES_MAX)
             .read_to_end(&mut bytes)
-            .map_err(self.failed("read its identity"))?;
-        let damaged = |reason: String| DataDirError::DamagedIdentity {
+            .map_err(self.io_error("read its identity"))?;
+        let corrupt = |source| DataDirError::CorruptIdentity {
             path: self.path.to_owned(),
-            reason,
+            source,
         };
-        let file: IdentityFile =
-            serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
+        let file: IdentityFile = serde_json::from_slice(&bytes).map_err(corrupt)?;
         if file.format > FORMAT {
             return Err(DataDirError::NewerFormat {
                 path: self.path.to_owned(),
@@ -390,7 +379,9 @@ impl Folder<'_> {
         }
         match file.identity {
             Some(identity) => Ok(Some(identity)),
-            None => Err(damaged("cluster, node or shards is missing".to_owned())),
+            None => Err(corrupt(serde::de::Error::custom(
+                "missing field `cluster`, `node` or `shards`",
+            ))),
         }
     }
 
@@ -426,8 +417,7 @@ impl Folder<'_> {
         }
     }
 
-    /// Writes the identity beside its place, syncs it, and moves it there: after a crash it is
-    /// there as a whole or not at all.
+    /// Writes the identity atomically: to a temporary file, which is synced and then renamed.
     fn write_identity(&self, identity: &Identity) -> Result<(), DataDirError> {
         let content = IdentityFile {
             format: FORMAT,
@@ -442,19 +432,19 @@ impl Folder<'_> {
             fs::rename(&temporary, self.path.join(IDENTITY_FILE))?;
             sync_parent(&temporary)
         };
-        write().map_err(self.failed("write its identity"))
+        write().map_err(self.io_error("write its identity"))
     }
 }
 
-fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
+fn rename_if_exists(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         renamed => renamed,
     }
 }
 
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
@@ -477,13 +467,13 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_folder_is_made_and_found_again() {
+    fn a_missing_directory_is_created_and_reopened() {
         let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("a/b");
         drop(DataDir::open(&path, &identity()).unwrap());
-        let made = fs::read(path.join(IDENTITY_FILE)).unwrap();
+        let created = fs::read(path.join(IDENTITY_FILE)).unwrap();
         drop(DataDir::open(&path, &identity()).unwrap());
-        assert_eq!(fs::read(path.join(IDENTITY_FILE)).unwrap(), made);
+        assert_eq!(fs::read(path.join(IDENTITY_FILE)).unwrap(), created);
     }
 
     #[test]
@@ -496,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_in_use_is_refused_and_names_the_process() {
+    fn a_locked_directory_is_rejected_with_the_process_id() {
         let scratch = tempfile::tempdir().unwrap();
         let first = DataDir::open(scratch.path(), &identity()).unwrap();
         let message = refusal(scratch.path(), &identity());
@@ -513,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_somebody_else_is_refused_and_stays_as_it_is() {
+    fn a_foreign_directory_is_rejected_and_not_modified() {
         let scratch = tempfile::tempdir().unwrap();
         fs::write(scratch.path().join("thesis.txt"), "precious").unwrap();
         let message = refusal(scratch.path(), &identity());
@@ -526,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_another_node_cluster_or_shard_count_is_refused_by_key() {
+    fn a_different_identity_is_rejected_with_the_key() {
         let scratch = tempfile::tempdir().unwrap();
         DataDir::open(scratch.path(), &identity()).unwrap();
         let before = fs::read(scratch.path().join(IDENTITY_FILE)).unwrap();
@@ -564,14 +554,14 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_or_damaged_identity_is_refused() {
+    fn a_newer_or_corrupt_identity_is_rejected() {
         let scratch = tempfile::tempdir().unwrap();
         let file = scratch.path().join(IDENTITY_FILE);
         for (content, part) in [
             (r#"{"format": 2, "anything": []}"#, "newer holdfast"),
             (r#"{"format": 1}"#, "missing"),
-            ("", "damaged"),
-            ("not json", "damaged"),
+            ("", "corrupt"),
+            ("not json", "corrupt"),
         ] {
             fs::write(&file, content).unwrap();
             let message = refusal(scratch.path(), &identity());
@@ -581,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_through_a_file_is_refused_for_good() {
+    fn a_path_through_a_file_is_a_permanent_error() {
         let scratch = tempfile::tempdir().unwrap();
         let file = scratch.path().join("file");
         fs::write(&file, "").unwrap();

@@ -42,8 +42,8 @@ impl FileWatch {
         }
     }
 
-    /// True once per change, when two polls in a row see the same versions. A file that is being
-    /// rewritten in place is thus not read while it is incomplete.
+    /// Returns true once per change, when two consecutive polls see the same versions. A file that
+    /// is being rewritten in place is thus not read while it is incomplete.
     pub(crate) fn poll(&mut self) -> bool {
         let now = versions(&self.paths);
         let has_settled = now == self.polled && now != self.settled;
@@ -55,7 +55,8 @@ impl FileWatch {
         has_settled
     }
 
-    /// True once per change, immediately. [`poll`](Self::poll) still reports the change later.
+    /// Returns true once per change, immediately. [`poll`](Self::poll) still reports the change
+    /// later.
     pub(crate) fn poll_without_settling(&mut self) -> bool {
         let now = versions(&self.paths);
         let has_changed = now != self.reported;

@@ -1,19 +1,19 @@
-//! How much memory there is for this process: the machine's, or less if a control group says so.
+//! The memory available to this process: that of the machine, or a lower cgroup limit.
 
 use std::path::Path;
 
-/// The least of the machine's memory and the limits of all control groups around this process.
-/// `None`: nothing of that can be read.
+/// Returns the minimum of the machine's memory and the limits of all enclosing cgroups, or `None`
+/// if none of them can be read.
 pub(crate) fn available_bytes() -> Option<u64> {
-    least_of(Path::new("/"))
+    lowest_limit(Path::new("/"))
 }
 
-/// Files of the kernel are read below `root`, for tests.
-fn least_of(root: &Path) -> Option<u64> {
-    machine(root).into_iter().chain(control_groups(root)).min()
+/// Reads the kernel's files below `root`, which tests replace.
+fn lowest_limit(root: &Path) -> Option<u64> {
+    machine(root).into_iter().chain(cgroup_limits(root)).min()
 }
 
-/// The machine's memory in bytes, from a line such as `MemTotal:  16384 kB`.
+/// Returns the machine's memory in bytes, from a line such as `MemTotal:  16384 kB`.
 fn machine(root: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(root.join("proc/meminfo")).ok()?;
     let line = text
@@ -23,10 +23,9 @@ fn machine(root: &Path) -> Option<u64> {
     kib.checked_mul(1_024)
 }
 
-/// Limits of this process's control group and of those around it, in versions 1 and 2 of the
-/// interface. A group may be seen from inside a container by another path: those that are not there
-/// say nothing.
-fn control_groups(root: &Path) -> Vec<u64> {
+/// Returns the limits of this process's cgroup and its ancestors, for cgroup v1 and v2. Missing
+/// paths are skipped, because a container may see its cgroup under another path.
+fn cgroup_limits(root: &Path) -> Vec<u64> {
     let mut limits = Vec::new();
     let groups = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     for line in groups.lines() {
@@ -43,7 +42,7 @@ fn control_groups(root: &Path) -> Vec<u64> {
         };
         for ancestor in Path::new(group.trim_start_matches('/')).ancestors() {
             let path = root.join(base).join(ancestor).join(file);
-            // "max" is no number, and no limit.
+            // "max" means no limit, and does not parse as a number.
             let limit = std::fs::read_to_string(path).ok();
             limits.extend(limit.and_then(|text| text.trim().parse::<u64>().ok()));
         }
@@ -68,31 +67,31 @@ mod tests {
     const MEMINFO: (&str, &str) = ("proc/meminfo", "MemTotal:  1000 kB\nMemFree: 5 kB\n");
 
     #[test]
-    fn without_control_groups_it_is_the_machines() {
-        assert_eq!(least_of(tree(&[MEMINFO]).path()), Some(1_024_000));
-        assert_eq!(least_of(tree(&[]).path()), None);
+    fn without_cgroups_the_limit_is_the_machine_memory() {
+        assert_eq!(lowest_limit(tree(&[MEMINFO]).path()), Some(1_024_000));
+        assert_eq!(lowest_limit(tree(&[]).path()), None);
         assert!(available_bytes().unwrap() > 1 << 20);
     }
 
     #[test]
-    fn the_tightest_group_around_the_process_counts() {
+    fn the_lowest_enclosing_cgroup_limit_applies() {
         let own = ("sys/fs/cgroup/a/b/memory.max", "max\n");
-        let around = ("sys/fs/cgroup/a/memory.max", "4096\n");
+        let parent = ("sys/fs/cgroup/a/memory.max", "4096\n");
         let elsewhere = ("sys/fs/cgroup/c/memory.max", "1\n");
         let group = ("proc/self/cgroup", "0::/a/b\n");
-        let files = [MEMINFO, own, around, elsewhere, group];
-        assert_eq!(least_of(tree(&files).path()), Some(4_096));
+        let files = [MEMINFO, own, parent, elsewhere, group];
+        assert_eq!(lowest_limit(tree(&files).path()), Some(4_096));
         let seen_from_inside = ("sys/fs/cgroup/memory.max", "8192\n");
         let files = [MEMINFO, seen_from_inside, ("proc/self/cgroup", "0::/\n")];
-        assert_eq!(least_of(tree(&files).path()), Some(8_192));
+        assert_eq!(lowest_limit(tree(&files).path()), Some(8_192));
     }
 
     #[test]
-    fn the_first_version_of_the_interface_is_understood() {
+    fn cgroup_v1_is_supported() {
         let limit = ("sys/fs/cgroup/memory/x/memory.limit_in_bytes", "2048\n");
         let groups = ("proc/self/cgroup", "5:cpu,cpuacct:/y\n4:memory:/x\n");
         assert_eq!(
-            least_of(tree(&[MEMINFO, limit, groups]).path()),
+            lowest_limit(tree(&[MEMINFO, limit, groups]).path()),
             Some(2_048)
         );
         let none = (
@@ -100,7 +99,7 @@ mod tests {
             "9223372036854771712\n",
         );
         assert_eq!(
-            least_of(tree(&[MEMINFO, none, groups]).path()),
+            lowest_limit(tree(&[MEMINFO, none, groups]).path()),
             Some(1_024_000)
         );
     }

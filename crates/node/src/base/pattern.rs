@@ -1,7 +1,7 @@
-//! PURE. Patterns of names, in rules and in filters of the admin API.
+//! PURE. Wildcard patterns for names, used in ACL rules and in filters of the admin API.
 
-/// Whether a text matches a pattern in which `*` is any text. Never looks back further than to the
-/// last `*`, so that nobody can make it slow.
+/// Returns whether `text` matches `pattern`, in which `*` matches any text. It never backtracks, so
+/// no input can make it slow.
 pub(crate) fn is_like(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
@@ -12,10 +12,10 @@ pub(crate) fn is_like(pattern: &str, text: &str) -> bool {
         return rest.is_empty();
     };
     for part in parts {
-        let Some((_, behind)) = rest.split_once(part) else {
+        let Some((_, after)) = rest.split_once(part) else {
             return false;
         };
-        rest = behind;
+        rest = after;
     }
     rest.ends_with(last)
 }
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_is_any_text_and_nothing_else_is_special() {
+    fn only_the_asterisk_is_a_wildcard() {
         for (pattern, text, expected) in [
             ("a", "a", true),
             ("a", "ab", false),

@@ -148,8 +148,8 @@ impl Block<'_> {
         let body = body.replace("\\r", "").replace("\\n", "");
         let body: String = body.split_whitespace().collect();
         let normalized = format!("{BEGIN}{label}{DASHES}\n{body}\n-----END {label}{DASHES}\n");
-        // The library tolerates a missing character, which would surface as malformed DER. Its error
-        // is dropped because it quotes the body.
+        // The library tolerates a missing character, which would surface as malformed DER. Its
+        // error is dropped because it quotes the body.
         T::from_pem_slice(normalized.as_bytes())
             .ok()
             .filter(|_| body.len().is_multiple_of(4))

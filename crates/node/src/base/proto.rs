@@ -16,7 +16,7 @@
 
 tonic::include_proto!("holdfast.peers.v1");
 
-/// What nodes ask each other for operators.
+/// The queries that nodes send each other to serve the admin API.
 pub(crate) mod query {
     tonic::include_proto!("holdfast.query.v1");
 }

@@ -1,25 +1,24 @@
-//! Text as editors save it. What they change without changing the meaning is taken back here, for
-//! every file that the broker reads: a byte order mark in front, line ends of Windows and of old
-//! Macs, and in files of lines blanks at their ends.
+//! Reads text files, and undoes the changes that editors make without changing the meaning: a byte
+//! order mark, CRLF or CR line endings, and, in line-based files, whitespace around each line. The
+//! broker uses it for every text file that it reads.
 
 use std::io;
 use std::path::Path;
 
-/// Why bytes are not the text that somebody meant to write.
+/// Why a file is not UTF-8 text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EncodingError {
-    /// What PowerShell's `>` and Notepad's "Unicode" write.
+    /// UTF-16, as written by PowerShell's `>` and by Notepad's "Unicode" option.
     #[error("the file is UTF-16: save it as UTF-8")]
     Utf16,
-    /// An older encoding, or no text at all.
+    /// A legacy encoding or binary data, starting at this line.
     #[error("line {0} is not UTF-8: save the file as UTF-8")]
     Line(usize),
 }
 
-/// Code units that must look alike before a file without a byte order mark is taken for UTF-16.
-const UNITS_LOOKED_AT: usize = 4;
-/// What stands in front of a text and is none of it; also in front of lines, where files were
-/// joined.
+/// The number of code units checked to detect UTF-16 without a byte order mark.
+const UTF16_SAMPLE_UNITS: usize = 4;
+/// Appears at the start of a file, and at the start of a line where files were concatenated.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 impl From<EncodingError> for io::Error {
@@ -28,36 +27,36 @@ impl From<EncodingError> for io::Error {
     }
 }
 
-/// Reads a file of text.
+/// Reads a text file.
 ///
 /// # Errors
-/// It cannot be read, or is no text: what it says names the line.
+/// The file cannot be read, or is not UTF-8 ([`EncodingError`]).
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     Ok(decode(&std::fs::read(path)?)?)
 }
 
-/// The lines that say something, each with its number from 1: without those that are empty or begin
-/// with `#`.
+/// Returns the trimmed lines with their numbers, starting at 1. Skips empty lines and lines that
+/// start with `#`.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().map(trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// Without a comment behind it: `#` after a blank begins one.
+/// Removes a trailing comment, which starts with `#` after whitespace, and trims the rest.
 pub(crate) fn without_comment(value: &str) -> &str {
-    let begins = |(at, _): &(usize, &str)| {
+    let starts_comment = |(at, _): &(usize, &str)| {
         let (before, _) = value.split_at(*at);
         before.ends_with(char::is_whitespace)
     };
-    let comment = value.match_indices('#').find(begins);
+    let comment = value.match_indices('#').find(starts_comment);
     let (value, _) = value.split_at(comment.map_or(value.len(), |(at, _)| at));
     trim(value)
 }
 
-/// The text of a file: UTF-8 without byte order marks, each line ended by `\n`.
+/// Decodes UTF-8, removes byte order marks, and converts line endings to `\n`.
 ///
 /// # Errors
-/// [`EncodingError`], to be told with the name of the file.
+/// [`EncodingError`]. The caller adds the name of the file.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     if is_utf16(bytes) {
         return Err(EncodingError::Utf16);
@@ -65,14 +64,15 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(normalized(text)),
         Err(error) => {
-            let (good, _) = bytes.split_at(error.valid_up_to());
-            let before = normalized(&String::from_utf8_lossy(good));
+            let (valid, _) = bytes.split_at(error.valid_up_to());
+            let before = normalized(&String::from_utf8_lossy(valid));
             Err(EncodingError::Line(1 + before.matches('\n').count()))
         }
     }
 }
 
-/// Decodes a text in which only some parts count, as in PEM: what is not UTF-8 is replaced.
+/// Decodes like [`decode`], but replaces invalid UTF-8. Suits formats such as PEM, in which only
+/// parts of the text matter.
 ///
 /// # Errors
 /// [`EncodingError::Utf16`].
@@ -83,12 +83,11 @@ pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<String, EncodingError> {
     Ok(normalized(&String::from_utf8_lossy(bytes)))
 }
 
-/// Without what nobody sees at its ends: blanks of every kind, and marks that pages and editors
-/// leave.
+/// Trims whitespace, and the zero-width characters that web pages and editors leave behind.
 pub(crate) fn trim(text: &str) -> &str {
-    let is_unseen =
+    let is_invisible =
         |c: char| c.is_whitespace() || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}');
-    text.trim_matches(is_unseen)
+    text.trim_matches(is_invisible)
 }
 
 fn normalized(text: &str) -> String {
@@ -97,11 +96,12 @@ fn normalized(text: &str) -> String {
     text.replace("\n\u{feff}", "\n")
 }
 
-/// By its byte order mark, or because every second byte is 0, which no other text has.
+/// Detects UTF-16 by its byte order mark, or because every second byte is 0.
 fn is_utf16(bytes: &[u8]) -> bool {
-    let units = || bytes.chunks_exact(2).take(UNITS_LOOKED_AT);
-    let all =
-        |is_latin: fn(&[u8]) -> bool| units().count() == UNITS_LOOKED_AT && units().all(is_latin);
+    let units = || bytes.chunks_exact(2).take(UTF16_SAMPLE_UNITS);
+    let all = |is_latin: fn(&[u8]) -> bool| {
+        units().count() == UTF16_SAMPLE_UNITS && units().all(is_latin)
+    };
     bytes.starts_with(&[0xFF, 0xFE])
         || bytes.starts_with(&[0xFE, 0xFF])
         || all(|unit| matches!(unit, [1..=0xFF, 0]))
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_and_line_ends_of_editors_are_taken_back() {
+    fn byte_order_marks_and_line_endings_are_normalized() {
         for text in [
             "a\nb\n",
             "\u{feff}a\nb\n",
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_utf_8_is_named() {
+    fn other_encodings_are_reported() {
         let text = "user:mallory\n";
         for bytes in [
             utf16(text, u16::to_le_bytes),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_say_nothing_are_passed_by_and_counted() {
+    fn blank_lines_and_comments_are_skipped_but_numbered() {
         let text = "# a\n\n \tb #c \n  # d\ne#f";
         let lines: Vec<(usize, &str)> = lines(text).collect();
         assert_eq!(lines, [(3, "b #c"), (5, "e#f")]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sees_is_trimmed() {
+    fn invisible_characters_are_trimmed() {
         assert_eq!(trim(" \t\u{a0}\u{200b}a b\u{feff} \n"), "a b");
     }
 }

@@ -1,26 +1,26 @@
-//! How much of something may happen in a second.
+//! A token bucket for rate limits.
 //!
-//! Invariant: over any time a bucket gives at most that time's share and one second's.
+//! Invariant: in any period, a bucket yields at most the tokens for that period plus one second.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What a bucket holds at most: what flows into it in this time.
+/// A full bucket holds the tokens for this much time.
 const BURST: Duration = Duration::from_secs(1);
 const NANOSECONDS: u128 = 1_000_000_000;
 
-/// Tokens flow in at a constant rate and are taken as they are needed.
+/// A bucket that refills at a constant rate.
 #[derive(Debug)]
 pub(crate) struct TokenBucket {
     pub(crate) per_second: NonZeroU64,
-    /// What flowed in until then is taken.
+    /// All tokens that accrued before this time have been taken.
     taken_until: Instant,
 }
 
 impl TokenBucket {
-    /// A full bucket; `None` for a rate of 0, which means no limit.
+    /// Returns a full bucket, or `None` for a rate of 0, which means no limit.
     pub(crate) fn full(per_second: u64, now: Instant) -> Option<Self> {
         Some(Self {
             per_second: NonZeroU64::new(per_second)?,
@@ -28,9 +28,9 @@ impl TokenBucket {
         })
     }
 
-    /// How many tokens can be taken now.
+    /// Returns the number of tokens available at `now`.
     pub(crate) fn available(&mut self, now: Instant) -> u64 {
-        // What would flow over is gone.
+        // Discard the tokens that exceed the capacity.
         let full_since = now.checked_sub(BURST).unwrap_or(self.taken_until);
         self.taken_until = self.taken_until.max(full_since);
         let since = now.saturating_duration_since(self.taken_until).as_nanos();
@@ -38,21 +38,21 @@ impl TokenBucket {
         u64::try_from(tokens).unwrap_or(u64::MAX)
     }
 
-    /// Takes one if there is one.
+    /// Takes one token, and returns whether one was available.
     pub(crate) fn take_one(&mut self, now: Instant) -> bool {
-        let is_there = self.available(now) > 0;
-        if is_there {
+        let is_available = self.available(now) > 0;
+        if is_available {
             self.take(1);
         }
-        is_there
+        is_available
     }
 
-    /// Takes so many, which are there.
+    /// Takes `tokens`, which must be available.
     pub(crate) fn take(&mut self, tokens: u64) {
         self.taken_until = self.ready_at(tokens);
     }
 
-    /// When so many will be there.
+    /// Returns the time at which `tokens` are available.
     pub(crate) fn ready_at(&self, tokens: u64) -> Instant {
         let nanoseconds = u128::from(tokens)
             .saturating_mul(NANOSECONDS)
@@ -73,7 +73,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_bucket_gives_a_second_at_once_and_then_its_rate() {
+    fn a_bucket_allows_a_burst_of_one_second_and_then_its_rate() {
         let start = Instant::now() + 10 * SECOND;
         let mut bucket = TokenBucket::full(4, start).unwrap();
         for _ in 0..4 {
@@ -83,14 +83,14 @@ mod tests {
         assert_eq!(bucket.ready_at(1), start + SECOND / 4);
         assert!(!bucket.take_one(start + SECOND / 5));
         assert!(bucket.take_one(start + SECOND / 4));
-        // However long nothing was taken, there is no more than a second's worth.
+        // An idle bucket holds at most the tokens for one second.
         let later = start + 100 * SECOND;
         assert_eq!(bucket.available(later), 4);
         assert!(TokenBucket::full(0, start).is_none());
     }
 
     #[test]
-    fn over_a_minute_no_more_passes_than_a_minute_and_a_second_allow() {
+    fn a_minute_yields_the_tokens_of_61_seconds_at_most() {
         for rate in [1, 7, 1_000, 999_983] {
             let start = Instant::now() + 10 * SECOND;
             let mut bucket = TokenBucket::full(rate, start).unwrap();
@@ -100,14 +100,14 @@ mod tests {
                 bucket.take(available);
                 taken += available;
             }
-            // Each taking rounds by less than a nanosecond, never in favour of the client.
+            // Each `take` rounds by less than a nanosecond, never in favor of the client.
             let least = 61 * rate - 1 - rate / 10_000;
             assert!((least..=61 * rate).contains(&taken), "{rate}: {taken}");
         }
     }
 
     #[test]
-    fn when_it_says_that_tokens_are_there_they_are() {
+    fn tokens_are_available_at_the_reported_time() {
         for rate in [3, 7, 1_000_003, 1 << 40] {
             let now = Instant::now() + 10 * SECOND;
             let mut bucket = TokenBucket::full(rate, now).unwrap();
