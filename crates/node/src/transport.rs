@@ -1,7 +1,7 @@
-//! From an accepted socket to bytes of MQTT: PROXY header, TLS, WebSocket.
+//! Turns an accepted socket into an MQTT byte stream: PROXY header, TLS and WebSocket.
 //!
-//! All of it happens in the connection's own task, within `mqtt.connect_timeout` counted from the
-//! accept, so that a slow or hostile client delays nobody else.
+//! All handshakes run in the connection's own task, within `mqtt.connect_timeout` of the accept, so
+//! a slow or hostile client delays no other client.
 
 mod certificate;
 pub(crate) mod dial;
@@ -34,17 +34,16 @@ pub(crate) use stream::{Reader, Transport, Writer};
 pub(crate) use tls::{CheckedCertificates, ListenerCertificate, TlsStore, check_certificates};
 use websocket::WebSocket;
 
-/// Encrypted bytes that wait for a socket before no more is taken.
+/// The maximum number of encrypted bytes buffered for a socket.
 const TLS_BYTES_MAX: usize = 32 * 1024;
 
-/// How long a client may go on writing after it was told why its connection ends.
-const DISCARD_WITHIN: Duration = Duration::from_secs(1);
-/// How much of that is read.
+/// How long [`discard`] waits for the client to close its side.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of bytes that [`discard`] reads.
 const DISCARD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Reads on and forgets what comes, until the client has closed its side as well, for a bounded
-/// time. A socket that is closed while its client still writes is reset, and the client may lose
-/// what it was told before.
+/// Reads and discards input until the client closes its side, for a limited time. Closing a socket
+/// while the client is still writing resets it, and the client may then lose the last response.
 pub(crate) async fn discard(reader: &mut (impl AsyncRead + Unpin)) {
     let discard = async {
         let mut scratch = vec![0; 4096];
@@ -55,11 +54,11 @@ pub(crate) async fn discard(reader: &mut (impl AsyncRead + Unpin)) {
             left = left.saturating_sub(bytes);
         }
     };
-    // Whoever still writes then is reset.
-    drop(timeout(DISCARD_WITHIN, discard).await);
+    // A client that is still writing after the timeout gets a reset.
+    drop(timeout(DISCARD_TIMEOUT, discard).await);
 }
 
-/// A socket as the system gave it.
+/// A socket that a listener has just accepted.
 #[derive(Debug)]
 pub(crate) enum Accepted {
     /// A TCP connection, before any TLS.
@@ -68,7 +67,7 @@ pub(crate) enum Accepted {
     Unix(UnixStream),
 }
 
-/// What a listener does with a socket before MQTT begins.
+/// The handshakes that a listener performs before MQTT starts.
 #[derive(Debug)]
 pub(crate) struct Gate {
     kind: ListenerKind,
@@ -77,17 +76,17 @@ pub(crate) struct Gate {
     identity_from: IdentityFrom,
 }
 
-/// Why a socket did not get as far as MQTT.
+/// Why a connection failed before MQTT started.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     /// For the metric and the log.
     pub(crate) cause: RejectCause,
-    /// What went wrong, for the log.
+    /// The details, for the log.
     pub(crate) error: io::Error,
 }
 
 impl Gate {
-    /// The gate of a listener.
+    /// Creates the gate of a listener.
     pub(crate) fn new(config: &ListenerConfig, tls: &TlsStore) -> Self {
         Self {
             kind: config.kind,
@@ -97,10 +96,10 @@ impl Gate {
         }
     }
 
-    /// Takes a client as far as MQTT. `origin` learns who it is.
+    /// Performs the handshakes, and records the client's address and identity in `origin`.
     ///
     /// # Errors
-    /// [`Refusal`]: it did not do what this listener wants.
+    /// A handshake failed, or the client uses another protocol than the listener.
     pub(crate) async fn open(
         &self,
         socket: Accepted,
@@ -111,10 +110,10 @@ impl Gate {
                 expect(Spoken::Mqtt, &stream).await?;
                 Ok(Transport::Tcp(stream))
             }
-            // Large, and gone when the connection begins.
+            // Boxed because the future is large, and is not needed after the handshakes.
             Accepted::Tcp(stream) => Box::pin(self.open_tcp(stream, origin)).await,
             Accepted::Unix(mut stream) => {
-                self.read_announcement(&mut stream, origin).await?;
+                self.read_proxy_header(&mut stream, origin).await?;
                 Ok(Transport::Unix(stream))
             }
         }
@@ -125,11 +124,11 @@ impl Gate {
         mut stream: TcpStream,
         origin: &mut Origin,
     ) -> Result<Transport, Refusal> {
-        self.read_announcement(&mut stream, origin).await?;
+        self.read_proxy_header(&mut stream, origin).await?;
         match self.kind {
             ListenerKind::Mqtt | ListenerKind::Unix => expect(Spoken::Mqtt, &stream).await?,
             ListenerKind::Mqtts | ListenerKind::Wss => expect(Spoken::Tls, &stream).await?,
-            // Who sends anything but a request is answered.
+            // The upgrade responds with an HTTP error to any other protocol.
             ListenerKind::Ws => {}
         }
         Ok(match self.kind {
@@ -143,8 +142,8 @@ impl Gate {
         })
     }
 
-    /// Reads the header in which a proxy says whom it speaks for.
-    async fn read_announcement(
+    /// Reads the PROXY header, if the listener expects one, and applies it to `origin`.
+    async fn read_proxy_header(
         &self,
         stream: &mut (impl AsyncRead + Unpin),
         origin: &mut Origin,
@@ -152,15 +151,15 @@ impl Gate {
         if !self.proxied {
             return Ok(());
         }
-        let announced = proxy::read_header(stream)
+        let header = proxy::read_header(stream)
             .await
             .map_err(|error| refusal(RejectCause::ProxyProtocol, error))?;
-        if let Some(address) = announced.address {
+        if let Some(address) = header.address {
             origin.address = address;
             origin.is_local &= address.ip().is_loopback();
         }
         if self.identity_from == IdentityFrom::CertificateCn {
-            origin.certificate_identity = announced.common_name.map(Into::into);
+            origin.certificate_identity = header.common_name.map(Into::into);
         }
         Ok(())
     }
@@ -172,19 +171,19 @@ impl Gate {
     ) -> Result<TlsStream<TcpStream>, Refusal> {
         let failed = |error| refusal(RejectCause::Tls, error);
         let Some(certificate) = &self.certificate else {
-            return Err(failed(io::Error::other("this listener has no certificate")));
+            return Err(failed(io::Error::other("the listener has no certificate")));
         };
         let mut stream = TlsAcceptor::from(certificate.current())
             .accept(stream)
             .await
             .map_err(failed)?;
         stream.get_mut().1.set_buffer_limit(Some(TLS_BYTES_MAX));
-        let shown = stream.get_ref().1.peer_certificates();
-        if let Some(shown) = shown.and_then(<[_]>::first)
+        let presented = stream.get_ref().1.peer_certificates();
+        if let Some(presented) = presented.and_then(<[_]>::first)
             && self.identity_from != IdentityFrom::Username
         {
-            // Without a name it would be free to choose any in CONNECT.
-            let identity = certificate::identity(shown, self.identity_from).map_err(failed)?;
+            // Reject a certificate without a name, or the client could claim any user in CONNECT.
+            let identity = certificate::identity(presented, self.identity_from).map_err(failed)?;
             origin.certificate_identity = Some(identity.into());
         }
         Ok(stream)
@@ -197,23 +196,23 @@ impl Gate {
         let upgraded = websocket::accept(stream)
             .await
             .map_err(|error| refusal(RejectCause::WebSocket, error))?;
-        origin.is_local &= !upgraded.is_of_foreign_page();
+        origin.is_local &= !upgraded.is_foreign_origin();
         Ok(upgraded)
     }
 }
 
-/// Looks at the first bytes of a socket without taking them.
+/// Peeks at the first bytes of a socket.
 ///
 /// # Errors
-/// The client speaks something else.
+/// The client uses another protocol.
 async fn expect(expected: Spoken, stream: &TcpStream) -> Result<(), Refusal> {
     let cause = if expected == Spoken::Tls {
         RejectCause::Tls
     } else {
         RejectCause::Protocol
     };
-    let spoken = expected.check(stream).await;
-    spoken.map_err(|error| refusal(cause, error))
+    let checked = expected.check(stream).await;
+    checked.map_err(|error| refusal(cause, error))
 }
 
 fn refusal(cause: RejectCause, error: io::Error) -> Refusal {

@@ -1,4 +1,4 @@
-//! What a certificate says: who it is for, and until when.
+//! Reads the names, the validity period and the key of an X.509 certificate.
 
 use std::io;
 
@@ -8,30 +8,30 @@ use x509_parser::parse_x509_certificate;
 
 use crate::config::IdentityFrom;
 
-/// Longest identity, in bytes: as long as a user name can be told in a log.
+/// The maximum length of an identity, which keeps it short enough to log as a user name.
 const IDENTITY_BYTES_MAX: usize = 256;
 
-/// What is read of a certificate (RFC 5280, section 4.1).
+/// The fields of a certificate that the broker uses (RFC 5280, section 4.1).
 #[derive(Debug)]
 pub(super) struct Certificate {
-    /// Who signed it, DER.
+    /// The issuer name, in DER.
     pub(super) issuer: Vec<u8>,
-    /// Since when and until when it is good, in seconds since 1970.
+    /// The start and end of the validity period, in Unix seconds.
     pub(super) validity: (i64, i64),
-    /// Whom it is for, DER.
+    /// The subject name, in DER.
     pub(super) subject: Vec<u8>,
-    /// Its key (SubjectPublicKeyInfo), DER.
+    /// The SubjectPublicKeyInfo, in DER.
     pub(super) public_key: Vec<u8>,
     /// The common name of the subject.
     pub(super) common_name: Option<String>,
-    /// The first alternative name that is a text.
+    /// The first subject alternative name that is text.
     pub(super) alternative_name: Option<String>,
 }
 
-/// The name that a verified certificate gives its client.
+/// Returns the identity of a client from its verified certificate.
 ///
 /// # Errors
-/// It has none of the wanted kind, or one with control characters.
+/// The certificate lacks the name that `from` selects, or the name is not usable.
 pub(super) fn identity(certificate: &CertificateDer<'_>, from: IdentityFrom) -> io::Result<String> {
     let certificate = parse(certificate)?;
     let name = match from {
@@ -39,43 +39,45 @@ pub(super) fn identity(certificate: &CertificateDer<'_>, from: IdentityFrom) -> 
         IdentityFrom::CertificateCn => certificate.common_name,
         IdentityFrom::CertificateSan => certificate.alternative_name,
     };
-    name.filter(|name| is_usable(name))
-        .ok_or_else(|| invalid("the client's certificate has no usable name of the wanted kind"))
+    name.filter(|name| is_usable(name)).ok_or_else(|| {
+        invalid("the client certificate has no usable name of the type that identity_from selects")
+    })
 }
 
-/// A name that may stand for a user.
+/// Returns whether a name can serve as a user name.
 pub(super) fn is_usable(name: &str) -> bool {
     !name.is_empty() && name.len() <= IDENTITY_BYTES_MAX && !name.chars().any(char::is_control)
 }
 
-/// Since when and until when a certificate is good, in seconds since 1970.
+/// Returns the start and end of the validity period, in Unix seconds.
 ///
 /// # Errors
-/// It is no certificate.
+/// The certificate is malformed.
 pub(super) fn validity(certificate: &CertificateDer<'_>) -> io::Result<(i64, i64)> {
     parse(certificate).map(|certificate| certificate.validity)
 }
 
-/// The key of a certificate (SubjectPublicKeyInfo), DER.
+/// Returns the SubjectPublicKeyInfo of a certificate, in DER.
 ///
 /// # Errors
-/// It is no certificate.
+/// The certificate is malformed.
 pub(crate) fn key_of_certificate(certificate: &[u8]) -> io::Result<Vec<u8>> {
     parse(&certificate.into()).map(|certificate| certificate.public_key)
 }
 
-/// What a certificate says; whether it may say so is not looked at.
+/// Parses a certificate without verifying it.
 ///
 /// # Errors
-/// It is no certificate.
+/// The certificate is malformed.
 pub(super) fn parse(certificate: &CertificateDer<'_>) -> io::Result<Certificate> {
-    let not_one = |error: &dyn std::fmt::Display| invalid(&format!("not a certificate: {error}"));
-    let (rest, parsed) = parse_x509_certificate(certificate).map_err(|error| not_one(&error))?;
+    let malformed =
+        |error: &dyn std::fmt::Display| invalid(&format!("malformed certificate: {error}"));
+    let (rest, parsed) = parse_x509_certificate(certificate).map_err(|error| malformed(&error))?;
     if !rest.is_empty() {
-        return Err(not_one(&"more follows than it says"));
+        return Err(malformed(&"trailing data"));
     }
     let names = parsed.subject_alternative_name();
-    let names = names.map_err(|error| not_one(&error))?;
+    let names = names.map_err(|error| malformed(&error))?;
     let names = names.map_or(&[][..], |extension| &extension.value.general_names);
     let common_name = parsed.subject().iter_common_name().next();
     let validity = parsed.validity();
@@ -92,7 +94,7 @@ pub(super) fn parse(certificate: &CertificateDer<'_>) -> io::Result<Certificate>
     })
 }
 
-/// A name that is a text: mail, DNS, URI (RFC 5280, section 4.2.1.6).
+/// Returns an email address, DNS name or URI (RFC 5280, section 4.2.1.6).
 fn text_of(name: &GeneralName<'_>) -> Option<String> {
     if let GeneralName::RFC822Name(text) | GeneralName::DNSName(text) | GeneralName::URI(text) =
         name
@@ -124,28 +126,31 @@ mod tests {
     }
 
     #[test]
-    fn the_name_is_the_subjects_common_name_or_the_first_alternative_name_that_is_a_text() {
+    fn the_identity_is_the_common_name_or_the_first_textual_alternative_name() {
         let names = [
             SanType::IpAddress([127, 0, 0, 1].into()),
             SanType::Rfc822Name("a@example.com".try_into().unwrap()),
             SanType::DnsName("b.example.com".try_into().unwrap()),
         ];
-        let shown = certificate(Some("Käthe"), &names);
-        let of = |from| identity(&shown, from).unwrap();
+        let presented = certificate(Some("Käthe"), &names);
+        let of = |from| identity(&presented, from).unwrap();
         assert_eq!(of(IdentityFrom::CertificateCn), "Käthe");
         assert_eq!(of(IdentityFrom::CertificateSan), "a@example.com");
     }
 
     #[test]
-    fn a_certificate_without_such_a_name_names_nobody() {
+    fn a_certificate_without_a_usable_name_is_rejected() {
         for (common_name, from) in [
             (None, IdentityFrom::CertificateCn),
             (Some(""), IdentityFrom::CertificateCn),
             (Some("a\nb"), IdentityFrom::CertificateCn),
             (Some("c"), IdentityFrom::CertificateSan),
         ] {
-            let shown = certificate(common_name, &[]);
-            assert!(identity(&shown, from).is_err(), "{common_name:?} {from:?}");
+            let presented = certificate(common_name, &[]);
+            assert!(
+                identity(&presented, from).is_err(),
+                "{common_name:?} {from:?}"
+            );
         }
     }
 }

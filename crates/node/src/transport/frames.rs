@@ -1,7 +1,7 @@
-//! Frames of a WebSocket as a server reads and writes them (RFC 6455, section 5).
+//! Reads and writes WebSocket frames on the server side (RFC 6455, section 5).
 //!
-//! Payload is handed on as it arrives: however long a frame or a message is, it is never collected,
-//! and MQTT packets need not align with it [MQTT-6.0.0-2].
+//! Payload is delivered as it arrives. Frames and messages are never buffered whole, whatever their
+//! length, and MQTT packets need not align with them [MQTT-6.0.0-2].
 
 use std::io::{self, Cursor};
 
@@ -13,12 +13,12 @@ use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 /// The longest payload of a control frame.
 const CONTROL_BYTES_MAX: u64 = 125;
 
-/// What a client's bytes mean.
+/// The result of parsing a client's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event {
     /// Payload was written to the buffer.
     Payload,
-    /// To be answered by a pong with the same payload.
+    /// A ping, which requires a pong with the same payload.
     Ping(BytesMut),
     /// The client closes the WebSocket.
     Close,
@@ -31,7 +31,7 @@ pub(super) enum Event {
 pub(super) enum Violation {
     /// A text frame [MQTT-6.0.0-1].
     Text,
-    /// It is no frame, or comes where it must not.
+    /// A frame that is malformed or out of sequence.
     Protocol(&'static str),
 }
 
@@ -47,14 +47,14 @@ impl Violation {
 impl From<Violation> for io::Error {
     fn from(violation: Violation) -> Self {
         let problem = match violation {
-            Violation::Text => "a text frame [MQTT-6.0.0-1]",
+            Violation::Text => "WebSocket text frames are not allowed [MQTT-6.0.0-1]",
             Violation::Protocol(problem) => problem,
         };
         Self::new(io::ErrorKind::InvalidData, problem)
     }
 }
 
-/// The payload of a data frame under way.
+/// The payload of the data frame that is being read.
 #[derive(Debug)]
 struct Payload {
     left: u64,
@@ -66,15 +66,15 @@ struct Payload {
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     payload: Option<Payload>,
-    /// The message goes on in the next data frame.
+    /// Whether the message continues in the next data frame.
     is_fragmented: bool,
 }
 
 impl Frames {
-    /// Takes from `raw` what comes next; payload goes to `into`, which has room.
+    /// Consumes the next event from `raw`. Payload is written to `into`, which must not be full.
     ///
     /// # Errors
-    /// [`Violation`]: nothing after it means anything.
+    /// [`Violation`]. The rest of the stream cannot be parsed.
     pub(super) fn next(
         &mut self,
         raw: &mut BytesMut,
@@ -91,20 +91,20 @@ impl Frames {
             self.payload = None;
             let mut cursor = Cursor::new(&**raw);
             let parsed = FrameHeader::parse(&mut cursor)
-                .map_err(|_bad| Violation::Protocol("an opcode that does not exist"))?;
+                .map_err(|_bad| Violation::Protocol("invalid WebSocket opcode"))?;
             let Some((header, length)) = parsed else {
                 return Ok(Event::Incomplete);
             };
             let header_bytes = usize::try_from(cursor.position()).unwrap_or(usize::MAX);
             if header.rsv1 || header.rsv2 || header.rsv3 {
-                return Err(Violation::Protocol("a reserved bit"));
+                return Err(Violation::Protocol("reserved WebSocket bit is set"));
             }
             let Some(mask) = header.mask else {
-                return Err(Violation::Protocol("a frame without a mask"));
+                return Err(Violation::Protocol("unmasked WebSocket frame"));
             };
             match header.opcode {
                 OpCode::Data(kind) => {
-                    self.begin(kind, header.is_final)?;
+                    self.start_data_frame(kind, header.is_final)?;
                     raw.advance(header_bytes);
                     self.payload = Some(Payload {
                         left: length,
@@ -114,7 +114,7 @@ impl Frames {
                 }
                 OpCode::Control(kind) => {
                     if length > CONTROL_BYTES_MAX || !header.is_final {
-                        return Err(Violation::Protocol("a control frame that is too long"));
+                        return Err(Violation::Protocol("oversized or fragmented control frame"));
                     }
                     let length = usize::try_from(length).unwrap_or(usize::MAX);
                     if raw.len() < header_bytes.saturating_add(length) {
@@ -133,19 +133,23 @@ impl Frames {
         }
     }
 
-    /// Checks that a data frame may come here.
-    fn begin(&mut self, kind: Data, is_final: bool) -> Result<(), Violation> {
+    /// Checks that a data frame of this kind is allowed next.
+    fn start_data_frame(&mut self, kind: Data, is_final: bool) -> Result<(), Violation> {
         match (kind, self.is_fragmented) {
             (Data::Binary, false) | (Data::Continue, true) => {}
             (Data::Text, _) => return Err(Violation::Text),
             (Data::Binary, true) => {
-                return Err(Violation::Protocol("a message within another"));
+                return Err(Violation::Protocol(
+                    "expected a WebSocket continuation frame",
+                ));
             }
             (Data::Continue, false) => {
-                return Err(Violation::Protocol("a continuation of nothing"));
+                return Err(Violation::Protocol(
+                    "unexpected WebSocket continuation frame",
+                ));
             }
             (Data::Reserved(_), _) => {
-                return Err(Violation::Protocol("an opcode that does not exist"));
+                return Err(Violation::Protocol("invalid WebSocket opcode"));
             }
         }
         self.is_fragmented = !is_final;
@@ -180,7 +184,7 @@ pub(super) fn append(out: &mut BytesMut, opcode: OpCode, payload: &[u8]) {
         ..FrameHeader::default()
     };
     let length = u64::try_from(payload.len()).unwrap_or(u64::MAX);
-    // A buffer in memory takes everything.
+    // Writing to memory cannot fail.
     drop(header.format(length, &mut BufMut::writer(&mut *out)));
     out.extend_from_slice(payload);
 }
@@ -210,7 +214,7 @@ mod tests {
         frame
     }
 
-    /// Feeds `bytes` in pieces, and collects what comes out.
+    /// Feeds `bytes` in pieces, and collects the payload and the events.
     fn read(bytes: &[u8], piece: usize) -> Result<(Vec<u8>, Vec<Event>), Violation> {
         let mut frames = Frames::default();
         let (mut raw, mut payload, mut events) = (BytesMut::new(), Vec::new(), Vec::new());
@@ -230,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_comes_out_whole_however_it_is_framed_and_arrives() {
+    fn payload_is_independent_of_framing_and_read_sizes() {
         let long: Vec<u8> = (0..70_000_u32)
             .map(|i| u8::try_from(i % 251).unwrap())
             .collect();
@@ -255,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn text_and_whatever_is_no_frame_is_refused() {
+    fn text_frames_and_malformed_frames_are_rejected() {
         assert_eq!(read(&masked(0x81, b"hello"), 9), Err(Violation::Text));
         for bytes in [
             vec![0x82, 0x01, 0x00],

@@ -1,4 +1,4 @@
-//! Where a connection comes from: its address, its listener, and who its certificate names.
+//! The origin of a connection: its address, its listener, and the identity in its certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,25 +7,25 @@ use std::time::Instant;
 /// Where a connection comes from.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
-    /// The client's address, as a proxy announced it if there is one; on a Unix socket 127.0.0.1,
-    /// port 0.
+    /// The client's address, taken from the PROXY header if there is one. It is 127.0.0.1:0 on a
+    /// Unix socket.
     pub(crate) address: SocketAddr,
-    /// `name` of the listener that accepted it.
+    /// The `name` of the listener that accepted the connection.
     pub(crate) listener: Arc<str>,
-    /// When it was accepted.
+    /// When the connection was accepted.
     pub(crate) since: Instant,
-    /// It comes from this host: the listener is bound to a loopback address or is a socket in the
-    /// file system, and no proxy says otherwise.
+    /// Whether the client is on this host: the listener is bound to a loopback address or a Unix
+    /// socket, and neither a PROXY header nor a WebSocket `Origin` header indicates otherwise.
     pub(crate) is_local: bool,
-    /// Who it is by the certificate that it has shown, if the listener's `identity_from` says so.
-    /// The certificate was verified, here or by the proxy in front.
+    /// The identity in the client certificate, if the listener's `identity_from` selects one. The
+    /// broker or the proxy has verified the certificate.
     pub(crate) certificate_identity: Option<Arc<str>>,
-    /// It is a bridge of this node, which shows nothing and may do everything.
+    /// Whether this is a bridge of this node, which needs no credentials and bypasses ACL rules.
     pub(crate) is_bridge: bool,
 }
 
 impl Origin {
-    /// Of the bridge with this name.
+    /// Returns the origin of the local connection of a bridge.
     pub(crate) fn of_bridge(name: &str) -> Self {
         Self {
             address: ([127, 0, 0, 1], 0).into(),

@@ -1,6 +1,6 @@
-//! The header of the PROXY protocol, version 1 or 2: whom a balancer speaks for.
+//! Reads a PROXY protocol header, version 1 or 2, in which a load balancer identifies the client.
 //!
-//! Exactly the header is read and not a byte more: what follows belongs to TLS or MQTT.
+//! No byte after the header is consumed, because it belongs to TLS or MQTT.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,40 +10,41 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::certificate::is_usable;
 
-/// What both versions have at least: the signature of version 2, and less than the shortest line of
-/// version 1.
+/// The bytes that are always safe to read: the signature of version 2, which is shorter than any
+/// version 1 header.
 const START_BYTES: usize = 12;
 /// The signature of version 2 with its command, family and length.
 const HEADER_BYTES: usize = 16;
 /// The longest line of version 1.
 const LINE_BYTES_MAX: usize = 107;
-/// Addresses and further fields of version 2: far more than balancers send.
+/// The limit for the addresses and TLVs of version 2, far above what load balancers send.
 const FIELDS_BYTES_MAX: u16 = 4096;
-/// Version 1 is a line that begins so.
+/// The prefix of a version 1 header.
 const LINE_START: &[u8] = b"PROXY ";
 
-/// `PP2_CLIENT_CERT_CONN` and `PP2_CLIENT_CERT_SESS`: the client showed a certificate on this
-/// connection, or on an earlier one whose TLS session it has resumed. Some proxies set only the
-/// second then.
-const CERTIFICATE_SHOWN: u8 = 0x02 | 0x04;
-/// The field of TLS: one byte of flags, and four that are 0 when the certificate was verified.
+/// `PP2_CLIENT_CERT_CONN` and `PP2_CLIENT_CERT_SESS`: the client presented a certificate on this
+/// connection, or on an earlier one whose TLS session it resumed. After a resumption, some proxies
+/// set only the second flag.
+const CERTIFICATE_PRESENTED: u8 = 0x02 | 0x04;
+/// The start of the SSL TLV: one byte of flags, and four that are 0 if the certificate was
+/// verified.
 const TLS_FLAGS_BYTES: usize = 5;
 
-/// What a header says.
+/// The content of a PROXY header.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Announced {
-    /// The client's address; `None`: the proxy speaks for itself, or does not know.
+pub(super) struct ProxyHeader {
+    /// The client's address, or `None` if the connection is the proxy's own or the address is
+    /// unknown.
     pub(super) address: Option<SocketAddr>,
-    /// The common name of the certificate that the client has shown to the proxy, which has
-    /// verified it.
+    /// The common name of the client certificate, if the proxy has verified it.
     pub(super) common_name: Option<String>,
 }
 
-/// Reads the PROXY header in front of a connection.
+/// Reads the PROXY header at the start of a connection.
 ///
 /// # Errors
-/// `InvalidData`: this is none. Any other: the connection broke.
-pub(super) async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Announced> {
+/// `InvalidData` if the header is missing or malformed. Any other kind is a connection error.
+pub(super) async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ProxyHeader> {
     let mut bytes = vec![0; START_BYTES];
     stream.read_exact(&mut bytes).await?;
     if bytes.starts_with(v2::PROTOCOL_PREFIX) {
@@ -53,7 +54,7 @@ pub(super) async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Re
         read_line(stream, &mut bytes).await?;
         parse_line(&bytes)
     } else {
-        Err(invalid("no header of the PROXY protocol"))
+        Err(invalid("missing PROXY protocol header"))
     }
 }
 
@@ -63,7 +64,7 @@ async fn read_fields(stream: &mut (impl AsyncRead + Unpin), bytes: &mut Vec<u8>)
     let [_, _, high, low] = rest;
     let length = u16::from_be_bytes([high, low]);
     if length > FIELDS_BYTES_MAX {
-        return Err(invalid("a header of the PROXY protocol that is too long"));
+        return Err(invalid("PROXY protocol header is too long"));
     }
     bytes.extend_from_slice(&rest);
     let mut fields = vec![0; usize::from(length)];
@@ -72,18 +73,18 @@ async fn read_fields(stream: &mut (impl AsyncRead + Unpin), bytes: &mut Vec<u8>)
     Ok(())
 }
 
-/// Byte by byte, since only the line's end says how long it is.
+/// Reads one byte at a time, because only the line ending delimits the header.
 async fn read_line(stream: &mut (impl AsyncRead + Unpin), bytes: &mut Vec<u8>) -> io::Result<()> {
     while !bytes.ends_with(b"\r\n") {
         if bytes.len() == LINE_BYTES_MAX {
-            return Err(invalid("a line of the PROXY protocol that does not end"));
+            return Err(invalid("PROXY protocol v1 header has no line ending"));
         }
         bytes.push(stream.read_u8().await?);
     }
     Ok(())
 }
 
-fn parse_line(line: &[u8]) -> io::Result<Announced> {
+fn parse_line(line: &[u8]) -> io::Result<ProxyHeader> {
     let header = v1::Header::try_from(line).map_err(|error| invalid(&error.to_string()))?;
     let address = match header.addresses {
         v1::Addresses::Tcp4(addresses) => Some(SocketAddr::new(
@@ -96,20 +97,22 @@ fn parse_line(line: &[u8]) -> io::Result<Announced> {
         )),
         v1::Addresses::Unknown => None,
     };
-    Ok(Announced {
+    Ok(ProxyHeader {
         address,
         common_name: None,
     })
 }
 
-fn parse_fields(bytes: &[u8]) -> io::Result<Announced> {
+fn parse_fields(bytes: &[u8]) -> io::Result<ProxyHeader> {
     let header = v2::Header::try_from(bytes).map_err(|error| invalid(&error.to_string()))?;
     if header.command == v2::Command::Local {
-        // A health check of the proxy itself: what else it says does not count.
-        return Ok(Announced::default());
+        // A health check by the proxy. The rest of the header is ignored.
+        return Ok(ProxyHeader::default());
     }
     if header.protocol == v2::Protocol::Datagram {
-        return Err(invalid("a header of the PROXY protocol for datagrams"));
+        return Err(invalid(
+            "PROXY protocol header specifies an unsupported datagram transport",
+        ));
     }
     let address = match header.addresses {
         v2::Addresses::IPv4(addresses) => Some(SocketAddr::new(
@@ -129,21 +132,21 @@ fn parse_fields(bytes: &[u8]) -> io::Result<Announced> {
             common_name = verified_common_name(&field.value)?;
         }
     }
-    Ok(Announced {
+    Ok(ProxyHeader {
         address,
         common_name,
     })
 }
 
-/// The field of TLS holds flags, whether the certificate was verified, and fields of its own.
+/// Parses the SSL TLV, which contains flags, the verification result, and nested TLVs.
 fn verified_common_name(field: &[u8]) -> io::Result<Option<String>> {
     let Some((flags, fields)) = field.split_at_checked(TLS_FLAGS_BYTES) else {
-        return Err(invalid("a field of the PROXY protocol that is cut off"));
+        return Err(invalid("truncated SSL TLV in the PROXY protocol header"));
     };
     let [client, verified @ ..] = flags else {
         return Ok(None);
     };
-    let is_verified = client & CERTIFICATE_SHOWN != 0 && verified.iter().all(|byte| *byte == 0);
+    let is_verified = client & CERTIFICATE_PRESENTED != 0 && verified.iter().all(|byte| *byte == 0);
     let mut common_name = None;
     for field in v2::TypeLengthValues::from(fields) {
         let field = field.map_err(|error| invalid(&error.to_string()))?;
@@ -163,15 +166,15 @@ mod tests {
     use super::*;
 
     /// Reads a header that is followed by the start of a CONNECT.
-    async fn read(header: &[u8]) -> io::Result<Announced> {
+    async fn read(header: &[u8]) -> io::Result<ProxyHeader> {
         let mut bytes = header.to_vec();
         bytes.extend_from_slice(b"\x10\x0C");
         let mut stream = bytes.as_slice();
-        let announced = read_header(&mut stream).await;
-        if announced.is_ok() {
-            assert_eq!(stream, b"\x10\x0C", "what follows is left alone");
+        let parsed = read_header(&mut stream).await;
+        if parsed.is_ok() {
+            assert_eq!(stream, b"\x10\x0C", "only the header is consumed");
         }
-        announced
+        parsed
     }
 
     fn version_2(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
@@ -199,15 +202,15 @@ mod tests {
         version_2(0x21, 0x11, &rest)
     }
 
-    fn address(text: &str) -> Announced {
-        Announced {
+    fn address(text: &str) -> ProxyHeader {
+        ProxyHeader {
             address: Some(text.parse().unwrap()),
             common_name: None,
         }
     }
 
     #[tokio::test]
-    async fn both_versions_tell_the_address_of_the_client() {
+    async fn both_versions_provide_the_client_address() {
         let line = b"PROXY TCP4 192.0.2.7 10.0.0.1 12345 1883\r\n";
         assert_eq!(read(line).await.unwrap(), address("192.0.2.7:12345"));
         let line = b"PROXY TCP6 2001:db8::7 2001:db8::1 12345 1883\r\n";
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proxy_may_speak_for_itself() {
+    async fn a_header_may_have_no_client_address() {
         for header in [
             b"PROXY UNKNOWN\r\n".to_vec(),
             b"PROXY UNKNOWN ffff::1 ffff::2 1 2\r\n".to_vec(),
@@ -225,15 +228,15 @@ mod tests {
             version_2(0x20, 0x11, &ADDRESSES),
             version_2(0x21, 0x00, &[]),
         ] {
-            assert_eq!(read(&header).await.unwrap(), Announced::default());
+            assert_eq!(read(&header).await.unwrap(), ProxyHeader::default());
         }
     }
 
     #[tokio::test]
     async fn only_a_verified_certificate_gives_a_name() {
         let name = |header: Vec<u8>| async move { read(&header).await.unwrap().common_name };
-        let shown = name(with_certificate(0x07, 0, b"alice")).await;
-        assert_eq!(shown.as_deref(), Some("alice"));
+        let presented = name(with_certificate(0x07, 0, b"alice")).await;
+        assert_eq!(presented.as_deref(), Some("alice"));
         let resumed = name(with_certificate(0x05, 0, b"alice")).await;
         assert_eq!(resumed.as_deref(), Some("alice"));
         assert_eq!(name(with_certificate(0x05, 1, b"alice")).await, None);
@@ -244,9 +247,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whatever_is_no_header_is_refused() {
+    async fn a_malformed_header_is_rejected() {
         let endless = [b"PROXY TCP4 ".as_slice(), &[b'1'; 200]].concat();
-        let cut_off = [ADDRESSES.as_slice(), &[0x20, 0, 9, 1]].concat();
+        let truncated = [ADDRESSES.as_slice(), &[0x20, 0, 9, 1]].concat();
         for header in [
             b"\x10\x0C\x00\x04MQTT\x05\x02\x00\x3C\x00\x00".to_vec(),
             b"PROXY TCP4 192.0.2.300 10.0.0.1 1 2\r\n".to_vec(),
@@ -257,7 +260,7 @@ mod tests {
             version_2(0x22, 0x11, &ADDRESSES),
             version_2(0x21, 0x12, &ADDRESSES),
             version_2(0x21, 0x21, &ADDRESSES),
-            version_2(0x21, 0x11, &cut_off),
+            version_2(0x21, 0x11, &truncated),
             version_2(0x21, 0x11, &[0; 5000]),
         ] {
             let error = read(&header).await.unwrap_err();

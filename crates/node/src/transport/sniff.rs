@@ -1,5 +1,5 @@
-//! Clients at the wrong port. Their first bytes say what they speak, and the log says so, where
-//! each protocol by itself would only find that something else is broken.
+//! Detects a client that connects to the wrong port by its first bytes. The log can then name the
+//! protocol mismatch instead of an obscure parse error.
 
 use std::fmt;
 use std::io;
@@ -7,9 +7,9 @@ use std::io;
 use ppp::v2;
 use tokio::net::TcpStream;
 
-/// Enough for the longest sign below.
+/// Enough bytes for the longest signature below.
 const FIRST_BYTES: usize = 12;
-/// What requests of HTTP begin with, the preface of HTTP/2 included.
+/// The prefixes of HTTP requests, including the HTTP/2 preface.
 const METHODS: [&[u8]; 7] = [
     b"GET ",
     b"HEAD ",
@@ -20,7 +20,7 @@ const METHODS: [&[u8]; 7] = [
     b"PRI ",
 ];
 
-/// What a client speaks, or a listener expects.
+/// A protocol that a client uses or a listener expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Spoken {
     Mqtt,
@@ -41,11 +41,11 @@ impl fmt::Display for Spoken {
 }
 
 impl Spoken {
-    /// What begins so; `None`: nothing that is known, or too few bytes to tell.
-    fn by(first: &[u8]) -> Option<Self> {
+    /// Detects the protocol. Returns `None` if it is unknown, or there are too few bytes.
+    fn detect(first: &[u8]) -> Option<Self> {
         match first {
             [0x10, ..] => Some(Self::Mqtt),
-            // The record of a handshake, of any version.
+            // A TLS handshake record of any version.
             [0x16, 3, 0..=4, ..] => Some(Self::Tls),
             _ if METHODS.iter().any(|method| first.starts_with(method)) => Some(Self::Http),
             _ if first.starts_with(b"PROXY ") || first.starts_with(v2::PROTOCOL_PREFIX) => {
@@ -55,18 +55,18 @@ impl Spoken {
         }
     }
 
-    /// Why a client that begins so is wrong where this is expected.
+    /// Returns a description of the mismatch if `first` starts another known protocol than `self`.
     pub(crate) fn mistaken(self, first: &[u8]) -> Option<String> {
-        let spoken = Self::by(first).filter(|spoken| *spoken != self)?;
+        let detected = Self::detect(first).filter(|detected| *detected != self)?;
         Some(format!(
-            "the client speaks {spoken}, and this listener expects {self}"
+            "protocol mismatch: the client uses {detected}, but this listener expects {self}"
         ))
     }
 
-    /// Looks at the first bytes of a client and leaves them where they are.
+    /// Peeks at the first bytes from a client.
     ///
     /// # Errors
-    /// `InvalidData`: it speaks something else. Any other: the connection broke.
+    /// `InvalidData` if the client uses another protocol. Any other kind is a connection error.
     pub(super) async fn check(self, stream: &TcpStream) -> io::Result<()> {
         let mut first = [0; FIRST_BYTES];
         let count = stream.peek(&mut first).await?;
@@ -82,31 +82,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_at_the_wrong_port_is_recognised() {
+    fn a_protocol_mismatch_is_detected() {
         const HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01";
         const CONNECT: &[u8] = b"\x10\x0C\x00\x04MQTT";
-        for (expected, first, spoken) in [
-            (Spoken::Mqtt, HELLO, Some("speaks TLS")),
-            (Spoken::Mqtt, b"GET / HTTP/1", Some("speaks HTTP")),
+        for (expected, first, detected) in [
+            (Spoken::Mqtt, HELLO, Some("uses TLS")),
+            (Spoken::Mqtt, b"GET / HTTP/1", Some("uses HTTP")),
             (
                 Spoken::Mqtt,
                 b"PROXY TCP4 1",
-                Some("speaks the PROXY protocol"),
+                Some("uses the PROXY protocol"),
             ),
             (Spoken::Mqtt, CONNECT, None),
             (Spoken::Mqtt, b"\x16\x03", None),
             (Spoken::Mqtt, b"", None),
-            (Spoken::Tls, CONNECT, Some("speaks MQTT without TLS")),
-            (Spoken::Tls, b"GET / HTTP/1", Some("speaks HTTP")),
+            (Spoken::Tls, CONNECT, Some("uses MQTT without TLS")),
+            (Spoken::Tls, b"GET / HTTP/1", Some("uses HTTP")),
             (Spoken::Tls, HELLO, None),
-            (Spoken::Http, HELLO, Some("speaks TLS")),
-            (Spoken::Http, CONNECT, Some("speaks MQTT")),
+            (Spoken::Http, HELLO, Some("uses TLS")),
+            (Spoken::Http, CONNECT, Some("uses MQTT")),
         ] {
-            let said = expected.mistaken(first);
-            assert_eq!(said.is_some(), spoken.is_some(), "{first:?}: {said:?}");
+            let mismatch = expected.mistaken(first);
+            assert_eq!(
+                mismatch.is_some(),
+                detected.is_some(),
+                "{first:?}: {mismatch:?}"
+            );
             assert!(
-                said.unwrap_or_default()
-                    .contains(spoken.unwrap_or_default())
+                mismatch
+                    .unwrap_or_default()
+                    .contains(detected.unwrap_or_default())
             );
         }
     }

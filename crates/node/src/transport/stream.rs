@@ -1,5 +1,5 @@
-//! What a connection reads and writes, whatever is below. Plain TCP has its own path, without a
-//! lock or a further layer.
+//! The byte stream of a connection, over any transport. Plain TCP has its own path, without a lock
+//! or an extra layer.
 
 use std::io;
 use std::pin::Pin;
@@ -11,10 +11,10 @@ use tokio_rustls::server::TlsStream;
 
 use super::websocket::WebSocket;
 
-/// A connection's bytes of MQTT.
+/// The MQTT byte stream of a connection.
 #[derive(Debug)]
 pub(crate) enum Transport {
-    /// Kind `mqtt`: TCP alone.
+    /// Kind `mqtt`: plain TCP.
     Tcp(TcpStream),
     /// Kind `unix`: a Unix domain socket.
     Unix(UnixStream),
@@ -27,7 +27,7 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// Splits the connection into what is read and what is written.
+    /// Splits the connection into a read half and a write half.
     pub(crate) fn into_split(self) -> (Reader, Writer) {
         let (reader, half) = match self {
             Self::Tcp(stream) => {
@@ -55,7 +55,7 @@ fn layered(stream: Layered) -> (Reader, Half) {
     (Reader::Layered(reader), Half::Layered(writer))
 }
 
-/// Bytes from the client, whatever they are wrapped in.
+/// The read half of a connection.
 #[derive(Debug)]
 pub(crate) enum Reader {
     /// Plain TCP, without TLS or WebSocket.
@@ -80,11 +80,11 @@ impl AsyncRead for Reader {
     }
 }
 
-/// Bytes to the client, wrapped as the listener wants them.
+/// The write half of a connection.
 #[derive(Debug)]
 pub(crate) struct Writer {
     half: Half,
-    /// A layer took bytes that the socket may not have taken.
+    /// Whether TLS or WebSocket may have buffered bytes that have not reached the socket.
     is_unflushed: bool,
 }
 
@@ -96,15 +96,15 @@ enum Half {
 }
 
 impl Writer {
-    /// A layer took bytes that the socket may not have taken: to be flushed.
+    /// Returns whether TLS or WebSocket may have buffered bytes that need a flush.
     pub(crate) fn is_unflushed(&self) -> bool {
         self.is_unflushed
     }
 
-    /// Writes some of `output`, or else flushes what was written before. Cancel-safe.
+    /// Writes a part of `output`, or flushes earlier writes if `output` is empty. Cancel-safe.
     ///
     /// # Errors
-    /// The client is gone.
+    /// The connection is closed.
     pub(crate) async fn write(&mut self, output: &mut bytes::BytesMut) -> io::Result<usize> {
         if output.is_empty() {
             self.flush().await?;
@@ -155,7 +155,7 @@ impl AsyncWrite for Writer {
     }
 }
 
-/// Layers above a socket.
+/// A socket with TLS, WebSocket, or both.
 #[derive(Debug)]
 pub(crate) enum Layered {
     /// TLS over a TCP socket.

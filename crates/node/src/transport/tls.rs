@@ -1,12 +1,11 @@
-//! Certificates of the listeners and of the cluster port: read at the start, read again when their
-//! files change.
+//! The certificates of the listeners, the admin port and the cluster port. They are loaded at
+//! startup, and reloaded when their files change.
 //!
 //! Invariants:
-//! - New files take effect as a whole or not at all: until they are good, the old certificate
-//!   serves.
-//! - Open connections stay as they are.
+//! - New files take effect together or not at all. Until they are valid, the previous certificate
+//!   remains in use.
+//! - A reload does not affect open connections.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,24 +22,26 @@ use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
 use super::certificate;
 use super::trust::provider;
-use crate::base::pem;
+use crate::base::pem::{self, Found, PemError};
 use crate::base::public_key::PublicKey;
 use crate::config::{ClientCertificate, Config};
 use crate::error::StartError;
 use crate::metrics::count;
 
 mod check;
+mod error;
 mod source;
 
+use self::error::{Cause, FileError};
 use self::source::{Role, Source, sources};
 
 pub(crate) use self::check::{Checked as CheckedCertificates, check as check_certificates};
 
-/// How often the files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The cluster port among the listeners of logs and metrics.
+/// How often the files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The listener name of the cluster port in logs and metrics.
 const CLUSTER: &str = "cluster";
-/// The admin port among them.
+/// The listener name of the admin port in logs and metrics.
 const ADMIN: &str = "admin";
 
 /// Every certificate of this node.
@@ -49,18 +50,18 @@ pub(crate) struct TlsStore {
     entries: Vec<Entry>,
 }
 
-/// What became of a look at one listener's files.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The result of checking one listener's files for changes.
+#[derive(Debug)]
 pub(crate) struct Reloaded {
     /// The listener's name; `cluster` is the cluster port.
     pub(crate) listener: String,
-    /// Whether there is a new certificate, or why the old one stays.
-    pub(crate) result: Result<bool, String>,
-    /// Until when the certificate in use is good, in seconds since 1970.
+    /// Whether a new certificate was loaded, or why the previous one remains in use.
+    pub(crate) result: Result<bool, Arc<FileError>>,
+    /// The expiry time of the certificate in use, in Unix seconds.
     pub(crate) expires: i64,
 }
 
-/// The certificate that a listener shows to connections to come.
+/// The certificate that a listener presents to new connections.
 #[derive(Debug)]
 pub(crate) struct ListenerCertificate {
     client_cert: ClientCertificate,
@@ -68,7 +69,7 @@ pub(crate) struct ListenerCertificate {
 }
 
 impl ListenerCertificate {
-    /// What a handshake that begins now goes by.
+    /// Returns the configuration for a handshake that starts now.
     pub(crate) fn current(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.read())
     }
@@ -78,31 +79,31 @@ impl ListenerCertificate {
 struct Entry {
     name: String,
     files: Files,
-    user: User,
+    endpoint: Endpoint,
     state: Mutex<State>,
 }
 
-/// Who shows the certificate.
+/// The endpoint that presents a certificate.
 #[derive(Debug)]
-enum User {
+enum Endpoint {
     Listener(Arc<ListenerCertificate>),
     Cluster(PeerTls),
 }
 
-/// What the last look found.
+/// The result of the last check.
 #[derive(Debug)]
 struct State {
     seen: [u8; 32],
-    failure: Option<String>,
+    failure: Option<Arc<FileError>>,
     expires: i64,
 }
 
-/// The files of one certificate, each with the key that names it.
+/// The files of one certificate, each with its config key.
 #[derive(Debug)]
 struct Files {
     cert: File,
     key: File,
-    /// Who signs the certificates of the other side.
+    /// The CAs that sign the certificates of the other side.
     ca: Option<File>,
 }
 
@@ -112,92 +113,72 @@ struct File {
     path: PathBuf,
 }
 
-/// A file that is of no use as it is.
-#[derive(Debug)]
-struct Problem {
-    key: String,
-    path: PathBuf,
-    what: String,
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} = {:?}: {}", self.key, self.path.display(), self.what)
-    }
-}
-
-impl From<Problem> for StartError {
-    fn from(problem: Problem) -> Self {
-        Self::file(problem.key, &problem.path, problem.what)
-    }
-}
-
 impl TlsStore {
-    /// Reads all certificates that the configuration names.
+    /// Loads all configured certificates.
     ///
     /// # Errors
-    /// [`StartError`]: a file is not there or of no use.
+    /// A file is missing or invalid.
     pub(crate) fn load(config: &Config) -> Result<Self, StartError> {
         let entries = sources(config).into_iter().map(Entry::load);
-        let entries = entries.collect::<Result<_, Problem>>()?;
+        let entries = entries.collect::<Result<_, FileError>>()?;
         Ok(Self { entries })
     }
 
-    /// The certificate of a listener, if it has one.
+    /// Returns the certificate of a listener, if it has one.
     pub(crate) fn listener(&self, name: &str) -> Option<Arc<ListenerCertificate>> {
-        self.entries.iter().find_map(|entry| match &entry.user {
-            User::Listener(certificate) if entry.name == name => Some(Arc::clone(certificate)),
-            User::Listener(_) | User::Cluster(_) => None,
+        self.entries.iter().find_map(|entry| match &entry.endpoint {
+            Endpoint::Listener(certificate) if entry.name == name => Some(Arc::clone(certificate)),
+            Endpoint::Listener(_) | Endpoint::Cluster(_) => None,
         })
     }
 
-    /// The certificate of the admin port, if it has one.
+    /// Returns the certificate of the admin port, if it has one.
     pub(crate) fn admin(&self) -> Option<Arc<ListenerCertificate>> {
         self.listener(ADMIN)
     }
 
-    /// The certificate of the cluster port, if it has one.
+    /// Returns the certificate of the cluster port, if it has one.
     pub(crate) fn cluster(&self) -> Option<PeerTls> {
-        self.entries.iter().find_map(|entry| match &entry.user {
-            User::Cluster(tls) => Some(tls.clone()),
-            User::Listener(_) => None,
+        self.entries.iter().find_map(|entry| match &entry.endpoint {
+            Endpoint::Cluster(tls) => Some(tls.clone()),
+            Endpoint::Listener(_) => None,
         })
     }
 
-    /// Until when the certificates in use are good, in seconds since 1970, by listener.
+    /// Returns the name of each listener with the expiry time of its certificate, in Unix seconds.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = (&str, i64)> {
         let entries = self.entries.iter();
         entries.map(|entry| (entry.name.as_str(), entry.state().expires))
     }
 
-    /// Looks at all files and takes over those that have changed. Reads from the disk.
+    /// Reads all files, and applies those that have changed. Blocks on the disk.
     pub(crate) fn reload(&self) -> Vec<Reloaded> {
         self.entries.iter().map(Entry::reload).collect()
     }
 
-    /// Looks at the files every few seconds for ever.
+    /// Checks the files for changes every few seconds, indefinitely.
     pub(crate) async fn watch(self: Arc<Self>) {
         if self.entries.is_empty() {
             return;
         }
-        let mut tick = interval(LOOK_EVERY);
+        let mut tick = interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
             let store = Arc::clone(&self);
             match tokio::task::spawn_blocking(move || store.reload()).await {
-                Ok(looked) => trace(&looked),
-                Err(error) => tracing::error!(%error, "cannot look at certificates"),
+                Ok(results) => trace(&results),
+                Err(error) => tracing::error!(%error, "failed to check certificate files"),
             }
         }
     }
 }
 
 impl Entry {
-    fn load(source: Source) -> Result<Self, Problem> {
+    fn load(source: Source) -> Result<Self, FileError> {
         let contents = source.files.read()?;
         let expires = source.files.expiry(&contents)?;
-        let user = source.user(&contents)?;
+        let endpoint = source.endpoint(&contents)?;
         let Source { name, files, .. } = source;
         count::certificate_expiry(&name, expires);
         let state = Mutex::new(State {
@@ -208,7 +189,7 @@ impl Entry {
         Ok(Self {
             name,
             files,
-            user,
+            endpoint,
             state,
         })
     }
@@ -216,7 +197,7 @@ impl Entry {
     fn reload(&self) -> Reloaded {
         let mut state = self.state();
         let contents = self.files.read();
-        // A file that cannot be read is something to have seen, too.
+        // Hash a read error as well, so that it is reported only once.
         let seen = match &contents {
             Ok(contents) => contents.digest(),
             Err(problem) => Sha256::digest(problem.to_string()).into(),
@@ -225,7 +206,7 @@ impl Entry {
             state.failure.clone().map_or(Ok(false), Err)
         } else {
             state.seen = seen;
-            self.take_over(contents, &mut state)
+            self.apply(contents, &mut state)
         };
         Reloaded {
             listener: self.name.clone(),
@@ -234,18 +215,18 @@ impl Entry {
         }
     }
 
-    fn take_over(
+    fn apply(
         &self,
-        contents: Result<Contents, Problem>,
+        contents: Result<Contents, FileError>,
         state: &mut State,
-    ) -> Result<bool, String> {
-        let taken = contents.and_then(|contents| {
+    ) -> Result<bool, Arc<FileError>> {
+        let applied = contents.and_then(|contents| {
             let expires = self.files.expiry(&contents)?;
             self.replace(&contents)?;
             Ok(expires)
         });
-        count::tls_reload(taken.is_ok());
-        match taken {
+        count::tls_reload(applied.is_ok());
+        match applied {
             Ok(expires) => {
                 tracing::info!(listener = self.name, expires, "certificate reloaded");
                 count::certificate_expiry(&self.name, expires);
@@ -254,28 +235,28 @@ impl Entry {
                 Ok(true)
             }
             Err(problem) => {
-                let problem = problem.to_string();
                 tracing::error!(
                     listener = self.name,
-                    problem,
-                    "certificate not reloaded: the old one stays in use"
+                    problem = problem.to_string(),
+                    "failed to reload certificate; keeping the previous one"
                 );
-                state.failure = Some(problem.clone());
+                let problem = Arc::new(problem);
+                state.failure = Some(Arc::clone(&problem));
                 Err(problem)
             }
         }
     }
 
-    fn replace(&self, contents: &Contents) -> Result<(), Problem> {
-        match &self.user {
-            User::Listener(certificate) => {
+    fn replace(&self, contents: &Contents) -> Result<(), FileError> {
+        match &self.endpoint {
+            Endpoint::Listener(certificate) => {
                 let server = self
                     .files
                     .server_config(contents, certificate.client_cert)?;
                 let mut current = certificate.current.write();
                 *current = server;
             }
-            User::Cluster(tls) => {
+            Endpoint::Cluster(tls) => {
                 let required = ClientCertificate::Required;
                 let server = self.files.server_config(contents, required)?;
                 tls.replace(server, self.files.client_config(contents)?);
@@ -289,7 +270,7 @@ impl Entry {
     }
 }
 
-/// What was read of the files.
+/// The contents of the files.
 struct Contents {
     cert: Vec<u8>,
     key: Vec<u8>,
@@ -307,7 +288,7 @@ impl Contents {
 }
 
 impl Files {
-    fn read(&self) -> Result<Contents, Problem> {
+    fn read(&self) -> Result<Contents, FileError> {
         Ok(Contents {
             cert: self.cert.read()?,
             key: self.key.read()?,
@@ -315,17 +296,17 @@ impl Files {
         })
     }
 
-    fn expiry(&self, contents: &Contents) -> Result<i64, Problem> {
+    fn expiry(&self, contents: &Contents) -> Result<i64, FileError> {
         let chain = self.cert.certificates(&contents.cert)?;
         let first = chain
             .first()
-            .ok_or_else(|| self.cert.problem("it is empty"))?;
+            .ok_or_else(|| self.cert.problem(PemError::NoCertificate(Found::Empty)))?;
         let (from, until) = certificate::validity(first).map_err(|e| self.cert.problem(e))?;
         let now = std::time::SystemTime::UNIX_EPOCH
             .elapsed()
             .unwrap_or_default();
         if !(from..=until).contains(&i64::try_from(now.as_secs()).unwrap_or(i64::MAX)) {
-            tracing::warn!(file = %self.cert.path.display(), from, until, "a certificate that is not valid now");
+            tracing::warn!(file = %self.cert.path.display(), from, until, "certificate is outside its validity period");
         }
         Ok(until)
     }
@@ -334,7 +315,7 @@ impl Files {
         &self,
         contents: &Contents,
         client_cert: ClientCertificate,
-    ) -> Result<Arc<ServerConfig>, Problem> {
+    ) -> Result<Arc<ServerConfig>, FileError> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| self.cert.problem(error))?;
@@ -346,10 +327,10 @@ impl Files {
         let config = builder.with_single_cert(chain.clone(), key);
         config
             .map(Arc::new)
-            .map_err(|error| self.misfit(&chain, &error))
+            .map_err(|error| self.explain_rejection(&chain, error))
     }
 
-    fn client_config(&self, contents: &Contents) -> Result<Arc<ClientConfig>, Problem> {
+    fn client_config(&self, contents: &Contents) -> Result<Arc<ClientConfig>, FileError> {
         let (chain, key) = self.identity(contents)?;
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -358,14 +339,14 @@ impl Files {
             .with_client_auth_cert(chain.clone(), key);
         config
             .map(Arc::new)
-            .map_err(|error| self.misfit(&chain, &error))
+            .map_err(|error| self.explain_rejection(&chain, error))
     }
 
     fn verifier(
         &self,
         contents: &Contents,
         client_cert: ClientCertificate,
-    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, Problem> {
+    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, FileError> {
         if client_cert == ClientCertificate::None {
             return Ok(None);
         }
@@ -378,7 +359,7 @@ impl Files {
         builder.build().map(Some).map_err(|e| file.problem(e))
     }
 
-    fn roots(&self, contents: &Contents) -> Result<RootCertStore, Problem> {
+    fn roots(&self, contents: &Contents) -> Result<RootCertStore, FileError> {
         let file = self.ca.as_ref().unwrap_or(&self.cert);
         let mut roots = RootCertStore::empty();
         for certificate in file.certificates(&contents.ca)? {
@@ -389,31 +370,29 @@ impl Files {
         Ok(roots)
     }
 
-    fn identity(&self, contents: &Contents) -> Result<Identity, Problem> {
+    fn identity(&self, contents: &Contents) -> Result<Identity, FileError> {
         let chain = self.cert.certificates(&contents.cert)?;
-        let key = pem::private_key(&contents.key).map_err(|what| self.key.problem(what))?;
+        let key = pem::private_key(&contents.key).map_err(|error| self.key.problem(error))?;
         Ok((chain, key))
     }
 
-    /// Why a certificate and its key are not taken together.
-    fn misfit(&self, chain: &[CertificateDer<'_>], error: &Error) -> Problem {
-        let own = chain.first();
-        let own = own.and_then(|own| certificate::key_of_certificate(own).ok());
-        let Some(own) = own.filter(|_| !matches!(error, Error::InvalidCertificate(_))) else {
+    /// Explains why rustls rejected a certificate and its key.
+    fn explain_rejection(&self, chain: &[CertificateDer<'_>], error: Error) -> FileError {
+        let key = chain
+            .first()
+            .and_then(|leaf| certificate::key_of_certificate(leaf).ok());
+        let Some(key) = key.filter(|_| !matches!(error, Error::InvalidCertificate(_))) else {
             return self.cert.problem(error);
         };
-        if let Err(error) = PublicKey::parse(&own) {
+        if let Err(error) = PublicKey::parse(&key) {
             return self.cert.problem(error);
         }
         if matches!(error, Error::InconsistentKeys(_)) {
-            let cert = self.cert.path.display();
-            let problem = format!("it is not the key of the certificate in {cert}");
-            return self.key.problem(problem);
+            let cert = self.cert.path.clone();
+            return self.key.problem(Cause::KeyMismatch { cert });
         }
-        // What else can be wrong of two files that were read is the kind of the key.
-        self.key.problem(format!(
-            "expected a key of RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519: {error}"
-        ))
+        // Both files were parsed, so the only remaining cause is the type of the private key.
+        self.key.problem(Cause::UnsupportedKey(error))
     }
 }
 
@@ -427,31 +406,31 @@ impl File {
         }
     }
 
-    fn read(&self) -> Result<Vec<u8>, Problem> {
+    fn read(&self) -> Result<Vec<u8>, FileError> {
         std::fs::read(&self.path).map_err(|error: io::Error| self.problem(error))
     }
 
-    /// All certificates of the file, at least one.
-    fn certificates(&self, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, Problem> {
-        pem::certificates(content).map_err(|what| self.problem(what))
+    /// Returns all certificates in the file, at least one.
+    fn certificates(&self, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
+        pem::certificates(content).map_err(|error| self.problem(error))
     }
 
-    fn problem(&self, what: impl fmt::Display) -> Problem {
-        Problem {
+    fn problem(&self, cause: impl Into<Cause>) -> FileError {
+        FileError {
             key: self.key.clone(),
             path: self.path.clone(),
-            what: what.to_string(),
+            cause: cause.into(),
         }
     }
 }
 
-fn trace(looked: &[Reloaded]) {
-    for reloaded in looked {
+fn trace(results: &[Reloaded]) {
+    for reloaded in results {
         let Reloaded {
             listener,
             result,
             expires,
         } = reloaded;
-        tracing::trace!(listener, ?result, expires, "looked at a certificate");
+        tracing::trace!(listener, ?result, expires, "checked certificate files");
     }
 }

@@ -1,4 +1,4 @@
-//! MQTT over WebSocket: the upgrade of HTTP, then a stream of bytes in binary frames.
+//! MQTT over WebSocket: the HTTP upgrade, then a byte stream in binary frames.
 
 use std::cell::RefCell;
 use std::io;
@@ -15,27 +15,27 @@ use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 use super::frames::{Event, Frames, append};
 use super::{Spoken, discard};
 
-/// The only subprotocol of the standard [MQTT-6.0.0-4], and the one that clients from before it ask
-/// for, which would not connect at all. Of both the first is taken.
+/// The subprotocol of the standard [MQTT-6.0.0-4], and the one without which older clients cannot
+/// connect. If a client offers both, the first is selected.
 const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 const SUBPROTOCOL_HEADER: &str = "Sec-WebSocket-Protocol";
-/// Where MQTT is found, also with a slash behind: other servers use one or the other.
+/// The accepted paths, each with an optional trailing slash. Other brokers use any of them.
 const PATHS: [&str; 3] = ["/mqtt", "/ws", ""];
-/// Characters of a request that the log has.
+/// The maximum number of characters of a request that are quoted in the log.
 const QUOTED_MAX: usize = 100;
-/// Hosts of pages that come from this host.
-const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
-/// The longest request: browsers send cookies along.
+/// The hosts in an `Origin` header that count as local.
+const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
+/// The size limit of the upgrade request, which includes a browser's cookies.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
-/// What one call takes from the socket at most.
+/// The maximum number of bytes per read from the socket.
 const READ_BYTES_MAX: usize = 16 * 1024;
-/// Frames that wait for the socket before no more is taken.
+/// With this many bytes buffered, a write waits for the socket.
 const OUT_BYTES_MAX: usize = 32 * 1024;
-/// Beyond so much waiting pings are not answered: only the last one needs an answer.
+/// With this many bytes buffered, pings are ignored. Only the latest ping requires a pong.
 const PONG_BYTES_MAX: usize = 4 * 1024;
 
 thread_local! {
-    /// Where sockets are read into: a connection that is silent has no buffer.
+    /// A shared read buffer, so that an idle connection needs none.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
 }
 
@@ -44,38 +44,40 @@ thread_local! {
 pub(crate) struct WebSocket<S> {
     stream: S,
     frames: Frames,
-    /// Bytes from the client whose frames are not taken apart yet.
+    /// Bytes from the client that have not been parsed yet.
     raw: BytesMut,
-    /// Frames that wait for the socket.
+    /// Frames that have not been written to the socket yet.
     out: BytesMut,
     /// A close frame was sent; nothing may follow it.
     closed: bool,
-    /// A browser asks on behalf of a page that is not from this host.
-    is_of_foreign_page: bool,
+    /// Whether the `Origin` header names a web page from another host.
+    is_foreign_origin: bool,
 }
 
-/// Answers the request that every WebSocket begins with.
+/// Performs the server side of the WebSocket handshake.
 ///
 /// # Errors
-/// `InvalidData`: it asks for something else, and was told so. Any other: the connection broke.
+/// `InvalidData` if the request is not a valid upgrade; the client receives an HTTP error. Any
+/// other kind is a connection error.
 pub(super) async fn accept<S>(mut stream: S) -> io::Result<WebSocket<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut raw = BytesMut::new();
     let request = read_request(&mut stream, &mut raw).await;
-    let answered = request.and_then(|request| Ok((answer(&request)?, of_foreign_page(&request))));
-    let (answer, is_of_foreign_page) = match answered {
-        Ok(answered) => answered,
-        Err(Refused::Broken(error)) => return Err(error),
-        Err(Refused::Told(status, why)) => {
-            stream.write_all(&told(status)).await?;
+    let upgraded =
+        request.and_then(|request| Ok((upgrade_response(&request)?, has_foreign_origin(&request))));
+    let (response, is_foreign_origin) = match upgraded {
+        Ok(upgraded) => upgraded,
+        Err(HandshakeError::Io(error)) => return Err(error),
+        Err(HandshakeError::Rejected(status, reason)) => {
+            stream.write_all(&error_response(status)).await?;
             stream.shutdown().await?;
             discard(&mut stream).await;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
     };
-    stream.write_all(&answer).await?;
+    stream.write_all(&response).await?;
     stream.flush().await?;
     Ok(WebSocket {
         stream,
@@ -83,12 +85,13 @@ where
         raw,
         out: BytesMut::new(),
         closed: false,
-        is_of_foreign_page,
+        is_foreign_origin,
     })
 }
 
-/// Browsers say which page asks (RFC 6454); other clients say nothing, or what they like.
-fn of_foreign_page(request: &Request) -> bool {
+/// Checks the `Origin` header, which browsers always send (RFC 6454). Other clients may omit it or
+/// send any value.
+fn has_foreign_origin(request: &Request) -> bool {
     let Some(origin) = request.headers().get("Origin") else {
         return false;
     };
@@ -97,22 +100,22 @@ fn of_foreign_page(request: &Request) -> bool {
         .ok()
         .and_then(|origin| origin.parse::<Uri>().ok());
     let host = uri.as_ref().and_then(Uri::host);
-    !host.is_some_and(|host| OWN_HOSTS.contains(&host))
+    !host.is_some_and(|host| LOCAL_HOSTS.contains(&host))
 }
 
-/// Why there is no WebSocket.
-enum Refused {
-    /// The client is told a status.
-    Told(&'static str, String),
-    /// There is nobody to tell.
-    Broken(io::Error),
+/// Why the handshake failed.
+enum HandshakeError {
+    /// The HTTP status for the client, and the reason for the log.
+    Rejected(&'static str, String),
+    /// The connection failed, so no response can be sent.
+    Io(io::Error),
 }
 
-async fn read_request<S>(stream: &mut S, raw: &mut BytesMut) -> Result<Request, Refused>
+async fn read_request<S>(stream: &mut S, raw: &mut BytesMut) -> Result<Request, HandshakeError>
 where
     S: AsyncRead + Unpin,
 {
-    let bad = |why: String| Refused::Told("400 Bad Request", why);
+    let bad = |reason: String| HandshakeError::Rejected("400 Bad Request", reason);
     loop {
         match Request::try_parse(raw) {
             Ok(Some((length, request))) => {
@@ -120,66 +123,66 @@ where
                 return Ok(request);
             }
             Ok(None) if raw.len() < REQUEST_BYTES_MAX => {}
-            Ok(None) => return Err(bad("a request that is too long".to_owned())),
+            Ok(None) => return Err(bad("the upgrade request is too large".to_owned())),
             Err(error) => {
                 let mistaken = Spoken::Http.mistaken(raw);
                 return Err(bad(mistaken.unwrap_or_else(|| error.to_string())));
             }
         }
         match stream.read_buf(raw).await {
-            Ok(0) => return Err(Refused::Broken(io::ErrorKind::UnexpectedEof.into())),
+            Ok(0) => return Err(HandshakeError::Io(io::ErrorKind::UnexpectedEof.into())),
             Ok(_) => {}
-            Err(error) => return Err(Refused::Broken(error)),
+            Err(error) => return Err(HandshakeError::Io(error)),
         }
     }
 }
 
-/// What is answered to a request for MQTT over WebSocket.
-fn answer(request: &Request) -> Result<Vec<u8>, Refused> {
+/// Builds the response to an upgrade request.
+fn upgrade_response(request: &Request) -> Result<Vec<u8>, HandshakeError> {
     let path = request.uri().path();
     if !PATHS.contains(&path.strip_suffix('/').unwrap_or(path)) {
-        let why = format!("path {} instead of /mqtt, /ws or /", quoted(path));
-        return Err(Refused::Told("404 Not Found", why));
+        let reason = format!("unknown path {}: expected /mqtt, /ws or /", quoted(path));
+        return Err(HandshakeError::Rejected("404 Not Found", reason));
     }
-    let bad = |why: String| Refused::Told("400 Bad Request", why);
+    let bad = |reason: String| HandshakeError::Rejected("400 Bad Request", reason);
     let mut response = create_response(request).map_err(|error| bad(error.to_string()))?;
     let offered = request.headers().get_all(SUBPROTOCOL_HEADER).iter();
     let offered = offered.filter_map(|value| value.to_str().ok());
     let offered = offered.collect::<Vec<_>>().join(",");
     let is_offered = |wanted: &&str| offered.split(',').any(|offer| offer.trim() == *wanted);
     let Some(chosen) = SUBPROTOCOLS.into_iter().find(is_offered) else {
-        let why = match offered.as_str() {
-            "" => "no subprotocol".to_owned(),
-            offered => format!("subprotocol {}", quoted(offered)),
+        let reason = match offered.as_str() {
+            "" => "missing subprotocol".to_owned(),
+            offered => format!("unsupported subprotocol {}", quoted(offered)),
         };
-        return Err(bad(format!("{why} instead of mqtt [MQTT-6.0.0-3]")));
+        return Err(bad(format!("{reason}: expected mqtt [MQTT-6.0.0-3]")));
     };
     response
         .headers_mut()
         .insert(SUBPROTOCOL_HEADER, HeaderValue::from_static(chosen));
-    let mut answer = Vec::new();
-    write_response(&mut answer, &response).map_err(|error| bad(error.to_string()))?;
-    Ok(answer)
+    let mut bytes = Vec::new();
+    write_response(&mut bytes, &response).map_err(|error| bad(error.to_string()))?;
+    Ok(bytes)
 }
 
-/// What a client asked for, as the log has it.
+/// Quotes and truncates a part of a request for the log.
 fn quoted(text: &str) -> String {
     let start: String = text.chars().take(QUOTED_MAX).collect();
     let more = if start.len() < text.len() { "..." } else { "" };
     format!("{start:?}{more}")
 }
 
-fn told(status: &str) -> Vec<u8> {
+fn error_response(status: &str) -> Vec<u8> {
     let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 0\r\n");
     let [subprotocol, ..] = SUBPROTOCOLS;
     format!("{head}Sec-WebSocket-Version: 13\r\n{SUBPROTOCOL_HEADER}: {subprotocol}\r\n\r\n").into()
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
-    /// A browser asks on behalf of a page that is not from this host: whoever made that page is no
-    /// client on loopback.
-    pub(super) fn is_of_foreign_page(&self) -> bool {
-        self.is_of_foreign_page
+    /// Returns whether a browser opened the connection for a web page from another host. Such a
+    /// page must not get the privileges of a loopback client.
+    pub(super) fn is_foreign_origin(&self) -> bool {
+        self.is_foreign_origin
     }
 
     fn close(&mut self, code: CloseCode) {
@@ -190,7 +193,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         }
     }
 
-    /// Writes the frames that wait for the socket.
+    /// Writes the buffered frames to the socket.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
             let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.out))?;
@@ -199,19 +202,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
             }
             self.out.advance(written);
         }
-        // It may have been large, and nothing may follow for long.
+        // Free the buffer: it may be large, and the connection may now be idle for a long time.
         self.out = BytesMut::new();
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
-    /// Writes what can be written now; an error shows when the client is next read from.
+    /// Writes as much as possible without waiting. An error surfaces on the next read.
     fn drain_now(&mut self, context: &mut Context<'_>) {
         if let Poll::Ready(Err(error)) = self.poll_drain(context) {
-            tracing::debug!(%error, "a WebSocket's client is gone");
+            tracing::debug!(%error, "failed to write to WebSocket client");
         }
     }
 
-    /// Reads once from the socket. 0 bytes: it is closed.
+    /// Reads from the socket once. Returns 0 if it is closed.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut scratch = ReadBuf::new(scratch);
@@ -230,12 +233,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.closed {
-            // Whatever follows means nothing: who reads on discards it.
+            // After the close frame, the caller reads only to discard the input.
             this.raw.clear();
             return Pin::new(&mut this.stream).poll_read(context, buffer);
         }
         if !this.out.is_empty() {
-            // An answer to a ping that found the socket full.
+            // Retry a pong that did not fit into the socket buffer.
             this.drain_now(context);
         }
         loop {
@@ -251,8 +254,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
                     }
                     this.drain_now(context);
                 }
-                // Answered when we have nothing more to say (RFC 6455, section 5.5.1):
-                // `poll_shutdown`.
+                // `poll_shutdown` sends our close frame once all output is written (RFC 6455,
+                // section 5.5.1).
                 Ok(Event::Close) => return Poll::Ready(Ok(())),
                 Ok(Event::Incomplete) => {
                     if ready!(this.poll_fill(context))? == 0 {

@@ -1,45 +1,45 @@
-//! `holdfast tls check`: the files as a node reads them at its start, and what the other side of a
-//! connection would say of them.
+//! `holdfast tls check`: loads the files as a node does at startup, and validates them as the other
+//! side of a connection would.
 
 use std::time::Duration;
 
 use tokio_rustls::rustls::pki_types::UnixTime;
 
-use super::{CLUSTER, File, Problem, Role, Source, certificate, sources};
+use super::{Cause, File, FileError, Role, Source, certificate, sources};
 use crate::config::{ClientCertificate, Loaded};
 use crate::error::StartError;
 
-/// A certificate that is good for less than this is worth a warning, as in the alerts.
-const SOON_S: i64 = 14 * DAY_S;
+/// A certificate that expires within this time causes a warning. The alerts use the same threshold.
+const EXPIRY_WARNING_S: i64 = 14 * DAY_S;
 const DAY_S: i64 = 86_400;
 
-/// What was found in the files of a listener, or of the cluster port.
+/// The result of checking the files of one listener or of the cluster port.
 #[derive(Debug)]
 pub(crate) struct Checked {
     /// The listener's name; `cluster` is the cluster port.
     pub(crate) listener: String,
     /// The certificates that could be read.
-    pub(crate) shown: Vec<Shown>,
-    /// With these the node does not start, or nobody gets through.
+    pub(crate) shown: Vec<CertificateSummary>,
+    /// Errors that prevent the node from starting, or connections from succeeding.
     pub(crate) problems: Vec<String>,
-    /// What is no problem yet, such as a certificate that expires soon.
+    /// Conditions that are not errors yet, such as a certificate that expires soon.
     pub(crate) warnings: Vec<String>,
 }
 
 /// One certificate of a file.
 #[derive(Debug)]
-pub(crate) struct Shown {
-    /// The key that names its file.
+pub(crate) struct CertificateSummary {
+    /// The config key that specifies its file.
     pub(crate) key: String,
-    /// Name of the certificate's subject; empty if it has none.
+    /// The name of the subject; empty if it has none.
     pub(crate) name: String,
-    /// Since when and until when it is good, in seconds since 1970.
+    /// The start and end of the validity period, in Unix seconds.
     pub(crate) validity: (i64, i64),
-    /// Whole days that are left; below 0: it has expired.
+    /// The whole days until expiry; negative if it has expired.
     pub(crate) days_left: i64,
 }
 
-/// Looks at every certificate that the configuration names. `now`: since 1970. Reads from the disk.
+/// Checks every configured certificate. `now` is the time since the Unix epoch. Blocks on the disk.
 pub(crate) fn check(loaded: &Loaded, now: Duration) -> Vec<Checked> {
     let sources = sources(&loaded.config);
     sources
@@ -56,12 +56,12 @@ pub(crate) fn check(loaded: &Loaded, now: Duration) -> Vec<Checked> {
                 now,
                 checked,
             }
-            .of(source)
+            .run(source)
         })
         .collect()
 }
 
-/// A check of all certificates that is under way.
+/// The state of the check of one [`Source`].
 struct Check<'a> {
     loaded: &'a Loaded,
     now: Duration,
@@ -69,25 +69,25 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn of(mut self, source: &Source) -> Checked {
+    fn run(mut self, source: &Source) -> Checked {
         let files = &source.files;
         let own = self.certificates(&files.cert);
         for (number, certificate) in (1_usize..).zip(&own) {
-            self.judge(&files.cert, number, certificate);
+            self.check_validity(&files.cert, number, certificate);
         }
-        self.follow(&files.cert, &own);
+        self.check_chain_order(&files.cert, &own);
         if let Some(file) = &files.ca {
-            let authorities = self.certificates(file);
-            self.judge_authorities(file, &authorities);
+            let cas = self.certificates(file);
+            self.check_cas(file, &cas);
         }
         let used = files.read().and_then(|contents| {
-            source.user(&contents)?;
+            source.endpoint(&contents)?;
             Ok(contents)
         });
         match (used, source.role) {
             (Ok(contents), Role::Cluster) if self.checked.problems.is_empty() => {
                 let verified = self.verify_as_peer(source, &contents);
-                self.note(verified);
+                self.record(verified);
             }
             (Ok(_), Role::Cluster | Role::Listener(_)) => {}
             (Err(problem), _) => self.problem(problem),
@@ -95,7 +95,7 @@ impl Check<'_> {
         self.checked
     }
 
-    /// All certificates of a file; what cannot be read is noted.
+    /// Returns all certificates in a file, or records why they cannot be read.
     fn certificates(&mut self, file: &File) -> Vec<certificate::Certificate> {
         let read = file.read().and_then(|pem| {
             let certificates = file.certificates(&pem)?;
@@ -104,12 +104,12 @@ impl Check<'_> {
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(|error| file.problem(error))
         });
-        let certificates = self.note(read).unwrap_or_default();
+        let certificates = self.record(read).unwrap_or_default();
         for certificate in &certificates {
             let name = certificate.common_name.as_ref();
             let name = name.or(certificate.alternative_name.as_ref());
             let (_, until) = certificate.validity;
-            self.checked.shown.push(Shown {
+            self.checked.shown.push(CertificateSummary {
                 key: file.key.clone(),
                 name: name.cloned().unwrap_or_default(),
                 validity: certificate.validity,
@@ -119,62 +119,61 @@ impl Check<'_> {
         certificates
     }
 
-    fn judge(&mut self, file: &File, number: usize, certificate: &certificate::Certificate) {
+    fn check_validity(
+        &mut self,
+        file: &File,
+        number: usize,
+        certificate: &certificate::Certificate,
+    ) {
         let (from, until) = certificate.validity;
         let left = until.saturating_sub(self.now_s());
         if from > self.now_s() {
-            self.problem(file.problem(format!("certificate {number} is not valid yet")));
+            self.problem(file.problem(Cause::NotValidYet { number }));
         } else if left < 0 {
-            self.problem(file.problem(format!("certificate {number} has expired")));
-        } else if left < SOON_S {
+            self.problem(file.problem(Cause::Expired { number }));
+        } else if left < EXPIRY_WARNING_S {
             let days = left / DAY_S;
-            self.warn(file.problem(format!("certificate {number} expires in {days} days")));
+            self.warn(file.problem(Cause::ExpiresSoon { number, days }));
         }
     }
 
-    /// Several may stand side by side while one takes the place of another.
-    fn judge_authorities(&mut self, file: &File, authorities: &[certificate::Certificate]) {
+    /// Checks a CA file. During a rotation it contains several CAs, and one valid CA is sufficient.
+    fn check_cas(&mut self, file: &File, cas: &[certificate::Certificate]) {
         let now = self.now_s();
-        let is_good = |certificate: &certificate::Certificate| {
+        let is_valid = |certificate: &certificate::Certificate| {
             let (from, until) = certificate.validity;
             (from..=until).contains(&now)
         };
-        let is_one_good = authorities.iter().any(is_good);
-        for (number, certificate) in (1_usize..).zip(authorities) {
-            if is_one_good && !is_good(certificate) {
-                self.warn(file.problem(format!("certificate {number} is not valid now")));
+        let is_any_valid = cas.iter().any(is_valid);
+        for (number, certificate) in (1_usize..).zip(cas) {
+            if is_any_valid && !is_valid(certificate) {
+                self.warn(file.problem(Cause::OutsideValidity { number }));
             } else {
-                self.judge(file, number, certificate);
+                self.check_validity(file, number, certificate);
             }
         }
     }
 
-    /// Each certificate must be signed by the one behind it (RFC 5246, section 7.4.2).
-    fn follow(&mut self, file: &File, chain: &[certificate::Certificate]) {
+    /// Checks that each certificate is issued by the next one (RFC 5246, section 7.4.2).
+    fn check_chain_order(&mut self, file: &File, chain: &[certificate::Certificate]) {
         for (number, (one, next)) in (1_usize..).zip(chain.iter().zip(chain.iter().skip(1))) {
             if one.issuer != next.subject {
-                let behind = number.saturating_add(1);
-                self.problem(file.problem(format!(
-                    "the order is wrong: certificate {number} is not signed by certificate {behind}, its own comes first and each signer behind"
-                )));
+                self.problem(file.problem(Cause::ChainOrder { number }));
             }
         }
     }
 
-    /// What another node does with it at the start of a connection.
-    fn verify_as_peer(&self, source: &Source, contents: &super::Contents) -> Result<(), Problem> {
+    /// Verifies the certificate as another node does during the handshake.
+    fn verify_as_peer(&self, source: &Source, contents: &super::Contents) -> Result<(), FileError> {
         let files = &source.files;
         let (chain, _) = files.identity(contents)?;
         let verifier = files.verifier(contents, ClientCertificate::Required)?;
-        let (Some(verifier), [own, between @ ..]) = (verifier, chain.as_slice()) else {
+        let (Some(verifier), [own, intermediates @ ..]) = (verifier, chain.as_slice()) else {
             return Ok(());
         };
         let now = UnixTime::since_unix_epoch(self.now);
-        let verified = verifier.verify_client_cert(own, between, now);
-        let verified = verified.map_err(|error| {
-            let what = format!("nodes that trust {CLUSTER}.tls.ca refuse it: {error}");
-            files.cert.problem(what)
-        });
+        let verified = verifier.verify_client_cert(own, intermediates, now);
+        let verified = verified.map_err(|error| files.cert.problem(Cause::Untrusted(error)));
         verified.map(|_verified| ())
     }
 
@@ -182,7 +181,7 @@ impl Check<'_> {
         i64::try_from(self.now.as_secs()).unwrap_or(i64::MAX)
     }
 
-    fn note<T>(&mut self, result: Result<T, Problem>) -> Option<T> {
+    fn record<T>(&mut self, result: Result<T, FileError>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
             Err(problem) => {
@@ -192,21 +191,21 @@ impl Check<'_> {
         }
     }
 
-    /// Once, although several steps read the same file.
-    fn problem(&mut self, problem: Problem) {
+    /// Records an error once, even if several steps read the same file.
+    fn problem(&mut self, problem: FileError) {
         let problem = self.located(problem);
         if !self.checked.problems.contains(&problem) {
             self.checked.problems.push(problem);
         }
     }
 
-    fn warn(&mut self, problem: Problem) {
+    fn warn(&mut self, problem: FileError) {
         let problem = self.located(problem);
         self.checked.warnings.push(problem);
     }
 
-    /// With the line that names the file.
-    fn located(&self, problem: Problem) -> String {
+    /// Formats an error with the place in the configuration that specifies the file.
+    fn located(&self, problem: FileError) -> String {
         let error = StartError::from(problem).located(&self.loaded.entries);
         error.to_string()
     }
@@ -232,27 +231,27 @@ mod tests {
         params
     }
 
-    fn authority(name: &str) -> Issuer {
+    fn new_ca(name: &str) -> Issuer {
         let mut params = params(name);
         params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
-    /// Certificate and key of a server.
+    /// Returns the certificate and the key of a server.
     fn server(issuer: &Issuer) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let signed = params("server").signed_by(&key, issuer).unwrap();
         (signed.pem(), key.serialize_pem())
     }
 
-    /// At noon of a day.
+    /// Returns noon of the given day.
     fn on(year: i32, month: u8, day: u8) -> Duration {
         let seconds = date_time_ymd(year, month, day).unix_timestamp() + DAY_S / 2;
         Duration::from_secs(seconds.try_into().unwrap())
     }
 
-    fn checked(folder: &Path, lines: &str, now: Duration) -> Checked {
-        let file = folder.join("holdfast.toml");
+    fn checked(directory: &Path, lines: &str, now: Duration) -> Checked {
+        let file = directory.join("holdfast.toml");
         std::fs::write(&file, lines).unwrap();
         let loaded = Loaded::load(&Sources {
             file: Some(file),
@@ -262,14 +261,14 @@ mod tests {
         check(&loaded.unwrap(), now).pop().unwrap()
     }
 
-    fn listener(folder: &Path, (cert, key): &(String, String), now: Duration) -> Checked {
-        std::fs::write(folder.join("cert"), cert).unwrap();
-        std::fs::write(folder.join("key"), key).unwrap();
+    fn listener(directory: &Path, (cert, key): &(String, String), now: Duration) -> Checked {
+        std::fs::write(directory.join("cert"), cert).unwrap();
+        std::fs::write(directory.join("key"), key).unwrap();
         let lines = format!(
             "[[listener]]\nname = \"tls\"\nkind = \"mqtts\"\nbind = \"127.0.0.1:0\"\ncert = \"{0}/cert\"\nkey = \"{0}/key\"\n",
-            folder.display()
+            directory.display()
         );
-        checked(folder, &lines, now)
+        checked(directory, &lines, now)
     }
 
     fn only(texts: &[String]) -> &str {
@@ -278,10 +277,10 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_good_until_its_last_day() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = server(&authority("ca"));
-        let of = |now| listener(folder.path(), &files, now);
+    fn a_certificate_is_valid_until_its_last_day() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = server(&new_ca("ca"));
+        let of = |now| listener(directory.path(), &files, now);
         let good = of(on(2029, 12, 1));
         assert!(
             good.problems.is_empty() && good.warnings.is_empty(),
@@ -309,20 +308,20 @@ mod tests {
     }
 
     #[test]
-    fn what_a_start_refuses_is_found() {
-        let folder = tempfile::tempdir().unwrap();
-        let ca = authority("ca");
+    fn errors_that_prevent_startup_are_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let ca = new_ca("ca");
         let (cert, key) = server(&ca);
         let of = |cert: &str, key: &str| {
             let files = (cert.to_owned(), key.to_owned());
-            listener(folder.path(), &files, on(2029, 1, 1))
+            listener(directory.path(), &files, on(2029, 1, 1))
         };
         let (_, others) = server(&ca);
         let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
-        for (checked, wanted) in [
+        for (checked, expected) in [
             (
                 of(&cert, &others),
-                "it is not the key of the certificate in",
+                "the private key does not match the certificate in",
             ),
             (
                 of(&cert, &encrypted),
@@ -338,11 +337,11 @@ mod tests {
             (of("", &key), "the file is empty"),
         ] {
             let problem = only(&checked.problems);
-            assert!(problem.contains(wanted), "{problem}");
+            assert!(problem.contains(expected), "{problem}");
         }
-        std::fs::remove_file(folder.path().join("cert")).unwrap();
-        let lines = std::fs::read_to_string(folder.path().join("holdfast.toml")).unwrap();
-        let missing = checked(folder.path(), &lines, on(2029, 1, 1));
+        std::fs::remove_file(directory.path().join("cert")).unwrap();
+        let lines = std::fs::read_to_string(directory.path().join("holdfast.toml")).unwrap();
+        let missing = checked(directory.path(), &lines, on(2029, 1, 1));
         assert!(
             only(&missing.problems).contains("No such file"),
             "{missing:?}"
@@ -350,38 +349,38 @@ mod tests {
     }
 
     #[test]
-    fn signers_come_behind_what_they_signed() {
-        let folder = tempfile::tempdir().unwrap();
-        let ca = authority("ca");
+    fn issuers_must_follow_the_certificates_that_they_signed() {
+        let directory = tempfile::tempdir().unwrap();
+        let ca = new_ca("ca");
         let (cert, key) = server(&ca);
-        let other = authority("other");
+        let other = new_ca("other");
         for (chain, is_right) in [
             ([cert.clone(), ca.pem()].concat(), true),
             ([cert, other.pem(), ca.pem()].concat(), false),
         ] {
-            let checked = listener(folder.path(), &(chain, key.clone()), on(2029, 1, 1));
+            let checked = listener(directory.path(), &(chain, key.clone()), on(2029, 1, 1));
             let is_ordered = !checked.problems.iter().any(|it| it.contains("order"));
             assert_eq!(is_ordered, is_right, "{checked:?}");
         }
     }
 
     #[test]
-    fn a_node_must_be_believed_by_the_others() {
-        let folder = tempfile::tempdir().unwrap();
-        let (ca, stranger) = (authority("ca"), authority("stranger"));
-        std::fs::write(folder.path().join("ca"), ca.pem()).unwrap();
-        for (issuer, is_believed) in [(&ca, true), (&stranger, false)] {
+    fn a_node_certificate_must_be_signed_by_the_cluster_ca() {
+        let directory = tempfile::tempdir().unwrap();
+        let (ca, stranger) = (new_ca("ca"), new_ca("stranger"));
+        std::fs::write(directory.path().join("ca"), ca.pem()).unwrap();
+        for (issuer, is_trusted) in [(&ca, true), (&stranger, false)] {
             let (cert, key) = server(issuer);
-            std::fs::write(folder.path().join("cert"), cert).unwrap();
-            std::fs::write(folder.path().join("key"), key).unwrap();
+            std::fs::write(directory.path().join("cert"), cert).unwrap();
+            std::fs::write(directory.path().join("key"), key).unwrap();
             let lines = format!(
                 "[node]\nid = 1\n[cluster]\npeers = [\"1@127.0.0.1:7400\"]\n[cluster.tls]\ncert = \"{0}/cert\"\nkey = \"{0}/key\"\nca = \"{0}/ca\"\n",
-                folder.path().display()
+                directory.path().display()
             );
-            let checked = checked(folder.path(), &lines, on(2029, 1, 1));
-            assert_eq!(checked.listener, CLUSTER);
-            assert_eq!(checked.problems.is_empty(), is_believed, "{checked:?}");
-            if !is_believed {
+            let checked = checked(directory.path(), &lines, on(2029, 1, 1));
+            assert_eq!(checked.listener, super::super::CLUSTER);
+            assert_eq!(checked.problems.is_empty(), is_trusted, "{checked:?}");
+            if !is_trusted {
                 assert!(
                     only(&checked.problems).contains("UnknownIssuer"),
                     "{checked:?}"

@@ -1,17 +1,17 @@
-//! The certificates that a configuration names, and what each is for.
+//! The configured certificates, and the role of each.
 
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 use raft_store::PeerTls;
 
-use super::{ADMIN, CLUSTER, Contents, File, Files, ListenerCertificate, Problem, User};
+use super::{ADMIN, CLUSTER, Contents, Endpoint, File, FileError, Files, ListenerCertificate};
 use crate::config::{ClientCertificate, Config};
 
-/// A certificate that the configuration names.
+/// A configured certificate.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// The listener's; `cluster` is the cluster port.
+    /// The listener's name; `cluster` is the cluster port.
     pub(super) name: String,
     pub(super) files: Files,
     pub(super) role: Role,
@@ -20,18 +20,18 @@ pub(super) struct Source {
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role {
-    /// Clients connect to it; whether they show one as well.
+    /// A port for clients, with its policy for client certificates.
     Listener(ClientCertificate),
-    /// Nodes connect to it, and show one as well.
+    /// The cluster port, where both sides present a certificate.
     Cluster,
 }
 
-/// Every certificate that the configuration names.
+/// Returns every configured certificate.
 pub(super) fn sources(config: &Config) -> Vec<Source> {
     let mut sources = Vec::new();
-    for (place, listener) in config.listeners.iter().enumerate() {
+    for (index, listener) in config.listeners.iter().enumerate() {
         let Some(tls) = &listener.tls else { continue };
-        let key = |key: &str| format!("listener.{place}.{key}");
+        let key = |key: &str| format!("listener.{index}.{key}");
         let ca = tls.client_ca.as_ref();
         sources.push(Source {
             name: listener.name.clone(),
@@ -70,12 +70,12 @@ pub(super) fn sources(config: &Config) -> Vec<Source> {
 }
 
 impl Source {
-    /// What connections go by, if the files are good.
-    pub(super) fn user(&self, contents: &Contents) -> Result<User, Problem> {
+    /// Builds the TLS configuration from the contents of the files.
+    pub(super) fn endpoint(&self, contents: &Contents) -> Result<Endpoint, FileError> {
         match self.role {
             Role::Listener(client_cert) => {
                 let server = self.files.server_config(contents, client_cert)?;
-                Ok(User::Listener(Arc::new(ListenerCertificate {
+                Ok(Endpoint::Listener(Arc::new(ListenerCertificate {
                     client_cert,
                     current: RwLock::new(server),
                 })))
@@ -84,7 +84,7 @@ impl Source {
                 let required = ClientCertificate::Required;
                 let server = self.files.server_config(contents, required)?;
                 let client = self.files.client_config(contents)?;
-                Ok(User::Cluster(PeerTls::new(server, client)))
+                Ok(Endpoint::Cluster(PeerTls::new(server, client)))
             }
         }
     }
