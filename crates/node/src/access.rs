@@ -1,4 +1,4 @@
-//! Authentication and authorization, without a socket: credentials, the deny list, and rules.
+//! Authentication and authorization, independent of connections: credentials, bans and ACL rules.
 
 pub(crate) mod acl;
 pub(crate) mod bans;

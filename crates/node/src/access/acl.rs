@@ -1,15 +1,14 @@
-//! What an admitted client may do: the rules of `[[acl]]`, compiled for one connection.
+//! Authorization: the ACL rules, compiled for one connection.
 //!
 //! Invariants:
-//! - The first rule that decides wins; what none decides is denied; without any rule all is
-//!   allowed.
-//! - A user name or client identifier never widens a rule: where `%u` or `%c` would bring a
-//!   wildcard, a level or a `$` into the filter, a rule that allows does not match, and one that
-//!   denies holds for everything that it could mean.
-//! - A subscription is granted only if one rule that allows covers all topics that it can match,
-//!   apart from those that an earlier rule denies: these are held back when they are delivered.
-//! - Nothing is remembered about topics: the cost of a check is the number of the connection's
-//!   rules.
+//! - The first matching rule applies. If no rule matches, access is denied. If there are no rules
+//!   at all, everything is allowed.
+//! - A user name or client identifier never widens a rule. If `%u` or `%c` would add a wildcard, a
+//!   level or a leading `$` to a filter, an allow rule does not match, and a deny rule applies to
+//!   every topic that the filter could stand for.
+//! - A subscription is granted only if one allow rule covers every topic that it can match. Topics
+//!   that an earlier rule denies are filtered out on delivery.
+//! - Results are not cached per topic. The cost of a check is linear in the connection's rules.
 
 mod rights;
 
@@ -22,18 +21,18 @@ use crate::config::{AclRule, Actions, Permission, Who};
 
 pub(crate) use rights::{Grant, Rights};
 
-/// Whom the rules are about.
+/// The client that the rules are compiled for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Subject<'a> {
-    /// The user name that the client has shown to be.
+    /// The authenticated user name.
     pub(crate) user: Option<&'a str>,
-    /// Client Identifier of the connection.
+    /// The Client Identifier of the connection.
     pub(crate) client_id: &'a str,
-    /// What its token says.
+    /// The groups from the client's token, or of its cluster user.
     pub(crate) groups: &'a [String],
 }
 
-/// A rule for one connection.
+/// A rule compiled for one connection.
 #[derive(Debug)]
 struct Rule {
     permission: Permission,
@@ -41,10 +40,10 @@ struct Rule {
     filters: Arc<[Box<str>]>,
 }
 
-/// The rules that are about a client, in order.
+/// Returns the rules that apply to a client, in order.
 fn compile(rules: &[AclRule], subject: Subject<'_>) -> Box<[Rule]> {
-    let about = rules.iter().filter(|rule| is_about(&rule.who, subject));
-    about
+    let applicable = rules.iter().filter(|rule| applies_to(&rule.who, subject));
+    applicable
         .map(|rule| Rule {
             permission: rule.permission,
             actions: rule.actions,
@@ -54,7 +53,7 @@ fn compile(rules: &[AclRule], subject: Subject<'_>) -> Box<[Rule]> {
         .collect()
 }
 
-fn is_about(who: &Who, subject: Subject<'_>) -> bool {
+fn applies_to(who: &Who, subject: Subject<'_>) -> bool {
     match who {
         Who::All => true,
         Who::Anonymous => subject.user.is_none(),
@@ -64,31 +63,32 @@ fn is_about(who: &Who, subject: Subject<'_>) -> bool {
     }
 }
 
-/// The filters of a rule for one client. Shared by all clients unless they name one.
+/// Returns the filters of a rule for one client. All clients share them unless they contain `%u` or
+/// `%c`.
 fn filters(rule: &AclRule, subject: Subject<'_>) -> Arc<[Box<str>]> {
-    let names_a_client = |topic: &str| topic.contains("%u") || topic.contains("%c");
-    if !rule.topics.iter().any(|topic| names_a_client(topic)) {
+    let has_placeholder = |topic: &str| topic.contains("%u") || topic.contains("%c");
+    if !rule.topics.iter().any(|topic| has_placeholder(topic)) {
         return Arc::clone(&rule.topics);
     }
     let own = rule.topics.iter().filter_map(|topic| {
-        if !names_a_client(topic) {
+        if !has_placeholder(topic) {
             return Some(topic.clone());
         }
         let own = substituted(topic, subject);
         match rule.permission {
             Permission::Allow => own,
-            Permission::Deny => own.or_else(|| Some(whatever_it_means(topic))),
+            Permission::Deny => own.or_else(|| Some(covering_filter(topic))),
         }
     });
     own.collect()
 }
 
-/// A filter with the names in the place of `%u` and `%c`; `None`: there is no such name, or it is
-/// not one level's text.
+/// Substitutes `%u` and `%c` in a filter. Returns `None` if a name is missing, or is not a literal
+/// topic level.
 fn substituted(topic: &str, subject: Subject<'_>) -> Option<Box<str>> {
     let mut filter = String::with_capacity(topic.len());
     let mut rest = topic;
-    // In one pass: a name may contain the text "%c".
+    // Use a single pass, because a name may contain the text "%c".
     while let Some(at) = rest.find('%') {
         let (before, from) = rest.split_at(at);
         filter.push_str(before);
@@ -108,13 +108,13 @@ fn substituted(topic: &str, subject: Subject<'_>) -> Option<Box<str>> {
         rest = from.get(2..).unwrap_or_default();
     }
     filter.push_str(rest);
-    // A name that begins with `$` opens `$SYS` and the like only where the rule itself does.
+    // A name that starts with `$` must not reach `$SYS` or similar, unless the rule itself does.
     let is_ordinary = !filter.starts_with('$') || topic.starts_with('$');
     (is_ordinary && TopicFilter::try_from(filter.as_str()).is_ok()).then(|| filter.into())
 }
 
-/// All topics that a filter with `%u` or `%c` can mean.
-fn whatever_it_means(topic: &str) -> Box<str> {
+/// Returns a filter that covers every possible substitution of `%u` and `%c`.
+fn covering_filter(topic: &str) -> Box<str> {
     let levels = topic.split('/');
     let fixed = levels.take_while(|level| !level.contains("%u") && !level.contains("%c"));
     let levels: Vec<&str> = fixed.chain(["#"]).collect();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_put_in_literally_or_not_at_all() {
+    fn names_are_substituted_literally_or_not_at_all() {
         let whole = |user, client_id| substituted("a/%u-%c/100%/#", subject(user, client_id));
         assert_eq!(whole(Some("u"), "c").as_deref(), Some("a/u-c/100%/#"));
         assert_eq!(whole(Some("%c"), "c").as_deref(), Some("a/%c-c/100%/#"));
@@ -152,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_put_in_is_denied_as_a_whole() {
+    fn the_covering_filter_ends_before_the_first_placeholder() {
         for (topic, expected) in [
             ("a/%u/b", "a/#"),
             ("%c", "#"),
             ("a/b/x-%u", "a/b/#"),
             ("a/+/%c/#", "a/+/#"),
         ] {
-            assert_eq!(&*whatever_it_means(topic), expected);
+            assert_eq!(&*covering_filter(topic), expected);
         }
     }
 }

@@ -8,8 +8,8 @@
 //! net:203.0.113.0/24       # a comment
 //! ```
 //!
-//! A name may begin with a blank, or have one in front of a `#`. Whether that was meant cannot be
-//! seen: both readings are banned.
+//! A name may start with a space, or contain a space followed by `#`. Because that is ambiguous,
+//! the name is banned both as written and with the whitespace and the comment removed.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -17,11 +17,11 @@ use std::path::Path;
 
 use ipnet::IpNet;
 
-use crate::access::credentials::CredentialsFile;
+use crate::access::credentials::{CredentialsFile, LineError};
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
-/// Whom the file names.
+/// The entries of the ban file.
 #[derive(Debug, Default)]
 pub(crate) struct Bans {
     clients: HashSet<Box<str>>,
@@ -31,10 +31,11 @@ pub(crate) struct Bans {
 }
 
 impl Bans {
-    /// Reads the file that `auth.ban_file` names.
+    /// Reads `auth.ban_file`.
     ///
     /// # Errors
-    /// With the number of the first line that is wrong.
+    /// The file cannot be read, or a line is invalid. The error has the number of the first such
+    /// line.
     pub(super) fn read(path: &Path) -> Result<Self, CredentialsError> {
         let file = CredentialsFile {
             key: "auth.ban_file",
@@ -45,30 +46,29 @@ impl Bans {
         Ok(bans)
     }
 
-    fn add(&mut self, line: &str) -> Result<(), &'static str> {
-        const FORM: &str = "expected client:ID, user:NAME or net:CIDR";
-        let (kind, written) = line.split_once(':').ok_or(FORM)?;
+    fn add(&mut self, line: &str) -> Result<(), LineError> {
+        let (kind, written) = line.split_once(':').ok_or(LineError::BanSyntax)?;
         let name = text_file::without_comment(written);
         if name.is_empty() {
-            return Err(FORM);
+            return Err(LineError::BanSyntax);
         }
-        let readings = [written.into(), name.into()];
+        let variants = [written.into(), name.into()];
         match kind.trim_end().to_ascii_lowercase().as_str() {
-            "client" => self.clients.extend(readings),
-            "user" => self.users.extend(readings),
+            "client" => self.clients.extend(variants),
+            "user" => self.users.extend(variants),
             "net" => self.networks.push(network(name)?),
-            _ => return Err(FORM),
+            _ => return Err(LineError::BanSyntax),
         }
         self.lines = self.lines.saturating_add(1);
         Ok(())
     }
 
-    /// How many lines say something.
+    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.lines
     }
 
-    /// Whether a client identifier or an address is banned.
+    /// Returns whether a client identifier or an address is banned.
     pub(super) fn has_client(&self, client_id: &str, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.clients.contains(client_id)
@@ -78,18 +78,16 @@ impl Bans {
                 .any(|network| network.contains(&address))
     }
 
-    /// Whether a user name is banned.
+    /// Returns whether a user name is banned.
     pub(super) fn has_user(&self, user: &str) -> bool {
         self.users.contains(user)
     }
 }
 
-fn network(text: &str) -> Result<IpNet, &'static str> {
+fn network(text: &str) -> Result<IpNet, LineError> {
     let one = |address: IpAddr| IpNet::from(address);
     let network = text.parse().ok().or_else(|| text.parse().ok().map(one));
-    network.ok_or(
-        "expected an address or a network such as 203.0.113.0/24 or 2001:db8::/32 behind net:",
-    )
+    network.ok_or(LineError::BanNetwork)
 }
 
 #[cfg(test)]
@@ -97,8 +95,8 @@ mod tests {
     use super::*;
 
     fn bans(text: &str) -> Result<Bans, String> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("bans");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("bans");
         std::fs::write(&path, text).unwrap();
         Bans::read(&path).map_err(|error| error.to_string())
     }
@@ -133,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named() {
+    fn an_invalid_line_is_reported() {
         for (text, line, problem) in [
             ("client:", 1, "expected client:"),
             ("client: # meter-17", 1, "expected client:"),

@@ -1,5 +1,4 @@
-//! Files of credentials: how they are read, and what is said of one that is wrong. Never what
-//! stands in it.
+//! Reads credential files, and reports errors in them without quoting their content.
 
 use std::path::Path;
 
@@ -8,13 +7,13 @@ use sha2::{Digest as _, Sha256};
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
-/// Stands for what a client was checked against: as long as a reload leaves that as it is, the
-/// client stays.
+/// Identifies the credential that authenticated a client. The client stays connected as long as
+/// reloads leave that credential unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// Of a line, or of a key.
+    /// Returns the fingerprint of a line or a key.
     pub(crate) fn of(text: impl AsRef<[u8]>) -> Self {
         Self(Sha256::digest(text).into())
     }
@@ -24,11 +23,50 @@ impl Fingerprint {
     }
 }
 
-/// A file, and the key that names it.
+/// A credential file, and the config key that specifies it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CredentialsFile<'a> {
     pub(crate) key: &'static str,
     pub(crate) path: &'a Path,
+}
+
+/// Why a line of the password, SCRAM or ban file is invalid. No message quotes the line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LineError {
+    #[error("the user name is empty")]
+    EmptyUser,
+    #[error("unexpected whitespace between the user name and the colon")]
+    WhitespaceAfterUser,
+    #[error("duplicate user")]
+    DuplicateUser,
+    #[error(
+        "expected USER:$argon2id$… from `holdfast hash-password`, or USER:$7$… or USER:$6$… from mosquitto_passwd; plaintext passwords are not supported"
+    )]
+    PasswordSyntax,
+    #[error("unsupported hash: expected one that starts with $argon2id$, $7$ or $6$")]
+    UnsupportedHash,
+    #[error("malformed or incomplete $argon2id$ hash")]
+    MalformedArgon2,
+    #[error("the hash requires more than 1 GiB of memory or more than 64 passes")]
+    Argon2TooExpensive,
+    #[error("invalid iteration count: expected 1 to 10,000,000 iterations")]
+    Iterations,
+    #[error("invalid base64 in the {part}")]
+    Base64 { part: &'static str },
+    #[error("invalid {part} length: expected {expected} bytes")]
+    Length { part: &'static str, expected: usize },
+    #[error(
+        "expected USER:SCRAM-SHA-256$ITERATIONS:SALT$STOREDKEY:SERVERKEY from `holdfast hash-password --scram`"
+    )]
+    ScramSyntax,
+    #[error("invalid salt length: expected 1 to 64 bytes")]
+    ScramSaltLength,
+    #[error("expected client:ID, user:NAME or net:CIDR")]
+    BanSyntax,
+    #[error(
+        "invalid network after net: expected an IP address, or a CIDR such as 203.0.113.0/24 or 2001:db8::/32"
+    )]
+    BanNetwork,
 }
 
 impl CredentialsFile<'_> {
@@ -41,57 +79,57 @@ impl CredentialsFile<'_> {
         })
     }
 
-    /// What is wrong with it.
-    pub(crate) fn wrong(&self, problem: impl Into<String>) -> CredentialsError {
+    /// Returns an error about the file as a whole.
+    pub(crate) fn wrong(&self, problem: impl ToString) -> CredentialsError {
         CredentialsError::Content {
             key: self.key,
             path: self.path.to_owned(),
-            problem: problem.into(),
+            problem: problem.to_string(),
         }
     }
 
-    /// All of it as text.
+    /// Reads the whole file as text.
     pub(crate) fn text(&self) -> Result<String, CredentialsError> {
-        text_file::decode(&self.read()?).map_err(|problem| self.wrong(problem.to_string()))
+        text_file::decode(&self.read()?).map_err(|problem| self.wrong(problem))
     }
 
-    /// Reads it line by line; empty ones and those that begin with `#` say nothing.
+    /// Calls `parse` for each line, except empty lines and lines that start with `#`.
     pub(crate) fn each_line(
         &self,
-        take: impl FnMut(&str) -> Result<(), &'static str>,
+        parse: impl FnMut(&str) -> Result<(), LineError>,
     ) -> Result<(), CredentialsError> {
-        each_line(&self.text()?, take).map_err(|(line, problem)| self.wrong_line(line, problem))
+        each_line(&self.text()?, parse).map_err(|(line, problem)| self.wrong_line(line, problem))
     }
 
-    /// What is wrong with one of its lines, counted from 1.
-    pub(crate) fn wrong_line(&self, line: usize, problem: &'static str) -> CredentialsError {
+    /// Returns an error about one line. Lines are numbered from 1.
+    pub(crate) fn wrong_line(&self, line: usize, problem: impl ToString) -> CredentialsError {
         CredentialsError::Line {
             key: self.key,
             path: self.path.to_owned(),
             line,
-            problem,
+            problem: problem.to_string(),
         }
     }
 }
 
-/// Takes each line that says something; the number of the first that is wrong.
+/// Calls `parse` for each line that is not empty or a comment. An error includes the line number.
 pub(crate) fn each_line(
     text: &str,
-    mut take: impl FnMut(&str) -> Result<(), &'static str>,
-) -> Result<(), (usize, &'static str)> {
+    mut parse: impl FnMut(&str) -> Result<(), LineError>,
+) -> Result<(), (usize, LineError)> {
     for (number, line) in text_file::lines(text) {
-        take(line).map_err(|problem| (number, problem))?;
+        parse(line).map_err(|problem| (number, problem))?;
     }
     Ok(())
 }
 
-/// The name of a user, which stands in front of a colon.
-pub(crate) fn user_name(name: &str) -> Result<&str, &'static str> {
+/// Validates the user name that precedes the colon in a line.
+pub(crate) fn user_name(name: &str) -> Result<&str, LineError> {
     if name.is_empty() {
-        return Err("the name of the user is empty");
+        return Err(LineError::EmptyUser);
     }
     if name != text_file::trim(name) {
-        return Err("there is a blank between the name of the user and the colon");
+        return Err(LineError::WhitespaceAfterUser);
     }
     Ok(name)
 }

@@ -1,8 +1,9 @@
-//! Logins that a web service decides (`auth.http`), as the back ends of other brokers do.
+//! Authentication by an HTTP service (`auth.http`), compatible with the backends of other brokers.
 //!
-//! The service is asked with one JSON object, and may answer in the words of several brokers; an answer that
-//! is in none of them counts as no answer. Whoever was let in may come again for as long as
-//! `auth.http.cache`, also while the service is away; others are then told to try again.
+//! The request is one JSON object. The response may use the format of any of several brokers; any
+//! other response counts as an unavailable service. A successful login is cached for
+//! `auth.http.cache`, and works during that time even if the service is unavailable. Other clients
+//! are then refused with a code that makes them retry.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -10,36 +11,37 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lru::LruCache;
 use parking_lot::Mutex;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 use ureq::Agent;
 
 use crate::config::{AclRule, Actions, HttpAuthConfig, Permission, Who};
 use crate::transport::trust::{self, CaSource, HttpLimits, TrustError};
 
-/// Questions under way at once: each has a thread while it waits.
-const ASKED_AT_ONCE: usize = 64;
-/// Answers that are remembered; of more, those that were not needed for the longest time are forgotten.
-const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
-/// A refusal is remembered no longer, so that a new user can log in soon.
-const REFUSED_FOR: Duration = Duration::from_secs(2);
-/// Bytes of an answer.
-const ANSWER_BYTES_MAX: u64 = 256 * 1024;
+/// The maximum number of requests in flight. Each one blocks a thread.
+const CONCURRENT_REQUESTS_MAX: usize = 64;
+/// The capacity of the cache, which evicts the least recently used decision.
+const CACHE_ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
+/// The longest time that a denial is cached, so that a new user can log in soon.
+const DENIAL_TTL: Duration = Duration::from_secs(2);
+/// The size limit of a response body.
+const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
 
-/// The service that `auth.http` names.
+/// A client of the service that `auth.http` specifies.
 #[derive(Debug)]
 pub(crate) struct LoginService {
     agent: Agent,
     config: HttpAuthConfig,
-    turns: Arc<Semaphore>,
-    remembered: Mutex<LruCache<[u8; 32], Remembered>>,
+    permits: Arc<Semaphore>,
+    cache: Mutex<LruCache<[u8; 32], CacheEntry>>,
 }
 
-/// When the service answered, and what.
-type Remembered = (Instant, Option<Admission>);
+/// The time of a response, and its decision.
+type CacheEntry = (Instant, Option<Admission>);
 
-/// Who asks to be let in.
+/// The login that the service is to decide on.
 #[derive(Debug)]
 pub(crate) struct Question {
     pub(crate) user: String,
@@ -48,22 +50,46 @@ pub(crate) struct Question {
     pub(crate) address: String,
 }
 
-/// What the service says of somebody whom it lets in.
+/// The attributes that the service returns for an authenticated client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Admission {
-    /// What the client may do besides what the broker's own rules say; before them.
+    /// ACL rules for this client, which are evaluated before the broker's own.
     pub(crate) rules: Arc<[AclRule]>,
-    /// Then its connection ends.
+    /// When the connection must be closed.
     pub(crate) expires_at: Option<SystemTime>,
 }
 
-/// There is no answer.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Away(String);
+/// The JSON body of a request.
+#[derive(Serialize)]
+struct RequestBody<'a> {
+    clientid: &'a str,
+    password: &'a str,
+    peerhost: &'a str,
+    username: &'a str,
+}
 
-/// The members that any of the known back ends has.
+/// Why the service made no decision.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unavailable {
+    #[error("too many concurrent requests")]
+    Overloaded,
+    #[error("request task failed: {0}")]
+    Task(#[from] JoinError),
+    #[error("cannot encode the request: {0}")]
+    Encode(serde_json::Error),
+    #[error("request failed: {0}")]
+    Request(#[from] ureq::Error),
+    #[error("unexpected HTTP status {0}")]
+    Status(u16),
+    #[error("the response neither allows nor denies the login")]
+    UnknownResponse,
+    #[error("invalid {field} in an ACL rule of the response")]
+    InvalidRule { field: &'static str },
+}
+
+/// The union of the response fields of the supported backends.
 #[derive(Debug, Default, Deserialize)]
-struct Document {
+struct ResponseBody {
     result: Option<Value>,
     #[serde(alias = "Ok")]
     ok: Option<bool>,
@@ -82,10 +108,10 @@ struct ServiceRule {
 }
 
 impl LoginService {
-    /// A way to the service; it is not asked yet whether it is there.
+    /// Creates the client without contacting the service.
     ///
     /// # Errors
-    /// There is no authority to trust.
+    /// The CA certificates cannot be loaded.
     pub(crate) fn new(config: &HttpAuthConfig) -> Result<Self, TrustError> {
         let ca = CaSource {
             setting: "auth.http.ca",
@@ -95,73 +121,73 @@ impl LoginService {
         Ok(Self {
             agent,
             config: config.clone(),
-            turns: Arc::new(Semaphore::new(ASKED_AT_ONCE)),
-            remembered: Mutex::new(LruCache::new(REMEMBERED_MAX)),
+            permits: Arc::new(Semaphore::new(CONCURRENT_REQUESTS_MAX)),
+            cache: Mutex::new(LruCache::new(CACHE_ENTRIES_MAX)),
         })
     }
 
-    /// Whether the service lets somebody in. `digest` stands for the question.
+    /// Authenticates a login, and returns `None` if it is denied. `digest` is the cache key.
     ///
     /// # Errors
-    /// [`Away`].
+    /// The decision is not cached, and the service is unavailable.
     pub(crate) async fn ask(
         self: Arc<Self>,
         digest: [u8; 32],
-        question: Question,
-    ) -> Result<Option<Admission>, Away> {
-        if let Some(known) = self.remembered(&digest) {
-            return Ok(known);
+        login: Question,
+    ) -> Result<Option<Admission>, Unavailable> {
+        if let Some(cached) = self.cached(&digest) {
+            return Ok(cached);
         }
-        let turn = Arc::clone(&self.turns).acquire_owned();
-        let turn = tokio::time::timeout(self.config.timeout, turn).await;
-        let Ok(Ok(turn)) = turn else {
-            return Err(Away("it has too many questions to answer".to_owned()));
+        let permit = Arc::clone(&self.permits).acquire_owned();
+        let permit = tokio::time::timeout(self.config.timeout, permit).await;
+        let Ok(Ok(permit)) = permit else {
+            return Err(Unavailable::Overloaded);
         };
         let this = Arc::clone(&self);
-        let asked = tokio::task::spawn_blocking(move || {
-            let answer = this.answer(&question);
-            drop(turn);
-            answer
+        let task = tokio::task::spawn_blocking(move || {
+            let decision = this.send(&login);
+            drop(permit);
+            decision
         });
-        let answer = asked.await.map_err(|error| Away(error.to_string()))??;
-        let mut remembered = self.remembered.lock();
-        remembered.put(digest, (Instant::now(), answer.clone()));
-        Ok(answer)
+        let decision = task.await??;
+        let mut cache = self.cache.lock();
+        cache.put(digest, (Instant::now(), decision.clone()));
+        Ok(decision)
     }
 
-    fn remembered(&self, digest: &[u8; 32]) -> Option<Option<Admission>> {
-        let mut remembered = self.remembered.lock();
-        let (since, answer) = remembered.get(digest)?;
-        let lasts = match answer {
+    fn cached(&self, digest: &[u8; 32]) -> Option<Option<Admission>> {
+        let mut cache = self.cache.lock();
+        let (since, decision) = cache.get(digest)?;
+        let ttl = match decision {
             Some(_) => self.config.cache,
-            None => REFUSED_FOR.min(self.config.cache),
+            None => DENIAL_TTL.min(self.config.cache),
         };
-        (since.elapsed() < lasts).then(|| answer.clone())
+        (since.elapsed() < ttl).then(|| decision.clone())
     }
 
-    fn answer(&self, question: &Question) -> Result<Option<Admission>, Away> {
-        let body = json!({
-            "username": question.user,
-            "password": question.password,
-            "clientid": question.client_id,
-            "peerhost": question.address,
-        });
-        let away = |error: ureq::Error| Away(error.to_string());
+    fn send(&self, login: &Question) -> Result<Option<Admission>, Unavailable> {
+        let body = RequestBody {
+            clientid: &login.client_id,
+            password: &login.password,
+            peerhost: &login.address,
+            username: &login.user,
+        };
+        let body = serde_json::to_string(&body).map_err(Unavailable::Encode)?;
         let request = self.agent.post(&self.config.url);
         let request = request.header("content-type", "application/json");
-        let mut response = request.send(body.to_string()).map_err(away)?;
+        let mut response = request.send(body)?;
         let status = response.status().as_u16();
-        let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        understand(status, text.read_to_string().map_err(away)?.trim())
+        let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
+        parse_response(status, text.read_to_string()?.trim())
     }
 }
 
-/// What an answer means. `None`: the service lets nobody in with that.
-fn understand(status: u16, text: &str) -> Result<Option<Admission>, Away> {
+/// Interprets a response. Returns `None` if the login is denied.
+fn parse_response(status: u16, text: &str) -> Result<Option<Admission>, Unavailable> {
     match status {
         200 | 204 => {}
         400..=499 => return Ok(None),
-        _ => return Err(Away(format!("it answers with status {status}"))),
+        _ => return Err(Unavailable::Status(status)),
     }
     let first = text.split_whitespace().next().unwrap_or_default();
     match first {
@@ -169,35 +195,35 @@ fn understand(status: u16, text: &str) -> Result<Option<Admission>, Away> {
         "deny" | "ignore" | "false" | "0" => return Ok(None),
         _ => {}
     }
-    let unknown = || Away("its answer says neither yes nor no".to_owned());
-    let document: Document = serde_json::from_str(text).map_err(|_other| unknown())?;
-    let result = document.result.as_ref().and_then(Value::as_str);
-    let is_admitted = match (result, document.ok) {
+    let body: ResponseBody =
+        serde_json::from_str(text).map_err(|_other| Unavailable::UnknownResponse)?;
+    let result = body.result.as_ref().and_then(Value::as_str);
+    let is_admitted = match (result, body.ok) {
         (Some("allow" | "ok"), None | Some(true)) | (None, Some(true)) => true,
         (Some("deny" | "ignore"), _) | (None, Some(false)) => false,
-        // An object with an error, as some write it.
-        (None, None) if document.result.is_some() => false,
-        _ => return Err(unknown()),
+        // Some backends put an error object in `result`.
+        (None, None) if body.result.is_some() => false,
+        _ => return Err(Unavailable::UnknownResponse),
     };
     if !is_admitted {
         return Ok(None);
     }
     let mut rules = Vec::new();
-    if document.is_superuser {
-        rules.push(everything());
+    if body.is_superuser {
+        rules.push(allow_all());
     }
-    for rule in &document.acl {
-        rules.push(rule.read()?);
+    for rule in &body.acl {
+        rules.push(rule.to_acl_rule()?);
     }
     Ok(Some(Admission {
         rules: rules.into(),
-        expires_at: document
+        expires_at: body
             .expire_at
             .and_then(|at| UNIX_EPOCH.checked_add(Duration::from_secs(at))),
     }))
 }
 
-fn everything() -> AclRule {
+fn allow_all() -> AclRule {
     AclRule {
         who: Who::All,
         permission: Permission::Allow,
@@ -210,20 +236,23 @@ fn everything() -> AclRule {
 }
 
 impl ServiceRule {
+    /// Converts the rule.
+    ///
     /// # Errors
-    /// It is not understood: to pass over one that denies would allow too much.
-    fn read(&self) -> Result<AclRule, Away> {
-        let wrong = |what: &str| Away(format!("a rule in its answer has an unknown {what}"));
+    /// The rule is invalid. It cannot be skipped, because skipping a deny rule would allow too
+    /// much.
+    fn to_acl_rule(&self) -> Result<AclRule, Unavailable> {
+        let invalid = |field| Unavailable::InvalidRule { field };
         let permission = match self.permission.as_str() {
             "allow" => Permission::Allow,
             "deny" => Permission::Deny,
-            _ => return Err(wrong("permission")),
+            _ => return Err(invalid("permission")),
         };
         let (publish, subscribe) = match self.action.as_str() {
             "publish" | "pub" => (true, false),
             "subscribe" | "sub" => (false, true),
             "all" | "pubsub" => (true, true),
-            _ => return Err(wrong("action")),
+            _ => return Err(invalid("action")),
         };
         let topic = self
             .topic
@@ -235,13 +264,7 @@ impl ServiceRule {
             Actions { publish, subscribe },
             &[topic],
         )
-        .map_err(|_problem| wrong("topic"))
-    }
-}
-
-impl std::fmt::Display for Away {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        .map_err(|_problem| invalid("topic"))
     }
 }
 
@@ -250,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_several_brokers_are_understood() {
+    fn the_response_formats_of_several_brokers_are_supported() {
         for (status, text) in [
             (200, ""),
             (204, ""),
@@ -259,7 +282,7 @@ mod tests {
             (200, r#"{"result":"ok"}"#),
             (200, r#"{"Ok":true,"Error":""}"#),
         ] {
-            let admitted = understand(status, text).unwrap();
+            let admitted = parse_response(status, text).unwrap();
             assert_eq!(admitted, Some(Admission::default()), "{status} {text}");
         }
         for (status, text) in [
@@ -271,7 +294,11 @@ mod tests {
             (200, r#"{"result":{"error":"not_allowed"}}"#),
             (200, r#"{"Ok":false,"Error":"no"}"#),
         ] {
-            assert_eq!(understand(status, text), Ok(None), "{status} {text}");
+            assert_eq!(
+                parse_response(status, text).unwrap(),
+                None,
+                "{status} {text}"
+            );
         }
         for (status, text) in [
             (500, ""),
@@ -284,23 +311,23 @@ mod tests {
                 r#"{"result":"allow","acl":[{"permission":"maybe","action":"all","topic":"a"}]}"#,
             ),
         ] {
-            assert!(understand(status, text).is_err(), "{status} {text}");
+            assert!(parse_response(status, text).is_err(), "{status} {text}");
         }
     }
 
     #[test]
-    fn rules_and_an_end_may_come_with_the_answer() {
+    fn a_response_may_contain_acl_rules_and_an_expiry_time() {
         let text = r#"{"result":"allow","expire_at":60,"acl":[
             {"permission":"allow","action":"publish","topic":"d/${clientid}/#"},
             {"permission":"deny","action":"all","topic":"d/+"}]}"#;
-        let admitted = understand(200, text).unwrap().unwrap();
+        let admitted = parse_response(200, text).unwrap().unwrap();
         assert_eq!(
             admitted.expires_at,
             Some(UNIX_EPOCH + Duration::from_secs(60))
         );
         assert_eq!(&*admitted.rules[0].topics[0], "d/%c/#");
         assert_eq!(admitted.rules[1].permission, Permission::Deny);
-        let all = understand(200, r#"{"result":"allow","is_superuser":true}"#).unwrap();
+        let all = parse_response(200, r#"{"result":"allow","is_superuser":true}"#).unwrap();
         assert_eq!(all.unwrap().rules.len(), 1);
     }
 }

@@ -1,9 +1,11 @@
-//! JSON Web Tokens in the place of a password (RFC 7519).
+//! Authentication with a JSON Web Token in place of a password (RFC 7519).
 //!
-//! Which algorithms a key is for is decided by the key and never by the token: `none` does not
-//! exist, and a public key is never taken for the secret of an HMAC. `exp` and `sub` are required;
-//! `sub` is the user name; `groups`, a list of texts, is what rules for groups look at. A token for
-//! another service is not taken (`aud`), though the same key signed it.
+//! The key determines the allowed algorithms, never the token: `none` is not supported, and a
+//! public key is never used as an HMAC secret. `exp` and `sub` are required. `sub` is the user
+//! name, and `groups`, a list of strings, is matched by ACL rules for groups. A token for another
+//! audience (`aud`) is rejected, even if the same key signed it.
+
+mod error;
 
 use std::fmt;
 use std::path::Path;
@@ -19,6 +21,7 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation, decode, 
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use self::error::KeySetError;
 use crate::access::credentials::{CredentialsFile, Fingerprint};
 use crate::access::jwt_signatures;
 use crate::access::key_file::{self, KeyFile, SECRET_BYTES_MIN};
@@ -26,39 +29,41 @@ use crate::base::public_key::PublicKey;
 use crate::config::JwtConfig;
 use crate::error::CredentialsError;
 
-/// How far the clock of whoever issues tokens may be ahead of ours, for `nbf`. `exp` is taken
-/// exactly.
-const AHEAD_MAX: Duration = Duration::from_secs(5);
-/// `auth.jwt.audience` of a broker that takes tokens for others, too.
+pub(crate) use self::error::TokenError;
+
+/// How far the issuer's clock may be ahead of ours when `nbf` is checked. `exp` has no leeway.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
+/// The value of `auth.jwt.audience` that accepts tokens for any audience.
 const ANY_AUDIENCE: &str = "*";
-/// Keys of a file: each may have to be tried for a token that names none.
+/// The maximum number of keys in a key set. A token without `kid` may be checked against all of
+/// them.
 const KEYS_MAX: usize = 100;
 
-/// Who may issue tokens.
+/// The trusted keys, and the claims that a token must have.
 #[derive(Debug)]
 pub(crate) struct Tokens {
     keys: Vec<Key>,
     /// `auth.jwt.audience`: what a token's `aud` must contain.
     audience: String,
-    /// `auth.jwt.issuer`: what a token's `iss` must be; empty: anything.
+    /// `auth.jwt.issuer`: the required `iss` of a token. If empty, any issuer is accepted.
     issuer: String,
 }
 
-/// One key that signs tokens.
+/// A key that verifies tokens.
 struct Key {
-    /// The key's `kid`, by which a token names it.
+    /// The `kid` by which a token selects this key.
     id: Option<String>,
     algorithms: Vec<Algorithm>,
     key: DecodingKey,
     fingerprint: Fingerprint,
 }
 
-/// What a token says.
+/// The claims of a verified token.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Verified {
     /// The token's `sub`: the user name.
     pub(crate) user: Utf8,
-    /// The token's `groups`, which rules of `[[acl]]` may name.
+    /// The token's `groups`, which ACL rules can match.
     pub(crate) groups: Vec<String>,
     /// The token's `exp`: when it stops being valid.
     pub(crate) expires_at: SystemTime,
@@ -76,7 +81,7 @@ struct Claims {
     sub: String,
     exp: f64,
     nbf: Option<f64>,
-    /// One text or a list of them.
+    /// A string or a list of strings.
     aud: Option<Value>,
     iss: Option<Value>,
     #[serde(default)]
@@ -84,10 +89,10 @@ struct Claims {
 }
 
 impl Tokens {
-    /// Reads the files; `None`: there are none, and so no tokens.
+    /// Reads the key files. Returns `None` if JWT authentication is not configured.
     ///
     /// # Errors
-    /// A file cannot be read, or has no key that can be used.
+    /// A file cannot be read, or has no usable key.
     pub(crate) fn read(config: &JwtConfig) -> Result<Option<Self>, CredentialsError> {
         if !config.is_configured() {
             return Ok(None);
@@ -95,10 +100,10 @@ impl Tokens {
         jwt_signatures::install();
         let mut keys = Vec::new();
         if let Some(path) = &config.jwks_file {
-            keys.extend(key_set(path)?);
+            keys.extend(read_key_set(path)?);
         }
         if let Some(path) = &config.key_file {
-            keys.extend(keys_of_file(path)?);
+            keys.extend(read_key_file(path)?);
         }
         Ok(Some(Self {
             keys,
@@ -107,65 +112,66 @@ impl Tokens {
         }))
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub(crate) fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// The key is still there.
+    /// Returns whether a key is still configured.
     pub(crate) fn has(&self, key: Fingerprint) -> bool {
         self.keys.iter().any(|own| own.fingerprint == key)
     }
 
-    /// What a token says, if it is good now.
+    /// Verifies a token at the time `now`, and returns its claims.
     ///
     /// # Errors
-    /// Why it is not, for the log; nothing of the token is in it.
-    pub(crate) fn verify(&self, token: &[u8], now: SystemTime) -> Result<Verified, &'static str> {
-        let header = decode_header(token).map_err(|_why| "it is no JWT")?;
+    /// The token is invalid. The error is safe to log.
+    pub(crate) fn verify(&self, token: &[u8], now: SystemTime) -> Result<Verified, TokenError> {
+        let header = decode_header(token).map_err(|_error| TokenError::Malformed)?;
         if header.crit.is_some() {
-            // What must be understood, and is not (RFC 7515, section 4.1.11).
-            return Err("it has a critical header");
+            // Critical extensions must be understood, and none is supported (RFC 7515, section
+            // 4.1.11).
+            return Err(TokenError::CriticalHeader);
         }
-        if header.typ.as_deref().is_some_and(is_for_something_else) {
-            return Err("its typ says that it is not for access");
+        if header.typ.as_deref().is_some_and(is_non_access_type) {
+            return Err(TokenError::NotAccessToken);
         }
-        let may_fit = |key: &&Key| {
+        let is_candidate = |key: &&Key| {
             let same_id = |id: &String| key.id.as_ref().is_none_or(|own| own == id);
             key.algorithms.contains(&header.alg) && header.kid.as_ref().is_none_or(same_id)
         };
-        let mut why = "no key is for its kid and alg";
-        for key in self.keys.iter().filter(may_fit) {
+        let mut failure = TokenError::NoMatchingKey;
+        for key in self.keys.iter().filter(is_candidate) {
             match decode::<Claims>(token, &key.key, &validation(key)) {
                 Ok(data) => {
-                    self.check_parties(&data.claims)?;
+                    self.check_issuer_and_audience(&data.claims)?;
                     return verified(data.claims, key.fingerprint, now);
                 }
-                // Of another key, perhaps.
+                // Another key may match.
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {
-                    why = "the signature is not of a known key";
+                    failure = TokenError::Signature;
                 }
-                Err(error) => return Err(problem(error.kind())),
+                Err(error) => return Err(token_error(error.kind())),
             }
         }
-        Err(why)
+        Err(failure)
     }
 
-    /// Who issued a token, and for whom.
-    fn check_parties(&self, claims: &Claims) -> Result<(), &'static str> {
+    /// Checks the `iss` and `aud` claims.
+    fn check_issuer_and_audience(&self, claims: &Claims) -> Result<(), TokenError> {
         let is = |claim: &Value, text: &str| claim.as_str() == Some(text);
         if !self.issuer.is_empty() && !claims.iss.as_ref().is_some_and(|iss| is(iss, &self.issuer))
         {
-            return Err("it is not of auth.jwt.issuer");
+            return Err(TokenError::IssuerMismatch);
         }
-        // Who is not among those that a token is for must refuse it (RFC 7519, section 4.1.3).
+        // A recipient that is not in the audience must reject the token (RFC 7519, section 4.1.3).
         match (self.audience.as_str(), &claims.aud) {
             (ANY_AUDIENCE, _) | ("", None) => Ok(()),
-            ("", Some(_)) => Err("it is for an audience, and auth.jwt.audience names none"),
+            ("", Some(_)) => Err(TokenError::UnexpectedAudience),
             (own, Some(Value::Array(all))) if all.iter().any(|aud| is(aud, own)) => Ok(()),
             (own, Some(aud)) if is(aud, own) => Ok(()),
-            (_, Some(_)) => Err("it is for another audience"),
-            (_, None) => Err("it has no aud"),
+            (_, Some(_)) => Err(TokenError::AudienceMismatch),
+            (_, None) => Err(TokenError::MissingAudience),
         }
     }
 }
@@ -174,20 +180,21 @@ fn validation(key: &Key) -> Validation {
     let mut validation = Validation::default();
     validation.algorithms.clone_from(&key.algorithms);
     validation.leeway = 0;
-    // Looked at by `check_parties`.
+    // `check_issuer_and_audience` checks it.
     validation.validate_aud = false;
     validation.set_required_spec_claims(&["exp", "sub"]);
     validation
 }
 
-/// Types that the same issuers sign with the same keys (RFC 8725, section 3.11).
-fn is_for_something_else(typ: &str) -> bool {
+/// Returns whether `typ` is one of the other token types that issuers sign with the same keys (RFC
+/// 8725, section 3.11).
+fn is_non_access_type(typ: &str) -> bool {
     let typ = typ.to_ascii_lowercase();
     let typ = typ.strip_prefix("application/").unwrap_or(&typ);
     ["logout+jwt", "secevent+jwt", "token-introspection+jwt"].contains(&typ)
 }
 
-/// Whether a password is a token: three parts, of which the first is a JSON object.
+/// Returns whether a password is a token: three parts, the first of which is a JSON object.
 pub(crate) fn is_token(password: &[u8]) -> bool {
     let mut parts = password.split(|byte| *byte == b'.');
     let header = parts.next().unwrap_or_default();
@@ -198,45 +205,46 @@ pub(crate) fn is_token(password: &[u8]) -> bool {
     serde_json::from_slice::<Map<String, Value>>(&header).is_ok()
 }
 
-fn problem(kind: &ErrorKind) -> &'static str {
+fn token_error(kind: &ErrorKind) -> TokenError {
     if matches!(kind, ErrorKind::ExpiredSignature) {
-        "it has expired"
+        TokenError::Expired
     } else if matches!(kind, ErrorKind::MissingRequiredClaim(_)) {
-        "it lacks exp or sub"
+        TokenError::MissingClaim
     } else {
-        "its claims are not what they must be"
+        TokenError::MalformedClaims
     }
 }
 
-fn verified(claims: Claims, key: Fingerprint, now: SystemTime) -> Result<Verified, &'static str> {
+fn verified(claims: Claims, key: Fingerprint, now: SystemTime) -> Result<Verified, TokenError> {
     let at = |seconds: f64| {
         let since = Duration::try_from_secs_f64(seconds).ok()?;
         UNIX_EPOCH.checked_add(since)
     };
-    let expires_at = at(claims.exp).ok_or("its exp is no date")?;
+    let expires_at = at(claims.exp).ok_or(TokenError::InvalidTime { claim: "exp" })?;
     if expires_at <= now {
-        return Err("it has expired");
+        return Err(TokenError::Expired);
     }
     if let Some(not_before) = claims.nbf {
-        let begins_at = at(not_before).ok_or("its nbf is no date")?;
-        let ahead = begins_at.duration_since(now).unwrap_or_default();
-        if ahead > AHEAD_MAX {
-            return Err("it is not valid yet");
+        let starts_at = at(not_before).ok_or(TokenError::InvalidTime { claim: "nbf" })?;
+        let ahead = starts_at.duration_since(now).unwrap_or_default();
+        if ahead > CLOCK_SKEW_MAX {
+            return Err(TokenError::NotValidYet);
         }
     }
     let user = Utf8::try_from(claims.sub.as_str()).ok();
     Ok(Verified {
         user: user
             .filter(|user| !user.is_empty())
-            .ok_or("its sub is no user name")?,
+            .ok_or(TokenError::InvalidSubject)?,
         groups: claims.groups,
         expires_at,
         key,
     })
 }
 
-/// The keys of a JSON Web Key Set that sign. Others may be in it, as those that encrypt.
-fn key_set(path: &Path) -> Result<Vec<Key>, CredentialsError> {
+/// Returns the signature keys in a JSON Web Key Set. Other keys, such as encryption keys, are
+/// skipped.
+fn read_key_set(path: &Path) -> Result<Vec<Key>, CredentialsError> {
     let file = CredentialsFile {
         key: "auth.jwt.jwks_file",
         path,
@@ -244,30 +252,26 @@ fn key_set(path: &Path) -> Result<Vec<Key>, CredentialsError> {
     let text = file.text()?;
     let set: KeySet = serde_json::from_str(&text).map_err(|error| {
         if text.contains("-----BEGIN ") {
-            return file.wrong("PEM, which auth.jwt.key_file takes, and no JSON Web Key Set");
+            return file.wrong(KeySetError::Pem);
         }
-        // What stands there may be a secret: only the place is told.
+        // The parser's message may quote a secret, so report only the position.
         let (line, column) = (error.line(), error.column());
-        file.wrong(format!(
-            "not a JSON Web Key Set (line {line}, column {column})"
-        ))
+        file.wrong(KeySetError::Syntax { line, column })
     })?;
     let keys = set.keys.into_iter();
-    // One by one: a key of a kind that is not known does no harm to the others.
+    // Parse each key separately, so that an unknown key type does not invalidate the others.
     let keys = keys.filter_map(|key| serde_json::from_value(key).ok());
-    let keys: Vec<Key> = keys.filter_map(|key| key_of_set(&key)).collect();
+    let keys: Vec<Key> = keys.filter_map(|key| key_from_jwk(&key)).collect();
     if keys.is_empty() {
-        return Err(file.wrong(
-            "no key that can be used: expected kty RSA, EC (P-256, P-384), OKP (Ed25519) or oct, with use \"sig\" or without",
-        ));
+        return Err(file.wrong(KeySetError::NoUsableKey));
     }
     if keys.len() > KEYS_MAX {
-        return Err(file.wrong(format!("more than {KEYS_MAX} keys")));
+        return Err(file.wrong(KeySetError::TooManyKeys));
     }
     Ok(keys)
 }
 
-fn key_of_set(jwk: &Jwk) -> Option<Key> {
+fn key_from_jwk(jwk: &Jwk) -> Option<Key> {
     let is_for_signatures = |usage: &PublicKeyUse| *usage == PublicKeyUse::Signature;
     if !jwk
         .common
@@ -289,7 +293,7 @@ fn key_of_set(jwk: &Jwk) -> Option<Key> {
             vec![Algorithm::EdDSA]
         }
         AlgorithmParameters::OctetKey(_) => AlgorithmFamily::Hmac.algorithms().to_vec(),
-        // Other curves, and kinds that a later version of the library knows.
+        // Other curves, and key types that later versions of the library add.
         AlgorithmParameters::EllipticCurve(_) | AlgorithmParameters::OctetKeyPair(_) | _ => {
             return None;
         }
@@ -314,8 +318,8 @@ fn key_of_set(jwk: &Jwk) -> Option<Key> {
     })
 }
 
-/// The public keys of a file, or the readings of its secret.
-fn keys_of_file(path: &Path) -> Result<Vec<Key>, CredentialsError> {
+/// Returns the public keys in a file, or the variants of its secret.
+fn read_key_file(path: &Path) -> Result<Vec<Key>, CredentialsError> {
     let file = CredentialsFile {
         key: "auth.jwt.key_file",
         path,
@@ -323,19 +327,20 @@ fn keys_of_file(path: &Path) -> Result<Vec<Key>, CredentialsError> {
     let content = file.read()?;
     let keys = match key_file::read(&content).map_err(|problem| file.wrong(problem))? {
         KeyFile::PublicKeys(keys) => keys.into_iter().map(public_key).collect(),
-        KeyFile::Secret(readings) => {
-            // Whichever reading fits: it is one key.
+        KeyFile::Secret(variants) => {
+            // All variants count as the same key.
             let fingerprint = Fingerprint::of(content.trim_ascii());
             let key = |secret: Vec<u8>| {
                 Some(Key {
                     id: None,
                     algorithms: AlgorithmFamily::Hmac.algorithms().to_vec(),
-                    // Only an empty one is refused, and a shorter one than the hash was before.
+                    // This fails only for an empty secret, and short secrets have already been
+                    // rejected.
                     key: DecodingKey::from_secret(&secret).ok()?,
                     fingerprint,
                 })
             };
-            readings.into_iter().filter_map(key).collect()
+            variants.into_iter().filter_map(key).collect()
         }
     };
     Ok(keys)
@@ -368,7 +373,7 @@ fn public_key(key: PublicKey) -> Key {
     }
 }
 
-/// Public keys are no secrets; that of an HMAC is.
+/// Omits the key, which may be an HMAC secret.
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Key")

@@ -1,5 +1,5 @@
-//! Signatures of tokens, checked by `ring`: what `jsonwebtoken` asks of a provider, for which it
-//! has no choice of its own that builds without a C toolchain of its own. Nothing is signed here.
+//! A `jsonwebtoken` crypto provider that verifies signatures with `ring`. The providers that the
+//! library ships would need their own C toolchain. This provider cannot sign.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind, new_error};
@@ -18,7 +18,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Makes `jsonwebtoken` use it; more than once is the same as once.
+/// Installs the provider. Idempotent.
 pub(super) fn install() {
     PROVIDER.install_default().ok();
 }
@@ -27,40 +27,40 @@ fn no_signer(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Error
     Err(new_error(ErrorKind::InvalidAlgorithm))
 }
 
-/// Makes what checks the signatures of one algorithm with one key.
+/// Creates a verifier for one algorithm and one key.
 ///
 /// # Errors
-/// The key is of another family than the algorithm: a public key is never taken for a secret.
+/// The key belongs to another family than the algorithm, so a public key is never used as a secret.
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
     if !key.family().algorithms().contains(algorithm) {
         return Err(new_error(ErrorKind::InvalidAlgorithm));
     }
-    Ok(Box::new(Check {
+    Ok(Box::new(RingVerifier {
         algorithm: *algorithm,
         key: key.clone(),
     }))
 }
 
-/// One key with one algorithm.
-struct Check {
+/// A verifier for one key and one algorithm.
+struct RingVerifier {
     algorithm: Algorithm,
     key: DecodingKey,
 }
 
-impl JwtVerifier for Check {
+impl JwtVerifier for RingVerifier {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 }
 
-impl Verifier<Vec<u8>> for Check {
+impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
         self.check(message, signature)
             .map_err(|_unspecified| signature::Error::new())
     }
 }
 
-impl Check {
+impl RingVerifier {
     fn check(&self, message: &[u8], signature: &[u8]) -> Result<(), Unspecified> {
         match self.key.kind() {
             DecodingKeyKind::RsaModulusExponent { n, e } => {
@@ -94,7 +94,7 @@ fn mac(algorithm: Algorithm) -> Option<hmac::Algorithm> {
         (Algorithm::HS384, hmac::HMAC_SHA384),
         (Algorithm::HS512, hmac::HMAC_SHA512),
     ];
-    of(&hashes, algorithm)
+    lookup(&hashes, algorithm)
 }
 
 fn curve(algorithm: Algorithm) -> Option<&'static EcdsaVerificationAlgorithm> {
@@ -102,10 +102,10 @@ fn curve(algorithm: Algorithm) -> Option<&'static EcdsaVerificationAlgorithm> {
         (Algorithm::ES256, &scheme::ECDSA_P256_SHA256_FIXED),
         (Algorithm::ES384, &scheme::ECDSA_P384_SHA384_FIXED),
     ];
-    of(&curves, algorithm)
+    lookup(&curves, algorithm)
 }
 
-/// Of 2048 to 8192 bits: shorter keys are broken.
+/// Returns the parameters for keys of 2048 to 8192 bits. Shorter keys are insecure.
 fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     let parameters = [
         (Algorithm::RS256, &scheme::RSA_PKCS1_2048_8192_SHA256),
@@ -115,10 +115,10 @@ fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
         (Algorithm::PS384, &scheme::RSA_PSS_2048_8192_SHA384),
         (Algorithm::PS512, &scheme::RSA_PSS_2048_8192_SHA512),
     ];
-    of(&parameters, algorithm)
+    lookup(&parameters, algorithm)
 }
 
-fn of<T: Copy>(table: &[(Algorithm, T)], algorithm: Algorithm) -> Option<T> {
+fn lookup<T: Copy>(table: &[(Algorithm, T)], algorithm: Algorithm) -> Option<T> {
     let found = table.iter().find(|(own, _)| *own == algorithm);
-    found.map(|(_, meaning)| *meaning)
+    found.map(|(_, value)| *value)
 }

@@ -1,4 +1,4 @@
-//! What a node remembers of logins: which were good, which were not, and who fails too often.
+//! The login state of a node: cached results, the failure throttle, and the limit on hashing.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -11,31 +11,30 @@ use tokio::sync::Semaphore;
 use crate::access::credentials::Fingerprint;
 use crate::access::throttle::Throttle;
 
-/// Logins whose outcome is known and need not be computed again: a node's clients can come back all
-/// at once, and one with an old password costs nothing. Good ones and others each; of more, those
-/// that were not seen for the longest time are forgotten.
-const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
+/// The capacity of each cache, which evicts the least recently used login. Caching lets all clients
+/// of a node reconnect simultaneously, and makes a client with an outdated password cheap.
+const CACHE_ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
 
-/// What a node keeps for logins.
+/// The login state of a node.
 #[derive(Debug)]
 pub(crate) struct Logins {
-    /// Password hashes that may be computed at once: half of the cores, the rest serves.
+    /// Limits concurrent password hashing to half of the cores, so that the rest can serve clients.
     pub(crate) hashing: Arc<Semaphore>,
     pub(crate) throttle: Throttle,
-    /// Logins that were good: their password is not hashed again.
-    pub(crate) accepted: Remembered,
-    /// Logins that failed: the same one again counts as no further guess.
-    pub(crate) refused: Remembered,
+    /// Successful logins, whose passwords are not hashed again.
+    pub(crate) accepted: DigestCache,
+    /// Failed logins. Repeating one does not count as another guess.
+    pub(crate) refused: DigestCache,
     secret: [u8; 32],
 }
 
-/// Digests of user, password and line, with a secret of this process.
+/// A set of the digests that [`Logins::digest`] returns.
 #[derive(Debug)]
-pub(crate) struct Remembered(Mutex<LruCache<[u8; 32], ()>>);
+pub(crate) struct DigestCache(Mutex<LruCache<[u8; 32], ()>>);
 
-impl Remembered {
+impl DigestCache {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(LruCache::new(REMEMBERED_MAX)))
+        Self(Mutex::new(LruCache::new(CACHE_ENTRIES_MAX)))
     }
 
     pub(crate) fn has(&self, digest: &[u8; 32]) -> bool {
@@ -43,7 +42,7 @@ impl Remembered {
         digests.get(digest).is_some()
     }
 
-    /// True: it is new.
+    /// Adds a digest, and returns whether it is new.
     pub(crate) fn add(&self, digest: [u8; 32]) -> bool {
         let mut digests = self.0.lock();
         digests.put(digest, ()).is_none()
@@ -56,14 +55,14 @@ impl Logins {
         Self {
             hashing: Arc::new(Semaphore::new(cores.div_ceil(2))),
             throttle: Throttle::new(),
-            accepted: Remembered::new(),
-            refused: Remembered::new(),
+            accepted: DigestCache::new(),
+            refused: DigestCache::new(),
             secret: rand::random(),
         }
     }
 
-    /// Stands for a login, and says nothing about it to anybody else. `line`: what it is checked
-    /// against.
+    /// Returns a digest of a login. It is keyed with a secret of this process, so it reveals
+    /// nothing about the login. `line` is the credential that the login is checked against.
     pub(crate) fn digest(
         &self,
         user: &str,
@@ -75,7 +74,7 @@ impl Logins {
         if let Some(line) = line {
             hasher.update(line.as_bytes());
         }
-        // None is another one than an empty one.
+        // A missing password differs from an empty one.
         if let Some(password) = password {
             hasher.update(Sha256::digest(password));
         }

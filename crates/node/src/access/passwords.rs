@@ -1,5 +1,5 @@
-//! The password file: one line for each user, as `holdfast hash-password` or `mosquitto_passwd`
-//! writes them.
+//! The password file: one line per user, as written by `holdfast hash-password` or
+//! `mosquitto_passwd`.
 //!
 //! ```text
 //! # a comment
@@ -8,8 +8,8 @@
 //! carol:$6$SALT$HASH                                 SHA-512 of password and salt, once
 //! ```
 //!
-//! A user who is not there costs as much as one who is, and comparison takes the same time wherever
-//! two hashes differ.
+//! Verifying an unknown user takes as long as verifying a known one, and hashes are compared in
+//! constant time.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -25,31 +25,31 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use sha2::{Digest as _, Sha512};
 use subtle::ConstantTimeEq as _;
 
-use crate::access::credentials::{CredentialsFile, Fingerprint, user_name};
+use crate::access::credentials::{CredentialsFile, Fingerprint, LineError, user_name};
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
-/// Bytes of a new salt.
+/// The size of a generated salt.
 const SALT_BYTES: usize = 16;
-/// Bytes of a hash of mosquitto's kinds.
+/// The size of a Mosquitto hash (`$6$` and `$7$`).
 const HASH_BYTES: usize = 64;
-/// What a line may ask for: beyond it one login would take a core for seconds, or a node's memory.
+/// The cost limits of a hash. Beyond them, one login could occupy a core for seconds, or exhaust a
+/// node's memory.
 const ITERATIONS_MAX: u32 = 10_000_000;
 const ARGON2_KIB_MAX: u32 = 1024 * 1024;
 const ARGON2_PASSES_MAX: u32 = 64;
-const ARGON2_BROKEN: &str = "the hash behind $argon2id$ is not complete";
 
-/// All users of a file.
+/// The users in a password file.
 #[derive(Debug)]
 pub(crate) struct Passwords {
     users: HashMap<Box<str>, Stored>,
-    /// What somebody who is not there is checked against, in vain.
+    /// The hashes that unknown users are checked against, only to spend the same time.
     decoys: Vec<Stored>,
-    /// Which of them: always the same for one name, and not to be foreseen.
-    choice: RandomState,
+    /// Selects the decoy: unpredictably, but always the same one for a name.
+    hasher: RandomState,
 }
 
-/// What is known of one password.
+/// The stored hash of one password.
 #[derive(Clone)]
 pub(crate) struct Stored {
     hash: Hash,
@@ -75,10 +75,11 @@ enum Hash {
 }
 
 impl Passwords {
-    /// Reads the file that `auth.password_file` names.
+    /// Reads `auth.password_file`.
     ///
     /// # Errors
-    /// With the number of the first line that is wrong.
+    /// The file cannot be read, or a line is invalid. The error has the number of the first such
+    /// line.
     pub(crate) fn read(path: &Path) -> Result<Self, CredentialsError> {
         let file = CredentialsFile {
             key: "auth.password_file",
@@ -91,70 +92,73 @@ impl Passwords {
             decoys.push(stored.clone());
             match users.insert(name.into(), stored) {
                 None => Ok(()),
-                Some(_) => Err("this user is in the file twice"),
+                Some(_) => Err(LineError::DuplicateUser),
             }
         })?;
         if decoys.is_empty() {
-            let nobody = hash_password("").map_err(|error| file.wrong(error.to_string()))?;
-            let nobody = parse_hash(&nobody).map_err(|problem| file.wrong(problem))?;
-            decoys.push(nobody);
+            let decoy = hash_password("").map_err(|error| file.wrong(error))?;
+            let decoy = parse_hash(&decoy).map_err(|problem| file.wrong(problem))?;
+            decoys.push(decoy);
         }
         Ok(Self {
             users,
             decoys,
-            choice: RandomState::new(),
+            hasher: RandomState::new(),
         })
     }
 
-    /// How many users the password file has.
+    /// Returns the number of users.
     pub(crate) fn len(&self) -> usize {
         self.users.len()
     }
 
-    /// Stands for the line of a user.
+    /// Returns the fingerprint of a user's line.
     pub(crate) fn fingerprint(&self, user: &str) -> Option<Fingerprint> {
         self.users.get(user).map(|stored| stored.fingerprint)
     }
 
-    /// Whether this is the user's password. Takes tens of milliseconds of a core.
+    /// Verifies a user's password, and returns the fingerprint if it matches. Takes tens of
+    /// milliseconds of CPU time.
     pub(crate) fn fits(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
         if let Some(stored) = self.users.get(user) {
             return stored.fits(password);
         }
-        let decoy = self.number(user).checked_rem(self.decoys.len());
+        let decoy = self.decoy_hash(user).checked_rem(self.decoys.len());
         if let Some(decoy) = self.decoys.get(decoy.unwrap_or_default()) {
             decoy.hash.fits(password);
         }
         None
     }
 
-    /// Whether somebody who is nowhere is checked against this file, when there are `others` elsewhere.
+    /// Returns whether the decoy for an unknown user comes from this file, given that `others`
+    /// candidates exist elsewhere.
     pub(crate) fn is_chosen(&self, user: &str, others: usize) -> bool {
         let all = self.decoys.len().saturating_add(others);
-        let place = self.number(user).checked_rem(all);
-        place.unwrap_or_default() < self.decoys.len()
+        let index = self.decoy_hash(user).checked_rem(all);
+        index.unwrap_or_default() < self.decoys.len()
     }
 
-    fn number(&self, user: &str) -> usize {
-        usize::try_from(self.choice.hash_one(user)).unwrap_or_default()
+    fn decoy_hash(&self, user: &str) -> usize {
+        usize::try_from(self.hasher.hash_one(user)).unwrap_or_default()
     }
 }
 
 impl Stored {
-    /// Reads the hash of one password, written `$KIND$…`.
+    /// Parses a password hash of the form `$TYPE$…`.
     ///
     /// # Errors
-    /// What is wrong with it, without a word of it.
-    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+    /// The hash is invalid. The error does not quote it.
+    pub(crate) fn parse(text: &str) -> Result<Self, LineError> {
         parse_hash(text)
     }
 
-    /// Stands for this hash.
+    /// Returns the fingerprint of this hash.
     pub(crate) fn fingerprint(&self) -> Fingerprint {
         self.fingerprint
     }
 
-    /// Whether this is the password. Takes tens of milliseconds of a core.
+    /// Verifies a password, and returns the fingerprint if it matches. Takes tens of milliseconds
+    /// of CPU time.
     pub(crate) fn fits(&self, password: &[u8]) -> Option<Fingerprint> {
         self.hash.fits(password).then_some(self.fingerprint)
     }
@@ -190,10 +194,10 @@ impl Hash {
     }
 }
 
-/// Names with their hashes as they stand in a password file.
+/// Returns the user names and the hashes in a password file.
 ///
 /// # Errors
-/// With the number of the first line that is wrong.
+/// The file cannot be read, or a line is invalid. The error has the number of the first such line.
 pub(crate) fn lines_of(path: &Path) -> Result<Vec<(String, String)>, CredentialsError> {
     let file = CredentialsFile { key: "FILE", path };
     let mut lines = Vec::new();
@@ -206,41 +210,39 @@ pub(crate) fn lines_of(path: &Path) -> Result<Vec<(String, String)>, Credentials
     Ok(lines)
 }
 
-/// What belongs into the password file behind `USER:`, with a new salt.
+/// Hashes a password with a new salt. The result follows `USER:` in the password file.
 ///
 /// # Errors
-/// None that a password could cause.
+/// Only on an internal error; no password causes one.
 pub(crate) fn hash_password(password: &str) -> Result<String, HashError> {
     let salt = SaltString::encode_b64(&rand::random::<[u8; SALT_BYTES]>())?;
     let hash = Argon2::default().hash_password(password.as_bytes(), &salt)?;
     Ok(hash.to_string())
 }
 
-fn parse_line(line: &str) -> Result<(&str, Stored), &'static str> {
+fn parse_line(line: &str) -> Result<(&str, Stored), LineError> {
     let (name, hash) = split(line)?;
     Ok((name, parse_hash(&hash)?))
 }
 
-/// The name and the hash of a line.
-fn split(line: &str) -> Result<(&str, String), &'static str> {
-    let (name, hash) = line.split_once(":$").ok_or(
-        "expected USER:$argon2id$…, as `holdfast hash-password` prints it, or USER:$7$… or USER:$6$… of mosquitto_passwd; a password as such is not taken",
-    )?;
+/// Splits a line into the user name and the hash.
+fn split(line: &str) -> Result<(&str, String), LineError> {
+    let (name, hash) = line.split_once(":$").ok_or(LineError::PasswordSyntax)?;
     let hash = text_file::without_comment(hash);
     Ok((user_name(name)?, format!("${hash}")))
 }
 
-fn parse_hash(text: &str) -> Result<Stored, &'static str> {
+fn parse_hash(text: &str) -> Result<Stored, LineError> {
     let parts: Vec<&str> = text.split('$').collect();
     let hash = match parts.as_slice() {
         ["", "argon2id", "v=19", costs, salt, hash] => argon2id(costs, salt, hash)?,
-        ["", "argon2id", ..] => return Err(ARGON2_BROKEN),
+        ["", "argon2id", ..] => return Err(LineError::MalformedArgon2),
         ["", "7", iterations, salt, hash] => {
             let iterations = iterations.parse::<u32>().ok().filter(|number| *number > 0);
             Hash::Pbkdf2 {
                 iterations: iterations
                     .filter(|number| *number <= ITERATIONS_MAX)
-                    .ok_or("expected 1 to 10,000,000 iterations behind $7$")?,
+                    .ok_or(LineError::Iterations)?,
                 salt: salt_of(salt)?,
                 hash: hash_of(hash)?,
             }
@@ -249,7 +251,7 @@ fn parse_hash(text: &str) -> Result<Stored, &'static str> {
             salt: salt_of(salt)?,
             hash: hash_of(hash)?,
         },
-        _ => return Err("expected a hash that begins with $argon2id$, $7$ or $6$"),
+        _ => return Err(LineError::UnsupportedHash),
     };
     Ok(Stored {
         hash,
@@ -257,53 +259,57 @@ fn parse_hash(text: &str) -> Result<Stored, &'static str> {
     })
 }
 
-/// By hand: the salts of mosquitto are longer than what crates for such lines take.
-fn argon2id(costs: &str, salt: &str, hash: &str) -> Result<Hash, &'static str> {
+/// Parses the fields by hand, because Mosquitto's salts are longer than the PHC string parsers
+/// accept.
+fn argon2id(costs: &str, salt: &str, hash: &str) -> Result<Hash, LineError> {
     let mut numbers = costs.split(',');
     let mut cost = |name: &str| {
         let number = numbers.next()?.strip_prefix(name)?;
         number.parse::<u32>().ok()
     };
     let (Some(memory_kib), Some(passes), Some(lanes)) = (cost("m="), cost("t="), cost("p=")) else {
-        return Err(ARGON2_BROKEN);
+        return Err(LineError::MalformedArgon2);
     };
     if numbers.next().is_some() {
-        return Err(ARGON2_BROKEN);
+        return Err(LineError::MalformedArgon2);
     }
     if memory_kib > ARGON2_KIB_MAX || passes > ARGON2_PASSES_MAX {
-        return Err("the hash asks for more than 1 GiB of memory or more than 64 passes");
+        return Err(LineError::Argon2TooExpensive);
     }
     let bytes = |text: &str, allowed: RangeInclusive<usize>| {
         let bytes = STANDARD_NO_PAD.decode(text).ok();
         let bytes = bytes.filter(|bytes| allowed.contains(&bytes.len()));
-        bytes.ok_or(ARGON2_BROKEN)
+        bytes.ok_or(LineError::MalformedArgon2)
     };
     let (salt, hash) = (bytes(salt, 8..=128)?, bytes(hash, 16..=128)?);
     let parameters = Params::new(memory_kib, passes, lanes, Some(hash.len()));
     Ok(Hash::Argon2 {
-        parameters: parameters.map_err(|_why| ARGON2_BROKEN)?,
+        parameters: parameters.map_err(|_error| LineError::MalformedArgon2)?,
         salt,
         hash,
     })
 }
 
-fn salt_of(text: &str) -> Result<Vec<u8>, &'static str> {
+fn salt_of(text: &str) -> Result<Vec<u8>, LineError> {
     STANDARD
         .decode(text)
-        .map_err(|_why| "the salt is not base64")
+        .map_err(|_error| LineError::Base64 { part: "salt" })
 }
 
-fn hash_of(text: &str) -> Result<[u8; HASH_BYTES], &'static str> {
+fn hash_of(text: &str) -> Result<[u8; HASH_BYTES], LineError> {
     let bytes = STANDARD
         .decode(text)
-        .map_err(|_why| "the hash is not base64")?;
-    bytes.try_into().map_err(|_why| "the hash has not 64 bytes")
+        .map_err(|_error| LineError::Base64 { part: "hash" })?;
+    bytes.try_into().map_err(|_error| LineError::Length {
+        part: "hash",
+        expected: HASH_BYTES,
+    })
 }
 
-/// Hashes are no passwords, and still nothing for a log.
+/// Omits the hash, which must not appear in logs.
 impl fmt::Debug for Stored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stored").finish_non_exhaustive()
+        f.debug_struct("PasswordHash").finish_non_exhaustive()
     }
 }
 
@@ -317,19 +323,19 @@ mod tests {
         "$7$101$s9+n+TFMGHO1Aj1z$Ykkae7Gfqp/odm3H05UqWjHz9XglA2A3zu2iGY0J77q6faWYbQ9bu+JxIvp93UyTVm83PJOA8vw/zCaPyq4T8Q==",
     ];
 
-    /// From the reference implementation, by argon2-cffi, with salt and hash as long as mosquitto
-    /// 2.1 makes them.
+    /// Generated by the reference implementation (argon2-cffi), with the salt and hash lengths of
+    /// Mosquitto 2.1.
     const LONG_SALT: &str = "$argon2id$v=19$m=64,t=1,p=1$AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8gISIjJCUmJygpKissLS4vMDEyMzQ1Njc4OTo7PD0+Pw$1txh88c3blCbVGN7+LurmrsWre6nCys66Dzx901aaYr/s3RlxuXiaFuCQb87p7Wb/xv+RHbJsTpbhnZ+sR/Eiw";
 
     fn passwords(lines: &[String]) -> Result<Passwords, CredentialsError> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("passwd");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("passwd");
         std::fs::write(&path, lines.join("\n")).unwrap();
         Passwords::read(&path)
     }
 
     #[test]
-    fn each_kind_of_hash_fits_its_password_and_no_other() {
+    fn each_hash_type_verifies_only_its_password() {
         let own = hash_password("pencil").unwrap();
         assert!(own.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{own}");
         for hash in [&own, MOSQUITTO[0], MOSQUITTO[1], LONG_SALT] {
@@ -348,14 +354,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_lets_nobody_in() {
+    fn an_empty_file_authenticates_no_user() {
         let passwords = passwords(&[]).unwrap();
         assert_eq!(passwords.fits("alice", b""), None);
         assert_eq!(passwords.fingerprint("alice"), None);
     }
 
     #[test]
-    fn another_password_is_another_fingerprint() {
+    fn a_new_hash_changes_the_fingerprint() {
         let of = |hash: &str| passwords(&[format!("a:{hash}")]).unwrap().fingerprint("a");
         let hash = hash_password("pencil").unwrap();
         assert_eq!(of(&hash), of(&hash));
@@ -363,15 +369,19 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named_and_its_content_is_not() {
+    fn an_invalid_line_is_reported_without_its_content() {
         let hash = hash_password("pencil").unwrap();
         let good = format!("alice:{hash}");
         for (lines, line, problem) in [
             (vec!["alice:secret".to_owned()], 1, "expected USER:"),
             (vec!["alice".to_owned()], 1, "expected USER:"),
             (vec![good.clone(), format!(":{hash}")], 2, "name"),
-            (vec![good.clone(), String::new(), good.clone()], 3, "twice"),
-            (vec!["a:$1$secret".to_owned()], 1, "begins with"),
+            (
+                vec![good.clone(), String::new(), good.clone()],
+                3,
+                "duplicate",
+            ),
+            (vec!["a:$1$secret".to_owned()], 1, "starts with"),
             (vec!["a:$6$c2VjcmV0$c2VjcmV0".to_owned()], 1, "64 bytes"),
             (vec!["a:$6$?secret$AAAA".to_owned()], 1, "salt"),
             (vec!["a:$7$0$c2VjcmV0$AAAA".to_owned()], 1, "iterations"),
@@ -386,7 +396,7 @@ mod tests {
             (
                 vec!["a:$argon2i$v=19$m=8,t=1,p=1$AAAA$AAAA".to_owned()],
                 1,
-                "begins with",
+                "starts with",
             ),
         ] {
             let error = passwords(&lines).unwrap_err().to_string();

@@ -1,6 +1,6 @@
-//! Everything that decides who is let in and what they may do, as of one moment: the contents of
-//! the files that `[auth]` names, the rules of `[[acl]]`, and the users and rules that the cluster
-//! keeps. A reload or a change of these puts a new one in its place.
+//! An immutable snapshot of the authentication and authorization settings: the files in `[auth]`,
+//! the `[[acl]]` rules, and the users and ACL rules stored in the cluster. A reload, or a change in
+//! the cluster, replaces the snapshot.
 
 use std::sync::Arc;
 
@@ -20,14 +20,14 @@ use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::transport::Origin;
 
-/// Authentication and authorization: logins, the deny list, topic rules.
+/// The credentials, bans and ACL rules in effect.
 #[derive(Debug)]
 pub(crate) struct AccessPolicy {
     anonymous: AnonymousAccess,
     pub(crate) users: Users,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) scram: Option<Arc<Scram>>,
-    /// Knows users whom the broker does not know.
+    /// Authenticates the users that the broker does not know.
     pub(crate) service: Option<Arc<LoginService>>,
     bans: Arc<Bans>,
     /// The rules of `[[acl]]`, in order.
@@ -37,17 +37,17 @@ pub(crate) struct AccessPolicy {
 }
 
 impl AccessPolicy {
-    /// Reads every file that `[auth]` names, and takes the rules of `[[acl]]`.
+    /// Reads every file in `[auth]`, and combines them with the `[[acl]]` rules.
     ///
     /// # Errors
-    /// One of them cannot be read, or something in it is wrong.
+    /// A file cannot be read or is invalid.
     pub(crate) fn load(auth: &AuthConfig, rules: &[AclRule]) -> Result<Self, StartError> {
         let passwords = auth.password_file.as_deref().map(Passwords::read);
         let service = auth.http.as_ref().map(LoginService::new);
         let bans = auth.ban_file.as_deref().map(Bans::read);
         let scram = auth.scram_file.as_deref().map(|path| {
             Scram::new(ScramUsers::read(path)?)
-                .map_err(|error| StartError::failed("cannot offer SCRAM-SHA-256", error))
+                .map_err(|error| StartError::failed("cannot initialize SCRAM-SHA-256", error))
         });
         Ok(Self {
             anonymous: auth.anonymous,
@@ -64,10 +64,10 @@ impl AccessPolicy {
         })
     }
 
-    /// This policy with the users and rules that the cluster keeps now, instead of those from before.
+    /// Returns a copy of this policy with the cluster's users and ACL rules replaced by `settings`.
     pub(crate) fn with_settings(&self, settings: &Arc<Settings>) -> Self {
         let mut rules = self.configured.to_vec();
-        rules.extend(rules::of_cluster(settings));
+        rules.extend(rules::from_settings(settings));
         Self {
             anonymous: self.anonymous,
             users: Users {
@@ -83,12 +83,12 @@ impl AccessPolicy {
         }
     }
 
-    /// The rules of `[[acl]]`.
+    /// Returns the `[[acl]]` rules.
     pub(crate) fn configured_rules(&self) -> &[AclRule] {
         &self.configured
     }
 
-    /// Whether somebody who shows nothing is let in there.
+    /// Returns whether an anonymous client from `origin` is admitted.
     pub(crate) fn admits_anonymous(&self, origin: &Origin) -> bool {
         match self.anonymous {
             AnonymousAccess::Loopback => origin.is_local,
@@ -97,15 +97,15 @@ impl AccessPolicy {
         }
     }
 
-    /// Whether user name and password of a CONNECT mean anything.
+    /// Returns whether the user name and password in CONNECT are checked.
     pub(crate) fn checks_passwords(&self) -> bool {
-        self.users.are_known() || self.tokens.is_some() || self.service.is_some()
+        self.users.are_configured() || self.tokens.is_some() || self.service.is_some()
     }
 
-    /// Looks the client, its user name and its address up among the banned.
+    /// Checks a client against the ban file.
     ///
     /// # Errors
-    /// The client, its user name or its address is banned.
+    /// The client identifier, the user name or the address is banned.
     pub(crate) fn check_bans(
         &self,
         client_id: &str,
@@ -120,15 +120,15 @@ impl AccessPolicy {
         Err(Refused::of(RejectCause::Banned))
     }
 
-    /// What it consists of, for the log.
-    pub(crate) fn tell(&self, what: &'static str) {
+    /// Logs `message` with the number of users, keys, bans and rules.
+    pub(crate) fn tell(&self, message: &'static str) {
         tracing::info!(
             users = self.users.file.as_ref().map(|passwords| passwords.len()),
             scram_users = self.scram.as_ref().map(|scram| scram.len()),
             token_keys = self.tokens.as_ref().map(|tokens| tokens.len()),
             bans = self.bans.len(),
             rules = self.rules.len(),
-            "{what}"
+            "{message}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Who a client has shown to be, and whether it may still be that after a reload.
+//! The authenticated identity of a client, and whether it remains valid after a reload.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,48 +13,48 @@ use crate::config::AclRule;
 use crate::metrics::causes::CloseCause;
 use crate::transport::Origin;
 
-/// Who a client has shown to be.
+/// The authenticated identity of a client.
 #[derive(Debug)]
 pub(crate) struct Principal {
-    /// Its user name; `None`: it is anonymous.
+    /// The user name, or `None` for an anonymous client.
     pub(crate) user: Option<Utf8>,
-    /// What rules for groups look at.
+    /// The groups that ACL rules can match.
     pub(crate) groups: Vec<String>,
-    /// Rules of its own, which the service that knows it has sent; before all others.
+    /// ACL rules from `auth.http` for this client, which are evaluated before all others.
     pub(crate) rules: Arc<[AclRule]>,
-    /// How it has shown that.
+    /// How the client authenticated.
     pub(crate) evidence: Evidence,
 }
 
-/// How a client has shown who it is.
+/// How a client authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// The client has shown nothing: it is anonymous.
+    /// The client is anonymous.
     None,
-    /// A certificate that TLS has checked.
+    /// A verified TLS client certificate.
     Certificate,
-    /// It is part of this node.
+    /// The client is a bridge of this node.
     Bridge,
-    /// The password of this line.
+    /// A password that matches the hash with this fingerprint.
     Password(Fingerprint),
-    /// A password that the service of `auth.http` has found good.
+    /// A password that `auth.http` accepted.
     Service {
-        /// Then the service wants it to end.
+        /// When the service requires the connection to be closed.
         expires_at: Option<Instant>,
     },
-    /// SCRAM, with the keys of this line.
+    /// SCRAM, with the credentials that have this fingerprint.
     Scram(Fingerprint),
-    /// A token that this key signed.
+    /// A JSON Web Token.
     Token {
         /// The key that signed the token.
         key: Fingerprint,
-        /// Then it is over.
+        /// When the token expires.
         expires_at: Instant,
     },
 }
 
 impl Principal {
-    /// A client without a user name, in no group.
+    /// Returns a principal without a user name or groups.
     pub(crate) fn anonymous() -> Self {
         Self {
             user: None,
@@ -64,7 +64,7 @@ impl Principal {
         }
     }
 
-    /// What it may do under a client identifier.
+    /// Compiles the rights of this principal for a client identifier.
     pub(crate) fn rights(&self, policy: &AccessPolicy, client_id: &str) -> Rights {
         let rules = if self.evidence == Evidence::Bridge {
             Cow::default()
@@ -81,12 +81,12 @@ impl Principal {
         Rights::new(&rules, subject)
     }
 
-    /// The user name, if there is one.
+    /// Returns the user name, if there is one.
     pub(crate) fn user(&self) -> Option<&str> {
         self.user.as_ref().map(Utf8::as_str)
     }
 
-    /// Until when the connection may go on; `None`: as long as it likes.
+    /// Returns when the credentials expire, or `None` if they do not.
     pub(crate) fn expires_at(&self) -> Option<Instant> {
         match self.evidence {
             Evidence::Token { expires_at, .. } => Some(expires_at),
@@ -99,10 +99,10 @@ impl Principal {
         }
     }
 
-    /// Whether this client would still be let in as the one that it has shown to be.
+    /// Checks that `policy` would still admit this client with the same identity.
     ///
     /// # Errors
-    /// Why not.
+    /// The client is banned, or its credentials were revoked.
     pub(crate) fn recheck(
         &self,
         policy: &AccessPolicy,
@@ -113,21 +113,21 @@ impl Principal {
             .check_bans(client_id, self.user(), origin)
             .map_err(|_refused| CloseCause::Banned)?;
         let user = self.user().unwrap_or_default();
-        let still_holds = match self.evidence {
+        let is_still_valid = match self.evidence {
             Evidence::None => policy.admits_anonymous(origin),
             Evidence::Certificate | Evidence::Bridge => true,
             Evidence::Service { .. } => policy.service.is_some(),
-            Evidence::Password(line) => policy.users.fingerprint(user) == Some(line),
-            Evidence::Scram(line) => {
+            Evidence::Password(fingerprint) => policy.users.fingerprint(user) == Some(fingerprint),
+            Evidence::Scram(fingerprint) => {
                 let scram = policy.scram.as_ref();
-                scram.and_then(|scram| scram.fingerprint(user)) == Some(line)
+                scram.and_then(|scram| scram.fingerprint(user)) == Some(fingerprint)
             }
             Evidence::Token { key, .. } => {
                 let tokens = policy.tokens.as_ref();
                 tokens.is_some_and(|tokens| tokens.has(key))
             }
         };
-        if still_holds {
+        if is_still_valid {
             return Ok(());
         }
         Err(CloseCause::CredentialsRevoked)

@@ -1,4 +1,4 @@
-//! Why a CONNECT is refused, and which code a client of each version is told.
+//! Why a CONNECT is refused, and the code that a client of each MQTT version receives.
 
 use codec::{ProtocolVersion, ReasonCode};
 
@@ -7,14 +7,14 @@ use crate::metrics::causes::RejectCause;
 /// Why a CONNECT is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
-    /// What a 5.0 client is told.
+    /// The Reason Code for an MQTT 5.0 client.
     pub(crate) reason_code: ReasonCode,
     /// For the log, the metric and the Reason String.
     pub(crate) cause: RejectCause,
 }
 
 impl Refused {
-    /// With the code that belongs to the cause.
+    /// Creates a refusal with the default Reason Code of `cause`.
     pub(crate) const fn of(cause: RejectCause) -> Self {
         Self {
             reason_code: cause.row().reason_code,
@@ -22,11 +22,11 @@ impl Refused {
         }
     }
 
-    /// What CONNACK says; `None`: the connection closes without one.
+    /// Returns the code for CONNACK, or `None` to close the connection without one.
     pub(crate) fn code(self, version: ProtocolVersion) -> Option<ReasonCode> {
         match version {
             ProtocolVersion::V5 => Some(self.reason_code),
-            // Whoever comes too often is not to be answered at length.
+            // Spend no response on a client that exceeds the connection rate.
             ProtocolVersion::V31 | ProtocolVersion::V311
                 if self.reason_code == ReasonCode::ConnectionRateExceeded =>
             {
@@ -61,8 +61,8 @@ mod tests {
                 cause: RejectCause::Internal,
             };
             let code = refused.code(ProtocolVersion::V311);
-            let told = code.and_then(ReasonCode::as_connack_return_code);
-            assert_eq!(told, expected, "{reason_code:?}");
+            let return_code = code.and_then(ReasonCode::as_connack_return_code);
+            assert_eq!(return_code, expected, "{reason_code:?}");
             assert_eq!(refused.code(ProtocolVersion::V5), Some(reason_code));
         }
     }

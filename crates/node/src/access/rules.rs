@@ -1,19 +1,21 @@
-//! Rules that the cluster keeps: they come after those of `[[acl]]`, and say the same in the same words.
+//! The ACL rules stored in the cluster. They have the syntax of `[[acl]]`, and are evaluated after
+//! it.
 
 use codec::Utf8;
 use raft_store::Settings;
 
 use crate::config::{AclRule, Actions, Permission, RuleText, Who};
 
-/// What their setting is called.
+/// The name of their setting.
 const SETTING: &str = "rules";
 
-/// The setting of all rules together: their order counts.
+/// Returns the name of the setting. One setting holds all rules, because their order matters.
 pub(crate) fn setting() -> Utf8 {
     Utf8::try_from(SETTING).unwrap_or_default()
 }
 
-/// The cluster's rules in words, if this version can read them, and the version of their setting.
+/// Returns the cluster's rules as text, or `None` if this version cannot parse them, and the
+/// version of their setting.
 pub(crate) fn in_words(settings: &Settings) -> (Option<Vec<RuleText>>, u64) {
     let Some(setting) = settings.get(&setting()) else {
         return (Some(Vec::new()), 0);
@@ -21,16 +23,18 @@ pub(crate) fn in_words(settings: &Settings) -> (Option<Vec<RuleText>>, u64) {
     (serde_json::from_slice(&setting.value).ok(), setting.version)
 }
 
-/// The rules that the cluster keeps. If a newer version has written what this one does not read,
-/// nothing is allowed by them, and everything denied: a rule that denies must not be passed over.
-pub(crate) fn of_cluster(settings: &Settings) -> Vec<AclRule> {
+/// Returns the cluster's rules. If they cannot be parsed, for example because a newer version wrote
+/// them, returns a rule that denies everything: a deny rule must never be skipped.
+pub(crate) fn from_settings(settings: &Settings) -> Vec<AclRule> {
     let rules = in_words(settings).0;
     let rules = rules.and_then(|rules| {
         let rules = rules.iter().map(AclRule::parse);
         rules.collect::<Result<Vec<_>, _>>().ok()
     });
     rules.unwrap_or_else(|| {
-        tracing::error!("the cluster's rules are not readable for this version: everything is denied that [[acl]] does not allow");
+        tracing::error!(
+            "cannot parse the cluster's ACL rules; denying everything that [[acl]] does not allow"
+        );
         vec![AclRule {
             who: Who::All,
             permission: Permission::Deny,
@@ -50,9 +54,9 @@ mod tests {
 
     use super::*;
 
-    fn kept(json: &str) -> Vec<AclRule> {
+    fn stored(json: &str) -> Vec<AclRule> {
         let value = Bytes::copy_from_slice(json.as_bytes());
-        of_cluster(&Settings::from([(
+        from_settings(&Settings::from([(
             setting(),
             Setting { version: 1, value },
         )]))
@@ -61,22 +65,22 @@ mod tests {
     #[test]
     fn a_rule_is_written_as_it_was_read() {
         let text = r#"[{"who":"user:a*","allow":["publish","subscribe"],"topics":["a/%u/#"]},{"who":"all","deny":["publish"],"topics":["b"]}]"#;
-        let rules = kept(text);
+        let rules = stored(text);
         assert_eq!(rules.len(), 2);
-        let words: Vec<RuleText> = rules.iter().map(RuleText::of).collect();
-        assert_eq!(serde_json::to_string(&words).unwrap(), text);
+        let texts: Vec<RuleText> = rules.iter().map(RuleText::of).collect();
+        assert_eq!(serde_json::to_string(&texts).unwrap(), text);
     }
 
     #[test]
-    fn what_cannot_be_read_allows_nothing() {
+    fn unparsable_rules_deny_everything() {
         for unreadable in [
             "{}",
             r#"[{"who":"role:x","allow":["publish"],"topics":["a"]}]"#,
         ] {
-            let rules = kept(unreadable);
+            let rules = stored(unreadable);
             assert_eq!(rules.len(), 1, "{unreadable}");
             assert_eq!(rules[0].permission, Permission::Deny);
         }
-        assert_eq!(of_cluster(&Settings::new()), []);
+        assert_eq!(from_settings(&Settings::new()), []);
     }
 }

@@ -1,5 +1,5 @@
-//! SCRAM-SHA-256 (RFC 5802, RFC 7677), the server's side of one exchange; the protocol itself is
-//! `rsasl`'s.
+//! The server side of a SCRAM-SHA-256 exchange (RFC 5802, RFC 7677). `rsasl` implements the
+//! protocol.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,49 +17,49 @@ use crate::access::scram_file::{ScramUser, ScramUsers};
 /// The Authentication Method in CONNECT and AUTH.
 pub(crate) const METHOD: &str = "SCRAM-SHA-256";
 
-/// The users who may authenticate by SCRAM, and what makes an exchange.
+/// The users that can authenticate with SCRAM, and the configuration of their exchanges.
 #[derive(Clone, Debug)]
 pub(crate) struct Scram {
     config: Arc<SASLConfig>,
     users: Arc<ScramUsers>,
 }
 
-/// The user name in a client's first message (RFC 5802, section 7: `n=` after the GS2 header), as
-/// the client claims it; `None`: there is none, which the exchange will find out.
+/// Returns the unverified user name in a client's first message (RFC 5802, section 7: `n=` after
+/// the GS2 header). If it is missing, returns `None`, and the exchange fails later.
 pub(crate) fn claimed_user(first: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(first).ok()?;
     let name = text.split(',').nth(2)?.strip_prefix("n=")?;
     Some(name.replace("=2C", ",").replace("=3D", "="))
 }
 
-/// One exchange; of no use after [`Step::Accepted`] and [`Step::Refused`].
+/// One exchange, which ends with [`Step::Accepted`] or [`Step::Refused`].
 pub(crate) struct Exchange {
     session: Session<Name>,
-    has_begun: bool,
-    is_over: bool,
+    has_started: bool,
+    is_finished: bool,
 }
 
-/// What the broker answers.
+/// The broker's response to one message of the client.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Authentication Data for the client, who has to answer.
+    /// A challenge to send as Authentication Data. The client must respond.
     Continue(Vec<u8>),
-    /// The client is this user; Authentication Data that proves the broker to it.
+    /// The client is authenticated.
     Accepted {
-        /// As written in the file.
+        /// The user name as it appears in the file.
         user: String,
         /// The server's signature, which proves that the broker knows the password.
         data: Vec<u8>,
     },
-    /// Not this user, or not SCRAM.
+    /// The credentials are invalid, or the message is not SCRAM.
     Refused,
 }
 
 impl Scram {
-    /// From the users of a file.
+    /// Creates the authenticator for the users of a file.
     ///
     /// # Errors
-    /// None that a user could cause.
+    /// Only on an internal error; no file content causes one.
     pub(crate) fn new(users: ScramUsers) -> Result<Self, SASLError> {
         let users = Arc::new(users);
         let lookup = Lookup {
@@ -71,65 +71,68 @@ impl Scram {
         Ok(Self { config, users })
     }
 
-    /// How many users the SCRAM file has.
+    /// Returns the number of users.
     pub(crate) fn len(&self) -> usize {
         self.users.len()
     }
 
-    /// The user whom a client means, as the file writes the name.
+    /// Resolves the name that a client claims to the name in the file.
     pub(crate) fn name(&self, claimed: &str) -> Option<&str> {
         self.users.find(claimed).map(|(name, _)| name)
     }
 
-    /// Stands for the line of a user.
+    /// Returns the fingerprint of a user's credentials.
     pub(crate) fn fingerprint(&self, user: &str) -> Option<Fingerprint> {
         let user = self.users.get(user)?;
         Some(Fingerprint::of(user.to_string()))
     }
 
-    /// Begins an exchange with one client.
+    /// Starts an exchange with one client.
     ///
     /// # Errors
-    /// None that a client could cause.
+    /// Only on an internal error; no client causes one.
     pub(crate) fn begin(&self) -> Result<Exchange, SASLError> {
         let server = SASLServer::new(Arc::clone(&self.config));
-        // The method's name is one.
+        // `METHOD` is a valid mechanism name, so this cannot fail.
         let method =
-            Mechname::parse(METHOD.as_bytes()).map_err(|_why| SASLError::NoSharedMechanism)?;
+            Mechname::parse(METHOD.as_bytes()).map_err(|_error| SASLError::NoSharedMechanism)?;
         Ok(Exchange {
             session: server.start_suggested(method)?,
-            has_begun: false,
-            is_over: false,
+            has_started: false,
+            is_finished: false,
         })
     }
 }
 
 impl Exchange {
-    /// Takes the client's Authentication Data. A client that begins without any is asked for it: in
-    /// SCRAM the client speaks first.
+    /// Processes the client's Authentication Data. In SCRAM the client sends the first message, so
+    /// a client that starts without data receives an empty challenge.
     pub(crate) fn step(&mut self, data: Option<&[u8]>) -> Step {
-        if data.is_none() && !self.has_begun {
-            self.has_begun = true;
+        if data.is_none() && !self.has_started {
+            self.has_started = true;
             return Step::Continue(Vec::new());
         }
-        self.has_begun = true;
-        if self.is_over {
+        self.has_started = true;
+        if self.is_finished {
             return Step::Refused;
         }
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let state = self
             .session
-            .step(Some(data.unwrap_or_default()), &mut answer);
-        // After an error the library does not take another step.
-        self.is_over = !matches!(state, Ok(State::Running));
+            .step(Some(data.unwrap_or_default()), &mut response);
+        // The library must not be called again after it has finished or failed.
+        self.is_finished = !matches!(state, Ok(State::Running));
         match state {
-            Ok(State::Running) => Step::Continue(answer),
+            Ok(State::Running) => Step::Continue(response),
             Ok(State::Finished(_)) => match self.session.validation() {
-                Some(user) => Step::Accepted { user, data: answer },
+                Some(user) => Step::Accepted {
+                    user,
+                    data: response,
+                },
                 None => Step::Refused,
             },
             Err(error) => {
-                tracing::debug!(%error, "SCRAM");
+                tracing::debug!(%error, "SCRAM exchange failed");
                 Step::Refused
             }
         }
@@ -142,7 +145,7 @@ impl fmt::Debug for Exchange {
     }
 }
 
-/// What an exchange ends with: the user's name.
+/// The result of an exchange: the user name.
 struct Name;
 
 impl Validation for Name {
@@ -151,7 +154,7 @@ impl Validation for Name {
 
 struct Lookup {
     users: Arc<ScramUsers>,
-    /// Makes what is told of users who do not exist unpredictable, and the same each time.
+    /// Makes the decoy credentials of unknown users unpredictable, but stable.
     decoy_secret: [u8; 32],
 }
 
@@ -182,7 +185,7 @@ impl SessionCallback for Lookup {
         Ok(())
     }
 
-    /// The client has proved that it knows the password. To act for somebody else is not possible.
+    /// Accepts a client that has proved its password, unless it requests another user's identity.
     fn validate(
         &self,
         _: &SessionData,
@@ -195,19 +198,18 @@ impl SessionCallback for Lookup {
             && acts_for.is_none_or(|other| other == name)
         {
             let name = unescape(name);
-            let written = self
+            let stored_name = self
                 .users
                 .find(&name)
-                .map(|(written, _)| written.to_owned());
-            validate.finalize::<Name>(written.unwrap_or(name));
+                .map(|(stored_name, _)| stored_name.to_owned());
+            validate.finalize::<Name>(stored_name.unwrap_or(name));
         }
         Ok(())
     }
 }
 
-/// A name as it stands in SCRAM's messages: `,` and `=` are written `=2C` and `=3D` (RFC 5802,
-/// section
-/// 5.1).
+/// Decodes a name in a SCRAM message, where `,` and `=` are written as `=2C` and `=3D` (RFC 5802,
+/// section 5.1).
 fn unescape(name: &str) -> String {
     name.replace("=2C", ",").replace("=3D", "=")
 }
@@ -220,13 +222,14 @@ mod tests {
 
     fn scram(names: &[&str]) -> Scram {
         let line = |name: &&str| format!("{name}:{}\n", ScramUser::from_password("pencil"));
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("users");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users");
         std::fs::write(&path, names.iter().map(line).collect::<String>()).unwrap();
         Scram::new(ScramUsers::read(&path).unwrap()).unwrap()
     }
 
-    /// A whole exchange with the client of `rsasl`; also what the client thinks of it.
+    /// Runs an exchange with the `rsasl` client. Also returns whether the client verified the
+    /// server.
     fn exchange(scram: &Scram, name: &str, password: &str, acts_for: Option<&str>) -> (Step, bool) {
         let acts_for = acts_for.map(str::to_owned);
         let config =
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_the_password_is_accepted_and_sees_that_the_broker_knows_it_too() {
+    fn the_correct_password_authenticates_both_sides() {
         let scram = scram(&["alice", "a=b,c"]);
         for name in ["alice", "a=b,c"] {
             let (step, proved) = exchange(&scram, name, "pencil", None);
@@ -275,11 +278,12 @@ mod tests {
         }
     }
 
-    /// RFC 5802, section 2.2: clients hash the prepared form, whatever was typed for the file.
+    /// RFC 5802, section 2.2: clients hash the SASLprep form, whichever form was entered for the
+    /// file.
     #[test]
-    fn a_password_with_another_kind_of_blank_fits() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("users");
+    fn passwords_are_normalized_with_saslprep() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users");
         let line = format!(
             "Ka\u{308}the:{}",
             ScramUser::from_password("pencil\u{a0}2\u{ad}")
@@ -292,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_else_is_refused() {
+    fn invalid_credentials_are_refused() {
         let scram = scram(&["alice", "bob"]);
         for (name, password, acts_for) in [
             ("alice", "pencil2", None),
@@ -312,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_begins_without_data_is_asked_once() {
+    fn a_client_that_starts_without_data_gets_one_empty_challenge() {
         let scram = scram(&["alice"]);
         let mut exchange = scram.begin().unwrap();
         assert_eq!(exchange.step(None), Step::Continue(Vec::new()));
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_messages_are_refused() {
         let scram = scram(&["alice"]);
         for data in [
             &b""[..],
@@ -338,9 +342,9 @@ mod tests {
         }
     }
 
-    /// A name that is not in the file gets the same salt each time, as one that is.
+    /// An unknown user gets the same salt each time, as a known user does.
     #[test]
-    fn nobody_can_ask_who_exists() {
+    fn users_cannot_be_enumerated() {
         let scram = scram(&["alice"]);
         let salt_of = |name: &str| {
             let first = format!("n,,n={name},r=nonce");

@@ -1,11 +1,11 @@
-//! The file of SCRAM users: one line each, in the form in which PostgreSQL stores them.
+//! The SCRAM file: one line per user, in the format that PostgreSQL uses.
 //!
 //! ```text
 //! # a comment
 //! alice:SCRAM-SHA-256$4096:SALT$STOREDKEY:SERVERKEY
 //! ```
 //!
-//! Salt and keys are base64 (RFC 5802, section 3). Nobody can log in with what is written there.
+//! The salt and the keys are base64 (RFC 5802, section 3). They are not sufficient to log in.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -20,47 +20,49 @@ use sha2::digest::Output;
 use sha2::{Digest as _, Sha256};
 use stringprep::saslprep;
 
-use crate::access::credentials::{CredentialsFile, user_name};
+use crate::access::credentials::{CredentialsFile, LineError, user_name};
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
-/// What is in front of the numbers in a line.
+/// The prefix of the credentials in a line.
 const SCHEME: &str = "SCRAM-SHA-256";
-/// Rounds for a new password: what RFC 7677 asks for at least, times four. The client pays for it.
+/// The iteration count for a new password: four times the minimum of RFC 7677. The client bears the
+/// cost.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(16_384).expect("not 0");
-/// Bytes of a new salt.
+/// The size of a generated salt.
 const SALT_BYTES: usize = 16;
-/// Bytes of a key.
+/// The size of a key.
 const KEY_BYTES: usize = 32;
-/// Rounds that a line may ask a client for: beyond it a client would be busy for minutes.
+/// The highest iteration count in a line. More could keep a client busy for minutes.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
-/// What the broker knows of a user's password.
+/// The stored SCRAM credentials of a user.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ScramUser {
-    /// Rounds of PBKDF2 between the password and the keys.
+    /// The PBKDF2 iteration count.
     pub(super) iterations: NonZeroU32,
     /// 1 to 64 bytes.
     pub(super) salt: Vec<u8>,
-    /// `H(ClientKey)`: what the client's proof is checked against.
+    /// `H(ClientKey)`, which verifies the client's proof.
     pub(super) stored_key: [u8; KEY_BYTES],
     /// Proves to the client that the broker knows the password.
     pub(super) server_key: [u8; KEY_BYTES],
 }
 
-/// All users of a file.
+/// The users in a SCRAM file.
 #[derive(Debug, Default)]
 pub(crate) struct ScramUsers {
     users: HashMap<String, ScramUser>,
-    /// Names that clients send in another form than the file has them, by that form.
+    /// Maps the SASLprep form of a name to its form in the file, where the two differ.
     prepared: HashMap<String, String>,
 }
 
 impl ScramUsers {
-    /// Reads the file that `auth.scram_file` names.
+    /// Reads `auth.scram_file`.
     ///
     /// # Errors
-    /// With the number of the first line that is wrong.
+    /// The file cannot be read, or a line is invalid. The error has the number of the first such
+    /// line.
     pub(crate) fn read(path: &Path) -> Result<Self, CredentialsError> {
         let file = CredentialsFile {
             key: "auth.scram_file",
@@ -71,10 +73,10 @@ impl ScramUsers {
         Ok(users)
     }
 
-    fn add(&mut self, line: &str) -> Result<(), &'static str> {
+    fn add(&mut self, line: &str) -> Result<(), LineError> {
         let (name, user) = parse_line(line)?;
         if self.users.insert(name.to_owned(), user).is_some() {
-            return Err("this user is in the file twice");
+            return Err(LineError::DuplicateUser);
         }
         let prepared = prepared(name);
         if prepared != name {
@@ -83,52 +85,52 @@ impl ScramUsers {
         Ok(())
     }
 
-    /// How many users the file has.
+    /// Returns the number of users.
     pub(super) fn len(&self) -> usize {
         self.users.len()
     }
 
-    /// A user by name.
+    /// Looks up a user by name.
     pub(crate) fn get(&self, name: &str) -> Option<&ScramUser> {
         self.find(name).map(|(_, user)| user)
     }
 
-    /// A user by a name that looks the same, with the name as the file has it.
+    /// Looks up a user by exact name, then by its SASLprep form. Also returns the name in the file.
     pub(super) fn find(&self, name: &str) -> Option<(&str, &ScramUser)> {
         let exact = self.users.get_key_value(name);
         let (name, user) = exact.or_else(|| {
             let prepared = prepared(name);
-            let written = self.prepared.get(&*prepared);
-            let written = written.map_or(&*prepared, String::as_str);
-            self.users.get_key_value(written)
+            let stored_name = self.prepared.get(&*prepared);
+            let stored_name = stored_name.map_or(&*prepared, String::as_str);
+            self.users.get_key_value(stored_name)
         })?;
         Some((name, user))
     }
 }
 
-/// As clients are to send and hash names and passwords (RFC 5802, sections 2.2 and 5.1; RFC 4013):
-/// one form for what looks the same. What may not stand there stays as it is, as in PostgreSQL and
-/// its clients.
+/// Applies SASLprep, the normalization that clients apply to names and passwords (RFC 5802,
+/// sections 2.2 and 5.1; RFC 4013). Text with prohibited characters is left unchanged, as in
+/// PostgreSQL and its clients.
 fn prepared(text: &str) -> Cow<'_, str> {
     saslprep(text).unwrap_or(Cow::Borrowed(text))
 }
 
-fn parse_line(line: &str) -> Result<(&str, ScramUser), &'static str> {
-    const FORM: &str = "expected USER:SCRAM-SHA-256$ITERATIONS:SALT$STOREDKEY:SERVERKEY, as `holdfast hash-password --scram` prints it";
+fn parse_line(line: &str) -> Result<(&str, ScramUser), LineError> {
+    const FORM: LineError = LineError::ScramSyntax;
     let (name, rest) = line.split_once(&format!(":{SCHEME}$")).ok_or(FORM)?;
     let (name, rest) = (user_name(name)?, text_file::without_comment(rest));
     let (parameters, keys) = rest.split_once('$').ok_or(FORM)?;
     let (iterations, salt) = parameters.split_once(':').ok_or(FORM)?;
     let (stored_key, server_key) = keys.split_once(':').ok_or(FORM)?;
-    let iterations: NonZeroU32 = iterations.parse().map_err(|_why| FORM)?;
+    let iterations: NonZeroU32 = iterations.parse().map_err(|_error| FORM)?;
     if iterations.get() > ITERATIONS_MAX {
-        return Err("more than 10,000,000 iterations");
+        return Err(LineError::Iterations);
     }
     let salt = STANDARD
         .decode(salt)
-        .map_err(|_why| "the salt is not base64")?;
+        .map_err(|_error| LineError::Base64 { part: "salt" })?;
     if !(1..=64).contains(&salt.len()) {
-        return Err("the salt has not 1 to 64 bytes");
+        return Err(LineError::ScramSaltLength);
     }
     Ok((
         name,
@@ -141,15 +143,18 @@ fn parse_line(line: &str) -> Result<(&str, ScramUser), &'static str> {
     ))
 }
 
-fn key(text: &str) -> Result<[u8; KEY_BYTES], &'static str> {
+fn key(text: &str) -> Result<[u8; KEY_BYTES], LineError> {
     let bytes = STANDARD
         .decode(text)
-        .map_err(|_why| "a key is not base64")?;
-    bytes.try_into().map_err(|_why| "a key has not 32 bytes")
+        .map_err(|_error| LineError::Base64 { part: "key" })?;
+    bytes.try_into().map_err(|_error| LineError::Length {
+        part: "key",
+        expected: KEY_BYTES,
+    })
 }
 
 impl ScramUser {
-    /// From a password, with a new salt.
+    /// Derives the credentials from a password, with a new salt.
     #[must_use]
     pub(crate) fn from_password(password: &str) -> Self {
         Self::derived(
@@ -171,8 +176,9 @@ impl ScramUser {
         }
     }
 
-    /// Somebody who does not exist, and always the same for one name: who asks cannot tell (RFC
-    /// 5802, section 9). No password fits.
+    /// Returns fake credentials for an unknown user. They are always the same for a name, so a
+    /// client cannot detect whether the user exists (RFC 5802, section 9). No password matches
+    /// them.
     pub(super) fn decoy(name: &str, secret: &[u8; KEY_BYTES]) -> Self {
         let digest = |purpose: &[u8]| -> [u8; KEY_BYTES] {
             let hasher = Sha256::new().chain_update(secret).chain_update(purpose);
@@ -188,7 +194,7 @@ impl ScramUser {
     }
 }
 
-/// The line of the file, after `USER:`.
+/// Formats the part of a line that follows `USER:`.
 impl fmt::Display for ScramUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -202,7 +208,7 @@ impl fmt::Display for ScramUser {
     }
 }
 
-/// Keys are no passwords, and still nothing for a log.
+/// Omits the keys, which must not appear in logs.
 impl fmt::Debug for ScramUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ScramUser")
@@ -219,8 +225,8 @@ mod tests {
     /// RFC 7677, section 3: user `user`, password `pencil`.
     const SALT: &str = "W22ZaJ0SNY7soEsUEjb6gQ==";
 
-    /// The users of a file with this content, or the number of the line that is wrong.
-    fn parse(text: &str) -> Result<ScramUsers, (usize, &'static str)> {
+    /// Parses the content of a file. An error includes the line number.
+    fn parse(text: &str) -> Result<ScramUsers, (usize, LineError)> {
         let mut users = ScramUsers::default();
         each_line(text, |line| users.add(line))?;
         Ok(users)
@@ -232,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn a_formatted_line_is_parsed() {
         let text = format!("# people\n\nuser:{}\nä:b:{}  \n", pencil(), pencil());
         let users = parse(&text).unwrap();
         assert_eq!(users.get("user"), Some(&pencil()));
@@ -240,38 +246,43 @@ mod tests {
         assert_eq!(users.get("nobody"), None);
     }
 
-    /// RFC 4013, section 3, and what keyboards make of a blank and of an accent.
+    /// The examples of RFC 4013, section 3, and alternative encodings of a space and an accent.
     #[test]
-    fn names_that_look_the_same_are_one_user() {
+    fn names_are_matched_after_saslprep() {
         let text = format!("I\u{ad}X:{0}\nKa\u{308}the:{0}\nⅨ:{0}\n", pencil());
         let users = parse(&text).unwrap();
-        let written = |name: &str| users.find(name).map(|(written, _)| written.to_owned());
-        assert_eq!(written("K\u{e4}the").as_deref(), Some("Ka\u{308}the"));
-        assert_eq!(written("Ka\u{308}the").as_deref(), Some("Ka\u{308}the"));
-        // Who is written exactly so comes first.
-        assert_eq!(written("Ⅸ").as_deref(), Some("Ⅸ"));
-        assert!(written("IX").is_some() && written("ix").is_none());
+        let stored_name = |name: &str| {
+            users
+                .find(name)
+                .map(|(stored_name, _)| stored_name.to_owned())
+        };
+        assert_eq!(stored_name("K\u{e4}the").as_deref(), Some("Ka\u{308}the"));
+        assert_eq!(stored_name("Ka\u{308}the").as_deref(), Some("Ka\u{308}the"));
+        // An exact match takes precedence.
+        assert_eq!(stored_name("Ⅸ").as_deref(), Some("Ⅸ"));
+        assert!(stored_name("IX").is_some() && stored_name("ix").is_none());
         assert_eq!(prepared("a\u{a0}b"), "a b");
         assert_eq!(prepared("a\u{7}b"), "a\u{7}b");
     }
 
     #[test]
-    fn a_wrong_line_is_named_and_its_content_is_not() {
+    fn an_invalid_line_is_reported_without_its_content() {
         let good = format!("user:{}", pencil());
         for (text, line, problem) in [
             ("user:secret".to_owned(), 1, "expected USER:"),
-            (format!("\n:{}", pencil()), 2, "the name"),
-            (format!("{good}\n{good}"), 2, "twice"),
+            (format!("\n:{}", pencil()), 2, "user name"),
+            (format!("{good}\n{good}"), 2, "duplicate"),
             (good.replace("4096", "0"), 1, "expected USER:"),
-            (good.replace("4096", "10000001"), 1, "more than"),
+            (good.replace("4096", "10000001"), 1, "1 to 10,000,000"),
             (good.replace(SALT, ""), 1, "1 to 64"),
-            (good.replace(SALT, "?"), 1, "not base64"),
-            (format!("{good}AAAA"), 1, "a key"),
+            (good.replace(SALT, "?"), 1, "invalid base64"),
+            (format!("{good}AAAA"), 1, "key"),
         ] {
-            let (at, why) = parse(&text).unwrap_err();
+            let (at, error) = parse(&text).unwrap_err();
+            let error = error.to_string();
             assert_eq!(at, line, "{text}");
-            assert!(why.contains(problem), "{text}: {why}");
-            assert!(!why.contains("secret"));
+            assert!(error.contains(problem), "{text}: {error}");
+            assert!(!error.contains("secret"));
         }
     }
 

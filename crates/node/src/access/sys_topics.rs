@@ -1,14 +1,15 @@
-//! What clients may publish below `$SYS`, which is the broker's.
+//! Restricts publishing under `$SYS`, which is reserved for the broker.
 
 use codec::TopicName;
 
-/// Only the broker publishes below this.
+/// The prefix of the reserved topics.
 const PREFIX: &str = "$SYS/";
-/// The topic above all others of the broker.
+/// The parent of the reserved topics, which is also reserved.
 const ROOT: &str = "$SYS";
 
-/// Whether a client of this name may publish to the topic, as far as `$SYS` goes. There it may say
-/// one thing: whether its own connection is up. Mosquitto's bridges do so, by their will.
+/// Returns whether the `$SYS` restriction allows a client to publish to `topic`. Under `$SYS`, a
+/// client may publish only the state of its own connection, as Mosquitto bridges do with their Will
+/// Message.
 pub(crate) fn is_open(topic: &TopicName, client_id: &str) -> bool {
     let topic = topic.as_str();
     if !topic.starts_with(PREFIX) && topic != ROOT {
@@ -25,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn below_sys_a_client_speaks_only_of_its_own_connection() {
+    fn under_sys_a_client_may_publish_only_its_connection_state() {
         for (topic, open) in [
             ("$SYS/broker/version", false),
             ("$SYS/", false),

@@ -1,14 +1,14 @@
-//! Failed logins: how many there may be before further ones are refused without a look.
+//! Throttles failed logins: over the limit, attempts are refused without checking the credentials.
 //!
-//! Ten at once, then one every six seconds, for each source address and for each user name. A user
-//! who has logged in from an address before is counted by these two together and not by either
-//! alone, so that neither somebody else behind the same address nor somebody who guesses from
-//! elsewhere locks it out.
+//! Each source address and each user name is allowed a burst of ten failures, then one every six
+//! seconds. Once a user has logged in from an address, only the failures of that pair count.
+//! Neither another client behind the same address nor an attacker elsewhere can then lock the user
+//! out.
 //!
-//! The same wrong password again is no further guess and is not counted
-//! ([`crate::connection::login::login`]). Where it cannot be recognised, as in SCRAM, one client id
-//! has less: five at once, then one a minute. So a device with an old password leaves most of what
-//! its address and its user have to others.
+//! Repeating the same incorrect password is not a new guess, and is not counted
+//! ([`crate::connection::login::login`]). Where a repetition cannot be detected, as with SCRAM,
+//! each client identifier has a lower limit: a burst of five, then one per minute. A device with an
+//! outdated password thus leaves most of the allowance of its address and user to other clients.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -20,16 +20,16 @@ use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-/// Failures that are let pass at once.
+/// The number of failures allowed in a burst.
 const FAILURES_MAX: u32 = 10;
-/// After this time one of them is forgotten.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(6);
-/// Failures of one client id that are let pass at once, and when one of them is forgotten.
-const OF_DEVICE_MAX: u32 = 5;
-const OF_DEVICE_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
-/// Addresses and users that are counted, and pairs that have logged in; of more, those that were
-/// not seen for the longest time are forgotten.
-const KEPT_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
+/// The time after which one more failure is allowed.
+const REFILL_INTERVAL: Duration = Duration::from_secs(6);
+/// The burst and the refill interval of one client identifier.
+const DEVICE_FAILURES_MAX: u32 = 5;
+const DEVICE_REFILL_INTERVAL: Duration = Duration::from_secs(60);
+/// The capacity of the failure table and of the table of known pairs. Each evicts its least
+/// recently used entry.
+const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
 
 /// What failures are counted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,16 +37,16 @@ enum Key {
     Source(IpAddr),
     User(u64),
     Pair(IpAddr, u64),
-    /// Address, user and client id.
+    /// The hash of the address, the user and the client identifier.
     Device(u64),
 }
 
 impl Key {
-    /// Failures at once, and after which time one is forgotten.
+    /// Returns the burst and the refill interval.
     fn allowance(self) -> (u32, Duration) {
         match self {
-            Self::Source(_) | Self::User(_) | Self::Pair(..) => (FAILURES_MAX, FORGOTTEN_AFTER),
-            Self::Device(_) => (OF_DEVICE_MAX, OF_DEVICE_FORGOTTEN_AFTER),
+            Self::Source(_) | Self::User(_) | Self::Pair(..) => (FAILURES_MAX, REFILL_INTERVAL),
+            Self::Device(_) => (DEVICE_FAILURES_MAX, DEVICE_REFILL_INTERVAL),
         }
     }
 }
@@ -59,7 +59,7 @@ pub(crate) struct Device<'a> {
     pub(crate) client_id: &'a str,
 }
 
-/// The counts of one node.
+/// The failure counts of one node.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     counts: Mutex<Counts>,
@@ -68,9 +68,9 @@ pub(crate) struct Throttle {
 
 #[derive(Debug)]
 struct Counts {
-    /// When all failures of a key will be forgotten.
+    /// For each key, the time at which its full burst is available again.
     failures: LruCache<Key, Instant>,
-    /// Users who have logged in from these addresses.
+    /// The pairs of address and user that have logged in successfully.
     known: LruCache<(IpAddr, u64), ()>,
 }
 
@@ -78,21 +78,21 @@ impl Throttle {
     pub(crate) fn new() -> Self {
         Self {
             counts: Mutex::new(Counts {
-                failures: LruCache::new(KEPT_MAX),
-                known: LruCache::new(KEPT_MAX),
+                failures: LruCache::new(ENTRIES_MAX),
+                known: LruCache::new(ENTRIES_MAX),
             }),
             hasher: RandomState::new(),
         }
     }
 
-    /// Whether another attempt is looked at.
+    /// Returns whether another attempt is allowed.
     pub(crate) fn admits(&self, source: IpAddr, user: Option<&str>, now: Instant) -> bool {
         let keys = self.keys(source, user);
         let mut counts = self.counts();
         counts.relevant(keys).all(|key| counts.admits(key, now))
     }
 
-    /// An attempt has failed. True: with this one the limit is reached.
+    /// Records a failed attempt, and returns whether it reached the limit.
     pub(crate) fn failed(&self, source: IpAddr, user: Option<&str>, now: Instant) -> bool {
         let keys = self.keys(source, user);
         let mut counts = self.counts();
@@ -104,20 +104,20 @@ impl Throttle {
         was_open && !before.iter().all(|key| counts.admits(*key, now))
     }
 
-    /// Whether another attempt of this client is looked at, as far as it alone is concerned.
+    /// Returns whether the per-device limit allows another attempt.
     pub(crate) fn admits_device(&self, device: Device<'_>, now: Instant) -> bool {
         let key = self.key_of(device);
         key.is_none_or(|key| self.counts().admits(key, now))
     }
 
-    /// An attempt of this client has failed.
+    /// Records a failed attempt of a device.
     pub(crate) fn device_failed(&self, device: Device<'_>, now: Instant) {
         if let Some(key) = self.key_of(device) {
             self.counts().add(key, now);
         }
     }
 
-    /// Clients that leave their id to the broker cannot be told apart.
+    /// Returns `None` for an empty client identifier, because such clients are indistinguishable.
     fn key_of(&self, device: Device<'_>) -> Option<Key> {
         let Device {
             source,
@@ -128,7 +128,7 @@ impl Throttle {
         (!client_id.is_empty()).then(|| Key::Device(self.hasher.hash_one(device)))
     }
 
-    /// A user has logged in.
+    /// Records a successful login.
     pub(crate) fn succeeded(&self, source: IpAddr, user: &str) {
         if let (_, _, Some(Key::Pair(source, user))) = self.keys(source, Some(user)) {
             self.counts().known.put((source, user), ());
@@ -139,7 +139,7 @@ impl Throttle {
         self.counts.lock()
     }
 
-    /// The source, the user, and both together.
+    /// Returns the keys of the source, of the user, and of the pair.
     fn keys(&self, source: IpAddr, user: Option<&str>) -> (Key, Option<Key>, Option<Key>) {
         let source = network(source);
         let user = user.map(|user| self.hasher.hash_one(user));
@@ -152,7 +152,7 @@ impl Throttle {
 }
 
 impl Counts {
-    /// What decides about an attempt.
+    /// Returns the keys whose limits apply to an attempt.
     fn relevant(
         &mut self,
         (source, user, pair): (Key, Option<Key>, Option<Key>),
@@ -170,20 +170,20 @@ impl Counts {
     }
 
     fn admits(&self, key: Key, now: Instant) -> bool {
-        let (failures_max, forgotten_after) = key.allowance();
+        let (failures_max, refill_interval) = key.allowance();
         let until = self.failures.peek(&key).copied().unwrap_or(now);
         let counted = until.saturating_duration_since(now);
-        counted + forgotten_after <= forgotten_after * failures_max
+        counted + refill_interval <= refill_interval * failures_max
     }
 
     fn add(&mut self, key: Key, now: Instant) {
-        let (_, forgotten_after) = key.allowance();
+        let (_, refill_interval) = key.allowance();
         let until = self.failures.get_or_insert_mut(key, || now);
-        *until = (*until).max(now) + forgotten_after;
+        *until = (*until).max(now) + refill_interval;
     }
 }
 
-/// Of an IPv6 address the network that a customer is given: one host has as many as it likes.
+/// Maps an IPv6 address to its /64 network, because one host can use any address in it.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
@@ -199,7 +199,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Fails until no further attempt is looked at; how often.
+    /// Fails until the throttle refuses, and returns the number of failures.
     fn fail(throttle: &Throttle, from: &str, user: Option<&str>, now: Instant) -> u32 {
         let mut failures = 0;
         while throttle.admits(source(from), user, now) {
@@ -218,7 +218,7 @@ mod tests {
         let throttle = Throttle::new();
         let now = Instant::now();
         assert_eq!(fail(&throttle, "192.0.2.1", None, now), 10);
-        let later = now + FORGOTTEN_AFTER;
+        let later = now + REFILL_INTERVAL;
         assert!(!throttle.admits(source("192.0.2.1"), None, later - Duration::from_millis(1)));
         assert_eq!(fail(&throttle, "192.0.2.1", None, later), 1);
         assert_eq!(
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_and_a_user_are_counted_each() {
+    fn addresses_and_users_are_counted_separately() {
         let throttle = Throttle::new();
         let now = Instant::now();
         for number in 0..10 {
@@ -241,14 +241,14 @@ mod tests {
         }
         assert!(!throttle.admits(source("192.0.2.3"), Some("alice"), now));
         assert!(throttle.admits(source("192.0.2.3"), Some("bob"), now));
-        // One customer's addresses are one.
+        // All addresses in a /64 network count as one.
         assert_eq!(fail(&throttle, "2001:db8::1", None, now), 10);
         assert!(!throttle.admits(source("2001:db8::2:1"), None, now));
         assert!(throttle.admits(source("2001:db8:0:1::1"), None, now));
     }
 
     #[test]
-    fn one_device_does_not_use_up_what_its_address_has() {
+    fn one_device_does_not_exhaust_the_allowance_of_its_address() {
         let throttle = Throttle::new();
         let mut now = Instant::now();
         let from = source("192.0.2.1");
@@ -258,7 +258,7 @@ mod tests {
             client_id,
         };
         // Three times a second for ten minutes.
-        let mut shut_out = 0;
+        let mut locked_out = 0;
         for _ in 0..1800 {
             now += Duration::from_millis(333);
             if throttle.admits_device(device("old"), now)
@@ -268,22 +268,22 @@ mod tests {
                 throttle.device_failed(device("old"), now);
             }
             let is_open = throttle.admits(from, Some("house"), now);
-            shut_out += u32::from(!is_open || !throttle.admits_device(device("new"), now));
+            locked_out += u32::from(!is_open || !throttle.admits_device(device("new"), now));
         }
-        assert_eq!(shut_out, 0);
+        assert_eq!(locked_out, 0);
         assert!(!throttle.admits_device(device("old"), now));
         assert!(throttle.admits_device(device(""), now));
     }
 
     #[test]
-    fn who_has_logged_in_before_is_not_locked_out_by_others() {
+    fn a_known_user_is_not_locked_out_by_others() {
         let throttle = Throttle::new();
         let now = Instant::now();
         throttle.succeeded(source("192.0.2.1"), "alice");
         assert_eq!(fail(&throttle, "192.0.2.1", Some("bob"), now), 10);
         assert_eq!(fail(&throttle, "192.0.2.9", Some("alice"), now), 10);
         assert!(throttle.admits(source("192.0.2.1"), Some("alice"), now));
-        // But has no more attempts than anybody.
+        // The pair has the same limit as any other key.
         assert_eq!(fail(&throttle, "192.0.2.1", Some("alice"), now), 10);
     }
 }

@@ -1,6 +1,7 @@
-//! Who logs in by a password: the users of the file, then those that the cluster keeps.
+//! Password users: those in the password file, then those stored in the cluster.
 //!
-//! A user of the file is not looked for in the cluster: whoever can write that file decides on its node.
+//! A user in the file shadows a cluster user of the same name, so the file has the last word on its
+//! node.
 
 use std::sync::Arc;
 
@@ -11,21 +12,21 @@ use serde::{Deserialize, Serialize};
 use crate::access::credentials::Fingerprint;
 use crate::access::passwords::{Passwords, Stored};
 
-/// The name of a user's setting begins with it.
+/// The prefix of the name of a user's setting.
 const PREFIX: &str = "user/";
 
-/// A user as the cluster keeps it.
+/// A user stored in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterUser {
-    /// As in the password file, behind the name.
+    /// The password hash, in the format of the password file.
     pub(crate) hash: String,
-    /// What rules for groups look at.
+    /// The groups that ACL rules can match.
     #[serde(default)]
     pub(crate) groups: Vec<String>,
 }
 
 impl ClusterUser {
-    /// What the setting of a user is called; `None`: nobody can be called that.
+    /// Returns the name of a user's setting, or `None` if the user name is invalid.
     pub(crate) fn setting(name: &str) -> Option<Utf8> {
         if name.is_empty() {
             return None;
@@ -33,13 +34,13 @@ impl ClusterUser {
         Utf8::try_from(format!("{PREFIX}{name}").as_str()).ok()
     }
 
-    /// The user of that name.
+    /// Looks up a user by name.
     pub(crate) fn find(settings: &Settings, name: &str) -> Option<Self> {
         let setting = settings.get(&Self::setting(name)?)?;
         serde_json::from_slice(&setting.value).ok()
     }
 
-    /// Users in the order of their names, from one on.
+    /// Returns the users in name order, starting at `first`.
     pub(crate) fn all_from<'a>(
         settings: &'a Settings,
         first: &str,
@@ -58,7 +59,7 @@ impl ClusterUser {
     }
 }
 
-/// Everybody who has a password.
+/// All users that have a password.
 #[derive(Clone, Debug)]
 pub(crate) struct Users {
     pub(crate) file: Option<Arc<Passwords>>,
@@ -66,22 +67,22 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    /// There is a file, or somebody in the cluster: then user names and passwords are checked.
-    pub(crate) fn are_known(&self) -> bool {
+    /// Returns whether there is a password file or a cluster user. If so, passwords are checked.
+    pub(crate) fn are_configured(&self) -> bool {
         self.file.is_some() || ClusterUser::all_from(&self.settings, "").next().is_some()
     }
 
-    /// Stands for what a user's password is checked against.
+    /// Returns the fingerprint of a user's password hash.
     pub(crate) fn fingerprint(&self, user: &str) -> Option<Fingerprint> {
         let in_file = self.file.as_ref().and_then(|file| file.fingerprint(user));
         in_file.or_else(|| {
-            let kept = ClusterUser::find(&self.settings, user)?;
-            Some(kept.stored()?.fingerprint())
+            let cluster = ClusterUser::find(&self.settings, user)?;
+            Some(cluster.stored()?.fingerprint())
         })
     }
 
-    /// Whether this is the user's password. Takes tens of milliseconds of a core, also for somebody who
-    /// is not there.
+    /// Verifies a user's password, and returns the fingerprint if it matches. Takes tens of
+    /// milliseconds of CPU time, even for an unknown user.
     pub(crate) fn fits(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
         let in_file = |file: &&Arc<Passwords>| file.fingerprint(user).is_some();
         if let Some(file) = self.file.as_ref().filter(in_file) {
@@ -90,12 +91,12 @@ impl Users {
         if let Some(stored) = ClusterUser::find(&self.settings, user).and_then(|it| it.stored()) {
             return stored.fits(password);
         }
-        self.fits_nobody(user, password);
+        self.verify_decoy(user, password);
         None
     }
 
-    /// Costs what it costs for one of those who are there, and always the same for one name.
-    fn fits_nobody(&self, user: &str, password: &[u8]) {
+    /// Spends as much time as verifying an existing user, and always the same for one name.
+    fn verify_decoy(&self, user: &str, password: &[u8]) {
         if let Some(file) = &self.file
             && file.is_chosen(user, self.settings.len())
         {
@@ -109,14 +110,14 @@ impl Users {
         }
     }
 
-    /// The groups that the cluster has a user in; the file has none.
+    /// Returns the groups of a cluster user. Users in the file have no groups.
     pub(crate) fn groups(&self, user: &str) -> Vec<String> {
         let in_file = self.file.as_ref().and_then(|file| file.fingerprint(user));
         if in_file.is_some() {
             return Vec::new();
         }
-        let kept = ClusterUser::find(&self.settings, user);
-        kept.map(|kept| kept.groups).unwrap_or_default()
+        let cluster = ClusterUser::find(&self.settings, user);
+        cluster.map(|cluster| cluster.groups).unwrap_or_default()
     }
 }
 
@@ -128,9 +129,9 @@ mod tests {
     use super::*;
     use crate::access::hash_password;
 
-    fn users(file: &[(&str, &str)], kept: &[(&str, &str)]) -> Users {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("passwd");
+    fn users(file: &[(&str, &str)], cluster: &[(&str, &str)]) -> Users {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("passwd");
         let line = |(name, password): &(&str, &str)| {
             format!("{name}:{}\n", hash_password(password).unwrap())
         };
@@ -146,7 +147,7 @@ mod tests {
                 Setting { version: 1, value },
             )
         };
-        let mut settings: Settings = kept.iter().map(setting).collect();
+        let mut settings: Settings = cluster.iter().map(setting).collect();
         settings.insert(
             Utf8::try_from("zzz").unwrap(),
             Setting {
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_decides_for_its_users_and_the_cluster_for_others() {
+    fn the_file_takes_precedence_over_the_cluster() {
         let users = users(&[("alice", "file")], &[("alice", "kept"), ("bob", "kept")]);
         let fits = |name, password: &str| users.fits(name, password.as_bytes()).is_some();
         assert!(fits("alice", "file") && !fits("alice", "kept"));
@@ -174,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn passwords_mean_nothing_until_there_is_a_user() {
-        assert!(!users(&[], &[]).are_known());
+    fn passwords_are_not_checked_until_a_user_exists() {
+        assert!(!users(&[], &[]).are_configured());
         let with_bob = users(&[], &[("bob", "kept"), ("bobby", "x")]);
-        assert!(with_bob.are_known());
+        assert!(with_bob.are_configured());
         let from = |first| {
             let names = ClusterUser::all_from(&with_bob.settings, first);
             names.map(|(name, _)| name.to_owned()).collect::<Vec<_>>()

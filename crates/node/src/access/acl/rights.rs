@@ -1,76 +1,76 @@
-//! What one connection may do.
+//! Checks publishes, deliveries and subscriptions against the ACL rules of one connection.
 
 use codec::{TopicFilter, TopicName};
+use router::{covers, overlap};
 
 use super::{Rule, Subject, compile};
 use crate::config::{AclRule, Actions, Permission};
-use router::{covers, overlap};
 
-/// What one connection may do, for as long as the rules are the same.
+/// The permissions of one connection, valid until the ACL rules change.
 #[derive(Debug)]
 pub(crate) struct Rights {
-    /// `None`: there are no rules, and it may do everything.
+    /// `None` if there are no ACL rules, which allows everything.
     rules: Option<Box<[Rule]>>,
 }
 
-/// What becomes of a SUBSCRIBE's filter.
+/// The result of authorizing a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
-    /// Whatever it matches may be delivered.
-    Whole,
-    /// Some of what it matches may not be delivered, and is held back.
+    /// Every matching message may be delivered.
+    Full,
+    /// Some matching topics are denied, and must be filtered out on delivery.
     InPart,
-    /// The filter is refused: nothing it matches may be delivered.
+    /// The subscription is rejected.
     Denied,
 }
 
 impl Rights {
-    /// Compiles the rules that are about one client.
+    /// Compiles the rules that apply to one client.
     pub(crate) fn new(rules: &[AclRule], subject: Subject<'_>) -> Self {
         Self {
             rules: (!rules.is_empty()).then(|| compile(rules, subject)),
         }
     }
 
-    /// There is something to check.
+    /// Returns whether there are any ACL rules to check.
     pub(crate) fn are_limited(&self) -> bool {
         self.rules.is_some()
     }
 
-    /// Whether it may publish to a topic, also by its will.
+    /// Returns whether the client may publish to a topic, directly or with its Will Message.
     pub(crate) fn may_publish(&self, topic: &TopicName) -> bool {
         self.may(topic, |actions| actions.publish)
     }
 
-    /// Whether it may get messages of a topic.
+    /// Returns whether the client may receive messages on a topic.
     pub(crate) fn may_receive(&self, topic: &TopicName) -> bool {
         self.may(topic, |actions| actions.subscribe)
     }
 
-    fn may(&self, topic: &TopicName, is_meant: impl Fn(Actions) -> bool) -> bool {
+    fn may(&self, topic: &TopicName, has_action: impl Fn(Actions) -> bool) -> bool {
         let Some(rules) = &self.rules else {
             return true;
         };
         let topic = topic.as_str();
-        let decides = |rule: &&Rule| {
-            is_meant(rule.actions) && rule.filters.iter().any(|filter| covers(filter, topic))
+        let is_match = |rule: &&Rule| {
+            has_action(rule.actions) && rule.filters.iter().any(|filter| covers(filter, topic))
         };
         rules
             .iter()
-            .find(decides)
+            .find(is_match)
             .is_some_and(|rule| rule.permission == Permission::Allow)
     }
 
-    /// What becomes of a subscription; a shared one is checked by the filter behind its name. Of a
-    /// shared one nothing can be held back: the message would be lost for the other members.
+    /// Authorizes a subscription. A shared subscription is checked by the filter after its share
+    /// name, and is never granted partially: a filtered message would be lost to the other members.
     pub(crate) fn grant(&self, filter: &TopicFilter) -> Grant {
         let Some(rules) = &self.rules else {
-            return Grant::Whole;
+            return Grant::Full;
         };
         let inner = filter.share().map(|(_, inner)| inner);
         let is_shared = inner.is_some();
         let filter = inner.as_ref().unwrap_or(filter).as_str();
-        let mut granted = Grant::Whole;
+        let mut granted = Grant::Full;
         for rule in rules.iter().filter(|rule| rule.actions.subscribe) {
             let is_covered = rule.filters.iter().any(|own| covers(own, filter));
             match rule.permission {
@@ -127,10 +127,10 @@ mod tests {
     use Permission::{Allow, Deny};
 
     #[test]
-    fn without_rules_everything_is_allowed_and_with_one_nothing_else() {
+    fn the_default_is_allow_without_rules_and_deny_with_rules() {
         let open = rights(&[], None, &[]);
         assert!(!open.are_limited() && open.may_publish(&topic("a")));
-        assert_eq!(grant(&open, "#"), Grant::Whole);
+        assert_eq!(grant(&open, "#"), Grant::Full);
         let rules = [rule(Allow, Who::User("alice".to_owned()), "p", &["a/#"])];
         let alice = rights(&rules, Some("alice"), &[]);
         assert!(alice.may_publish(&topic("a/b")) && !alice.may_publish(&topic("b")));
@@ -153,13 +153,13 @@ mod tests {
         assert!(rights.may_publish(&topic("a/x")) && rights.may_publish(&topic("a/late")));
         assert!(!rights.may_receive(&topic("a/secret")) && rights.may_receive(&topic("a")));
         for (filter, expected) in [
-            ("a/x", Grant::Whole),
-            ("a/late", Grant::Whole),
+            ("a/x", Grant::Full),
+            ("a/late", Grant::Full),
             ("a/+", Grant::InPart),
             ("a/#", Grant::InPart),
             ("a/secret/+", Grant::Denied),
             ("#", Grant::Denied),
-            ("$share/g/a/x", Grant::Whole),
+            ("$share/g/a/x", Grant::Full),
             ("$share/g/a/#", Grant::Denied),
             ("$share/g/a/secret/x", Grant::Denied),
         ] {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_about_users_clients_and_groups() {
+    fn rules_apply_to_users_clients_and_groups() {
         let rules = [
             rule(Allow, Who::User("s-*".to_owned()), "ps", &["of/%u/#"]),
             rule(Allow, Who::Client("c*".to_owned()), "p", &["clients/%c"]),
@@ -177,27 +177,32 @@ mod tests {
         let sensor = rights(&rules, Some("s-1"), &[]);
         assert!(sensor.may_publish(&topic("of/s-1/t")) && !sensor.may_publish(&topic("of/s-2/t")));
         assert!(sensor.may_publish(&topic("clients/c1")));
-        assert_eq!(grant(&sensor, "of/s-1/#"), Grant::Whole);
+        assert_eq!(grant(&sensor, "of/s-1/#"), Grant::Full);
         assert_eq!(grant(&sensor, "of/+/t"), Grant::Denied);
         let operator = rights(&rules, Some("olga"), &["dev", "ops"]);
-        assert_eq!(grant(&operator, "#"), Grant::Whole);
-        assert_eq!(grant(&operator, "$SYS/broker/#"), Grant::Whole);
+        assert_eq!(grant(&operator, "#"), Grant::Full);
+        assert_eq!(grant(&operator, "$SYS/broker/#"), Grant::Full);
         assert_eq!(grant(&sensor, "$SYS/broker/#"), Grant::Denied);
-        // A name that would be a wildcard is a name like any other, and matches nothing.
-        let sly = rights(&rules, Some("s-+"), &[]);
-        assert!(!sly.may_publish(&topic("of/s-1x/t")) && !sly.may_publish(&topic("of/s-1/t")));
-        assert_eq!(grant(&sly, "of/+/t"), Grant::Denied);
+        // A user name that contains a wildcard is not expanded, and matches nothing.
+        let attacker = rights(&rules, Some("s-+"), &[]);
+        assert!(
+            !attacker.may_publish(&topic("of/s-1x/t")) && !attacker.may_publish(&topic("of/s-1/t"))
+        );
+        assert_eq!(grant(&attacker, "of/+/t"), Grant::Denied);
     }
 
     #[test]
-    fn a_denial_that_cannot_name_the_client_denies_all_that_it_could_mean() {
+    fn a_deny_rule_that_cannot_be_substituted_covers_every_substitution() {
         let rules = [
             rule(Deny, Who::All, "ps", &["private/%u/#"]),
             rule(Allow, Who::All, "ps", &["#"]),
         ];
-        let sly = rights(&rules, Some("a/b"), &[]);
-        assert!(!sly.may_receive(&topic("private/a/b")) && !sly.may_receive(&topic("private/x")));
-        assert!(sly.may_receive(&topic("public")));
+        let attacker = rights(&rules, Some("a/b"), &[]);
+        assert!(
+            !attacker.may_receive(&topic("private/a/b"))
+                && !attacker.may_receive(&topic("private/x"))
+        );
+        assert!(attacker.may_receive(&topic("public")));
         let alice = rights(&rules, Some("alice"), &[]);
         assert!(
             !alice.may_receive(&topic("private/alice")) && alice.may_receive(&topic("private/x"))

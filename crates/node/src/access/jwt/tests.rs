@@ -1,5 +1,5 @@
-//! Tokens of other makers: signed with OpenSSL, valid until the year 2286, for alice, in the group
-//! ops, for the audience holdfast. The private keys are gone.
+//! The fixed tokens were signed with OpenSSL. They are valid until 2286, for the user alice, the
+//! group ops and the audience holdfast. The private keys were discarded.
 
 use ring::hmac;
 use serde_json::json;
@@ -33,7 +33,7 @@ const PS256: &str = "eyJhbGciOiJQUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhbGljZSIsIm
 const ES256: &str = "eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OSwiYXVkIjoiaG9sZGZhc3QiLCJncm91cHMiOlsib3BzIl19.7CRpPPpTGT6jA4QjCkHOLqANGmxpG2MalwsBxGzKQnWbG4bbTfeDx8ckaCf_EeKbpZ6GQEOqEl9wVQQq8_LGtA";
 const ES384: &str = "eyJhbGciOiJFUzM4NCIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OSwiYXVkIjoiaG9sZGZhc3QiLCJncm91cHMiOlsib3BzIl19.GKF8_IWBICq8EhFBWtB7d-r0Lp9jDe8e699IGK5u2_olT97NiKNsjOyXD-CGRTNw80Yd8WgAyg0Ee_Au0scWu72qibmYx9TJZ-2GN_VJiat2X3Nhe9y6saDV9x3VvQ4D";
 const EDDSA: &str = "eyJhbGciOiJFZERTQSIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OSwiYXVkIjoiaG9sZGZhc3QiLCJncm91cHMiOlsib3BzIl19.hDfdtB29zPbksrR8h077bAO8mdaj6aJGhBCLYqFNc1w4ceih8IXSWHNny79vtXQrnMFvq6NVh1LMzyut5yW2CA";
-/// Signed by the RSA key, with its `kid`, and with one that no key has.
+/// Signed by the RSA key, with its `kid` and with an unknown `kid`.
 const WITH_KID: &str = "eyJhbGciOiJSUzI1NiIsInR5cCI6IkpXVCIsImtpZCI6InIifQ.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OSwiYXVkIjoiaG9sZGZhc3QiLCJncm91cHMiOlsib3BzIl19.djQt2MwURet-MVAxQkQfHUK7b63GvNzl6bTNKnnOrIzIq3Nlsso_CDf6ZwlnZcYErfjUfoKBVIqqouejnA3d6s5fBnWO-mnpoNpuT0GUoBZ0sLVCva1JMvmbiRDPWLUJEYmO30WLardCWMSqOtgiKMs98M6K6b0QPtEBKus5g3k8wiilRpTI7flW2AMQcs4x8R696H31upox7B2jeRAO26O7hNiwtPx0D1SNMP3zKoJpKeHjRvWzefK5U_Pet-QKnyzOGM07o8cPtN-FUDPJ_Bkeao0ogjqqn4eoaO3d8RrwAZRs2LpZ5eNeHmCeDnVFk0ca6PV-zZn8BezE3cXrLA";
 const WITH_ANOTHER_KID: &str = "eyJhbGciOiJSUzI1NiIsInR5cCI6IkpXVCIsImtpZCI6Im90aGVyIn0.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OSwiYXVkIjoiaG9sZGZhc3QiLCJncm91cHMiOlsib3BzIl19.kuy8lOK2z9Bs8CM3qtes7UQ6ea_IsKYCZmZ-c3tIi8x3wSgJThX1yf1RJ0bF59EJfx_kE9pzmbKwErOqrwV-u43U99-8LqdjL__9WelJbXZ7enGKo-Epxdt9zxK5rfzJzRaQuZv6HJnbZh8r0wS-pvxvaPixeF6dQoQcOFw4pSCoxB9CjE2o2g0Q0ubIDGkglPjdGMFh8AlOR9oLwDmwlskny_HMbcLeJhvzIutSAdNlS5FLBlw33Qv5RKguGokVD6FD814l5iK_aty0eiXbeNzFCs0i6iJHmXmPi7eVbzohI7dWHJnb_EYcyOO1mk8Nwy4c1ZUNcrC2AA6V9PAQnA";
 const KEY_SET: &str = r#"{
@@ -76,11 +76,11 @@ const KEY_SET: &str = r#"{
  ]
 }"#;
 
-/// With this file as `key_file` or `jwks_file`.
+/// Loads the given contents as `key_file` and `jwks_file`.
 fn tokens(key_file: Option<&[u8]>, jwks: Option<&str>, audience: &str) -> Result<Tokens, String> {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let put = |name: &str, content: &[u8]| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, content).unwrap();
         path
     };
@@ -94,7 +94,7 @@ fn tokens(key_file: Option<&[u8]>, jwks: Option<&str>, audience: &str) -> Result
     Ok(tokens.unwrap())
 }
 
-fn verify(tokens: &Tokens, token: &str) -> Result<Verified, &'static str> {
+fn verify(tokens: &Tokens, token: &str) -> Result<Verified, TokenError> {
     tokens.verify(token.as_bytes(), SystemTime::now())
 }
 
@@ -119,7 +119,7 @@ fn in_seconds(seconds: i64) -> i64 {
 }
 
 #[test]
-fn a_token_is_taken_with_its_key_and_no_other() {
+fn a_token_is_accepted_only_with_its_key() {
     let pairs = [
         (RSA, RS256),
         (RSA, PS256),
@@ -146,7 +146,7 @@ fn a_token_is_taken_with_its_key_and_no_other() {
 }
 
 #[test]
-fn a_changed_token_is_not_taken() {
+fn a_modified_token_is_rejected() {
     let tokens = tokens(Some(RSA.as_bytes()), None, "holdfast").unwrap();
     assert!(verify(&tokens, RS256).is_ok());
     let parts: Vec<&str> = RS256.split('.').collect();
@@ -164,7 +164,7 @@ fn a_changed_token_is_not_taken() {
     }
 }
 
-/// The classic: a public key as the secret of an HMAC, and no signature at all.
+/// Algorithm confusion: a public key used as an HMAC secret, and an unsigned token.
 #[test]
 fn the_token_does_not_choose_the_algorithm() {
     let claims = json!({"sub": "alice", "exp": in_seconds(60)});
@@ -188,7 +188,7 @@ fn the_token_does_not_choose_the_algorithm() {
     assert!(verify(&tokens, &signed(&critical, &claims, SECRET)).is_err());
 }
 
-/// In whichever form a public key is put into the file: who knows the file signs nothing with it.
+/// Whatever the format of a public key, knowing the file is not enough to sign a token.
 #[test]
 fn a_public_key_is_never_the_secret_of_an_hmac() {
     let claims = json!({"sub": "alice", "exp": in_seconds(60)});
@@ -256,7 +256,7 @@ fn a_public_key_is_never_the_secret_of_an_hmac() {
     assert_eq!(tokens.keys[0].algorithms, [Algorithm::ES256]);
 }
 
-/// What an editor adds does not change whose tokens are taken.
+/// Bytes that an editor adds do not change which tokens are accepted.
 #[test]
 fn a_secret_is_the_same_however_its_file_was_saved() {
     let claims = json!({"sub": "alice", "exp": in_seconds(60)});
@@ -320,10 +320,9 @@ fn every_claim_is_checked() {
     }
 }
 
-/// RFC 7519, section 4.1.3: without an audience of its own, the broker is not among those that a
-/// token with one is for.
+/// RFC 7519, section 4.1.3: a broker without an audience must reject a token that has one.
 #[test]
-fn a_token_for_another_service_is_not_taken() {
+fn a_token_for_another_audience_is_rejected() {
     for (own, audience, expected) in [
         ("", json!(null), true),
         ("", json!("billing"), false),
@@ -344,7 +343,7 @@ fn a_token_for_another_service_is_not_taken() {
 }
 
 #[test]
-fn only_tokens_of_the_issuer_are_taken_where_one_is_named() {
+fn the_issuer_must_match_if_configured() {
     let mut tokens = tokens(Some(SECRET), None, "").unwrap();
     for (own, issuer, expected) in [
         ("", json!("https://example.com"), true),
@@ -365,7 +364,7 @@ fn only_tokens_of_the_issuer_are_taken_where_one_is_named() {
 
 /// An issuer signs tokens of other types with the same key.
 #[test]
-fn a_token_of_another_type_is_not_taken() {
+fn a_token_of_another_type_is_rejected() {
     let tokens = tokens(Some(SECRET), None, "").unwrap();
     let claims = json!({"sub": "alice", "exp": in_seconds(60)});
     for (typ, expected) in [
@@ -381,9 +380,9 @@ fn a_token_of_another_type_is_not_taken() {
 }
 
 #[test]
-fn of_a_set_the_key_with_the_tokens_kid_is_taken_or_any_that_fits() {
+fn the_key_is_selected_by_kid_or_by_algorithm() {
     let tokens = tokens(None, Some(KEY_SET), "holdfast").unwrap();
-    assert_eq!(tokens.len(), 4, "that for encryption is not counted");
+    assert_eq!(tokens.len(), 4, "the encryption key is skipped");
     for (token, expected) in [
         (RS256, true),
         (ES256, true),
@@ -391,7 +390,7 @@ fn of_a_set_the_key_with_the_tokens_kid_is_taken_or_any_that_fits() {
         (EDDSA, true),
         (WITH_KID, true),
         (WITH_ANOTHER_KID, false),
-        // The set says RS256 alone.
+        // The key set allows only RS256.
         (PS256, false),
     ] {
         assert_eq!(verify(&tokens, token).is_ok(), expected, "{token}");
@@ -412,7 +411,7 @@ fn a_set_is_the_same_however_its_file_was_saved() {
 }
 
 #[test]
-fn a_secret_of_a_set_signs_too() {
+fn a_key_set_may_contain_a_secret() {
     let secret = URL_SAFE_NO_PAD.encode(SECRET);
     let set = json!({"keys": [{"kty": "oct", "k": secret, "alg": "HS256"}]}).to_string();
     let tokens = tokens(None, Some(&set), "").unwrap();
@@ -422,9 +421,9 @@ fn a_secret_of_a_set_signs_too() {
 }
 
 #[test]
-fn a_file_that_is_no_key_is_named_and_its_content_is_not() {
+fn an_invalid_key_file_is_reported_without_its_content() {
     for (content, problem) in [
-        (&b"secret"[..], "less than 32 bytes"),
+        (&b"secret"[..], "at least 32 bytes"),
         (
             b"-----BEGIN PUBLIC KEY-----\nsecret\n-----END PUBLIC KEY-----",
             "invalid base64",
@@ -439,17 +438,17 @@ fn a_file_that_is_no_key_is_named_and_its_content_is_not() {
     }
     for (set, problem) in [
         ("{\"keys\": [{\"kty\": \"oct\", \"k\": hunter2}]}", "line 1"),
-        ("{\"keys\": []}", "no key that can be used"),
+        ("{\"keys\": []}", "no usable key"),
         (
             "{\"keys\": [{\"kty\": \"EC\", \"crv\": \"P-521\", \"x\": \"AA\", \"y\": \"AA\"}]}",
-            "no key",
+            "no usable key",
         ),
         (
             "{\"keys\": [{\"kty\": \"oct\", \"k\": \"AAAA\"}, {\"kty\": \"new\"}]}",
-            "no key that can be used",
+            "no usable key",
         ),
         ("[]", "JSON Web Key Set"),
-        (RSA, "PEM, which auth.jwt.key_file takes"),
+        (RSA, "found PEM: use auth.jwt.key_file"),
     ] {
         let error = tokens(None, Some(set), "").unwrap_err();
         assert!(
@@ -461,9 +460,9 @@ fn a_file_that_is_no_key_is_named_and_its_content_is_not() {
 }
 
 #[test]
-fn a_password_is_not_taken_for_a_token() {
+fn a_password_is_not_mistaken_for_a_token() {
     assert!(is_token(RS256.as_bytes()));
-    // A header may begin with a blank, and a password as most headers do.
+    // A header may start with whitespace, and a password may start like a typical header.
     let spaced = URL_SAFE_NO_PAD.encode("\n{ \"alg\": \"RS256\" }");
     assert!(is_token(format!("{spaced}.b.c").as_bytes()));
     for password in [

@@ -3,7 +3,7 @@ use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
 use super::*;
 
 fn problem(content: impl AsRef<[u8]>) -> String {
-    read(content.as_ref()).unwrap_err()
+    read(content.as_ref()).unwrap_err().to_string()
 }
 
 fn der(pem: &str) -> Vec<u8> {
@@ -11,14 +11,14 @@ fn der(pem: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_neither_key_nor_secret_is_named() {
+fn other_content_is_identified() {
     let key = KeyPair::generate().unwrap();
     let ssh = [b"\0\0\0\x0Bssh-ed25519\0\0\0\x20".as_slice(), &[7; 32]].concat();
     let ssh = format!("ssh-ed25519 {} me@host\n", STANDARD.encode(ssh));
     for (content, expected) in [
         (key.serialize_pem(), "a private key"),
-        (ssh.clone(), "a public key of SSH"),
-        (format!("host {ssh}"), "a public key of SSH"),
+        (ssh.clone(), "an SSH public key"),
+        (format!("host {ssh}"), "an SSH public key"),
         (STANDARD.encode(der(&key.public_key_pem())), "in DER"),
         ("{\"kty\": \"EC\", \"crv\": \"P-256\"}".to_owned(), "JSON"),
         (format!("[\"{}\"]", "a".repeat(40)), "JSON"),
@@ -37,14 +37,14 @@ fn what_is_neither_key_nor_secret_is_named() {
         ),
         (
             format!("# the secret\n{}\n", "a".repeat(40)),
-            "a secret is one line",
+            "a secret must be a single line",
         ),
         (
             "Public-Key: (256 bit)\npub:\n    04:8a:13:55:70\n".to_owned(),
-            "a secret is one line",
+            "a secret must be a single line",
         ),
-        ("a".repeat(31), "less than 32 bytes"),
-        (String::new(), "less than 32 bytes"),
+        ("a".repeat(31), "at least 32 bytes"),
+        (String::new(), "at least 32 bytes"),
     ] {
         let problem = problem(&content);
         assert!(problem.contains(expected), "{content}: {problem}");
@@ -52,7 +52,7 @@ fn what_is_neither_key_nor_secret_is_named() {
 }
 
 #[test]
-fn each_kind_of_key_is_told_apart() {
+fn each_key_type_is_recognized() {
     let pem = |key: &KeyPair| key.public_key_pem();
     let p384 = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap();
     let ed25519 = KeyPair::generate_for(&PKCS_ED25519).unwrap();
@@ -81,48 +81,48 @@ fn each_kind_of_key_is_told_apart() {
 }
 
 #[test]
-fn secrets_of_all_makes_are_taken() {
+fn text_and_binary_secrets_are_accepted() {
     for secret in [
         "correct horse battery staple and more".to_owned(),
         // openssl rand -base64 64 breaks the line.
         format!("{}\n{}==\n", "Ab+/".repeat(16), "xyz1".repeat(5)),
         "0123456789abcdef".repeat(4),
     ] {
-        let KeyFile::Secret(readings) = read(secret.as_bytes()).unwrap() else {
+        let KeyFile::Secret(variants) = read(secret.as_bytes()).unwrap() else {
             panic!("{secret}")
         };
-        assert_eq!(readings, [secret.trim_end().as_bytes()]);
+        assert_eq!(variants, [secret.trim_end().as_bytes()]);
     }
-    // Random bytes may end with what looks like a blank.
+    // Random bytes may end with a byte that looks like whitespace.
     let bytes: Vec<u8> = (0..=32).rev().chain([10]).collect();
-    let KeyFile::Secret(readings) = read(&bytes).unwrap() else {
+    let KeyFile::Secret(variants) = read(&bytes).unwrap() else {
         panic!()
     };
-    assert!(readings.contains(&bytes));
+    assert!(variants.contains(&bytes));
 }
 
-/// Also the secret between nodes is none if it is a file that others have.
+/// The same check protects the cluster secret.
 #[test]
-fn what_others_know_is_no_secret_and_a_private_key_may_be_one() {
+fn a_private_key_may_be_a_secret_but_public_content_may_not() {
     let key = KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::default()
         .self_signed(&key)
         .unwrap();
-    for known in [
+    for public in [
         certificate.pem().into_bytes(),
         key.public_key_pem().into_bytes(),
         certificate.der().to_vec(),
-        // DER whose last byte is a line feed, and with one behind it.
+        // DER whose last byte is a line feed, without and with a trailing line feed.
         vec![0x30, 6, 2, 1, 1, 2, 1, b'\n'],
         vec![0x30, 6, 2, 1, 1, 2, 1, b'\n', b'\n'],
     ] {
-        assert!(known_to_others(&known).is_some(), "{known:02x?}");
+        assert!(public_content(&public).is_some(), "{public:02x?}");
     }
     for secret in [
         key.serialize_pem(),
         "correct horse battery staple\n".to_owned(),
     ] {
-        assert_eq!(known_to_others(secret.as_bytes()), None);
+        assert_eq!(public_content(secret.as_bytes()), None);
     }
     for (secret, expected) in [
         ("a b", false),

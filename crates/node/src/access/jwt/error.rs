@@ -1,0 +1,55 @@
+//! Errors in JSON Web Tokens and key sets. No message quotes a token or a key.
+
+use super::KEYS_MAX;
+
+/// Why a token is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TokenError {
+    #[error("malformed JWT")]
+    Malformed,
+    #[error("unsupported crit header")]
+    CriticalHeader,
+    #[error("the typ header indicates that this is not an access token")]
+    NotAccessToken,
+    #[error("no key matches the kid and alg headers")]
+    NoMatchingKey,
+    #[error("the signature does not match any configured key")]
+    Signature,
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token is not valid yet")]
+    NotValidYet,
+    #[error("missing exp or sub claim")]
+    MissingClaim,
+    #[error("malformed claims")]
+    MalformedClaims,
+    #[error("the {claim} claim is not a valid timestamp")]
+    InvalidTime { claim: &'static str },
+    #[error("the sub claim is not a valid user name")]
+    InvalidSubject,
+    #[error("the sub claim does not match the user name in CONNECT")]
+    UserMismatch,
+    #[error("the iss claim does not match auth.jwt.issuer")]
+    IssuerMismatch,
+    #[error("the token has an aud claim, but auth.jwt.audience is not set")]
+    UnexpectedAudience,
+    #[error("the aud claim does not contain auth.jwt.audience")]
+    AudienceMismatch,
+    #[error("missing aud claim")]
+    MissingAudience,
+}
+
+/// Why `auth.jwt.jwks_file` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KeySetError {
+    #[error("expected a JSON Web Key Set, found PEM: use auth.jwt.key_file for a PEM key")]
+    Pem,
+    #[error("invalid JSON Web Key Set at line {line}, column {column}")]
+    Syntax { line: usize, column: usize },
+    #[error(
+        "no usable key: expected kty RSA, EC (P-256, P-384), OKP (Ed25519) or oct, with \"use\" absent or \"sig\""
+    )]
+    NoUsableKey,
+    #[error("too many keys: the limit is {KEYS_MAX}")]
+    TooManyKeys,
+}
