@@ -1,13 +1,16 @@
-//! Bridges: topics that go to another broker, and come from there.
+//! Bridges: forward topics to and from another broker.
 //!
-//! Each direction is a client of both brokers, with a session at each: the queue of what goes out is a
-//! session of the cluster. The node that leads the session's shard runs it, so that a bridge moves on when
-//! its node dies; the sessions know what was under way.
+//! Each direction is a client of both brokers, with a session at each. The queue of outgoing
+//! messages is therefore a session in this cluster. The leader of that session's shard runs the
+//! direction, so a bridge fails over with the shard, and the sessions preserve the messages in
+//! flight.
 //!
-//! Invariant: a publisher's session is never older than the subscriber's whose packet ids it gets. If the
-//! source has forgotten them, the target forgets them, too.
+//! Invariant: the session at the target is never older than the session at the source, whose packet
+//! identifiers it receives. If the source has lost its session, the target gets a clean start.
 
+mod backoff;
 mod client;
+mod error;
 mod forwarder;
 
 use std::num::NonZeroU16;
@@ -24,8 +27,10 @@ use sha2::{Digest as _, Sha256};
 use tokio::net::UnixStream;
 use tokio::time::{interval, sleep};
 
+use self::backoff::Backoff;
 use self::client::Link;
-use self::forwarder::{Broken, Mapping, Passage, Step};
+use self::error::BridgeError;
+use self::forwarder::{Forwarder, Mapping, Output};
 use crate::base::text_file;
 use crate::cluster::broker::Broker;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
@@ -35,34 +40,31 @@ use crate::transport::dial::{Stream, dial};
 use crate::transport::trust::{self, CaSource, ClientIdentity};
 use crate::transport::{Origin, Transport};
 
-/// How often a node looks whether a bridge is its own.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Before a bridge connects again: doubled each time, up to the second.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
-/// A connection that lasted so long was a good one.
-const GOOD_AFTER: Duration = Duration::from_secs(30);
+/// How often a node checks whether it should run a bridge.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const KEEP_ALIVE_S: u16 = 60;
-/// A broker that says nothing for so long is gone.
-const SILENT_MAX: Duration = Duration::from_secs(90);
-/// Messages under way at once, if the other broker takes as many.
+/// A broker that sends nothing for this long is considered down.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The maximum number of messages in flight, unless the target broker sets its own.
 const WINDOW: u16 = 1_000;
-/// The one id that the bridge itself needs; brokers count their own from 1 on.
+/// The only packet identifier that the bridge chooses itself. Brokers count up from 1.
 const SUBSCRIBE_ID: PacketId = match PacketId::new(u16::MAX) {
     Some(id) => id,
     None => unreachable!(),
 };
 
 /// One direction of a bridge.
-struct Way {
+struct BridgeTask {
     broker: Arc<Broker>,
     bridge: Arc<BridgeConfig>,
     direction: Direction,
     client_id: ClientId,
 }
 
-/// Runs both directions of a bridge on the nodes that it is for, for ever.
+/// Runs each direction of a bridge whenever this node is responsible for it. Returns only if the
+/// bridge has no topics.
 pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
-    let keep = |direction: Direction| {
+    let run_direction = |direction: Direction| {
         let has_topics = bridge
             .topics
             .iter()
@@ -72,86 +74,88 @@ pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
         let (broker, bridge) = (Arc::clone(&broker), Arc::clone(&bridge));
         async move {
             if let Some(client_id) = client_id {
-                let way = Way {
+                let task = BridgeTask {
                     broker,
                     bridge,
                     direction,
                     client_id,
                 };
-                way.keep().await;
+                task.run().await;
             }
         }
     };
-    tokio::join!(keep(Direction::Out), keep(Direction::In));
+    tokio::join!(run_direction(Direction::Out), run_direction(Direction::In));
 }
 
-impl Way {
-    async fn keep(&self) {
+impl BridgeTask {
+    async fn run(&self) {
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
-        let mut pause = PAUSE.0;
+        let mut backoff = Backoff::new();
         loop {
             bridges::bridge_is_up(name, direction, false);
-            while !self.is_mine() {
-                sleep(LOOK_EVERY).await;
+            while !self.runs_on_this_node() {
+                sleep(POLL_INTERVAL).await;
             }
             let since = Instant::now();
-            let is_over = async {
-                while self.is_mine() {
-                    sleep(LOOK_EVERY).await;
+            let moved = async {
+                while self.runs_on_this_node() {
+                    sleep(POLL_INTERVAL).await;
                 }
             };
-            let broken = tokio::select! {
-                broken = self.pass() => broken,
-                () = is_over => {
-                    tracing::info!(name, direction, "the bridge goes on from another node");
+            let result = tokio::select! {
+                result = self.forward() => result,
+                () = moved => {
+                    tracing::info!(name, direction, "bridge moved to another node");
                     continue;
                 }
             };
-            let Err(Broken(reason)) = broken else {
+            let Err(error) = result else {
                 continue;
             };
-            if since.elapsed() >= GOOD_AFTER {
-                pause = PAUSE.0;
-            }
-            tracing::warn!(name, direction, reason, again_in = ?pause, "the bridge is interrupted");
+            let delay = backoff.next_delay(since.elapsed());
+            let reason = error.to_string();
+            tracing::warn!(name, direction, reason, again_in = ?delay, "bridge disconnected");
             bridges::bridge_is_up(name, direction, false);
-            sleep(pause).await;
-            pause = (2 * pause).min(PAUSE.1);
+            sleep(delay).await;
         }
     }
 
-    /// This node leads the shard of the session.
-    fn is_mine(&self) -> bool {
+    /// Returns whether this node serves clients and leads the shard of the bridge's session.
+    fn runs_on_this_node(&self) -> bool {
         let shard = self.broker.shard_of(&self.client_id);
         let serves = self.broker.serving().is_some() && self.broker.drain.admit().is_ok();
         serves && self.broker.leads(shard)
     }
 
-    /// Connects to both brokers, and hands messages on until something breaks.
-    async fn pass(&self) -> Result<(), Broken> {
-        // First what may take long: a session that is open is not kept waiting for it.
-        let there = self.dial().await?;
-        let here = self.here()?;
+    /// Connects to both brokers, and forwards messages until an error occurs.
+    async fn forward(&self) -> Result<(), BridgeError> {
+        // Dial first: it can be slow, and an open session should not wait for it.
+        let remote = self.dial().await?;
+        let local = self.open_local()?;
         let is_out = self.direction == Direction::Out;
-        let (source, target) = if is_out { (here, there) } else { (there, here) };
+        let (source, target) = if is_out {
+            (local, remote)
+        } else {
+            (remote, local)
+        };
         let mut source = Link::open(source, self.connect(is_out, false)?).await?;
         let is_new = !source.connack.session_present;
         let target = Link::open(target, self.connect(!is_out, is_new)?).await?;
-        let takes = target.takes();
+        let limits = target.limits();
         let (mappings, subscribe) = self.subscriptions()?;
-        source.outgoing.put(&Packet::Subscribe(subscribe))?;
-        let passage = Passage::new(mappings, self.mark(), takes);
+        source.outgoing.enqueue(&Packet::Subscribe(subscribe))?;
+        let forwarder = Forwarder::new(mappings, self.mark(), limits);
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         bridges::bridge_is_up(name, direction, true);
-        tracing::info!(name, direction, url = self.bridge.url, "the bridge is open");
-        carry(passage, source, target, |passed| {
-            bridges::bridge_passed(name, direction, passed);
+        tracing::info!(name, direction, url = self.bridge.url, "bridge connected");
+        relay(forwarder, source, target, |count| {
+            bridges::bridge_passed(name, direction, count);
         })
         .await
     }
 
-    /// Opens a stream of bytes to the broker that the bridge's URL names.
-    async fn dial(&self) -> Result<Box<dyn Stream>, Broken> {
+    /// Opens a byte stream to the remote broker.
+    async fn dial(&self) -> Result<Box<dyn Stream>, BridgeError> {
         let bridge = &self.bridge;
         let ca = CaSource {
             setting: "ca",
@@ -160,14 +164,12 @@ impl Way {
         let identity = bridge.cert.as_deref().zip(bridge.key.as_deref());
         let identity = identity.map(|(cert, key)| ClientIdentity { cert, key });
         let tls = || trust::client_config(ca, identity);
-        let dialled = dial(&bridge.url, tls).await;
-        dialled.map_err(|error| Broken(error.to_string()))
+        Ok(dial(&bridge.url, tls).await?)
     }
 
-    /// This broker: its own connection, over a pair of sockets.
-    fn here(&self) -> Result<Box<dyn Stream>, Broken> {
-        let (ours, theirs) =
-            UnixStream::pair().map_err(|error| Broken(format!("no socket is left: {error}")))?;
+    /// Opens a byte stream to this node over a socket pair.
+    fn open_local(&self) -> Result<Box<dyn Stream>, BridgeError> {
+        let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
         let origin = Origin::of_bridge(&self.bridge.name);
         let broker = Arc::clone(&self.broker);
         let deadline = tokio::time::Instant::now() + broker.config.mqtt.connect_timeout;
@@ -181,22 +183,24 @@ impl Way {
         Ok(Box::new(ours))
     }
 
-    /// How the bridge logs in, here or at the other broker.
-    fn connect(&self, is_here: bool, clean_start: bool) -> Result<Connect, Broken> {
+    /// Builds the CONNECT packet for the local or the remote broker.
+    fn connect(&self, is_local: bool, clean_start: bool) -> Result<Connect, BridgeError> {
         let bridge = &self.bridge;
         let text = |text: &str| {
-            Utf8::try_from(text)
-                .map_err(|error| Broken(format!("{text:?} cannot be sent: {error}")))
+            Utf8::try_from(text).map_err(|source| BridgeError::InvalidString {
+                text: text.to_owned(),
+                source,
+            })
         };
-        let client_id = if is_here {
+        let client_id = if is_local {
             self.client_id.as_str().to_owned()
         } else {
             format!("{}-{}", bridge.client_id, self.direction.name())
         };
-        let user = bridge.user.as_deref().filter(|_| !is_here);
+        let user = bridge.user.as_deref().filter(|_| !is_local);
         let password = bridge.password_file.as_deref().filter(|_| user.is_some());
         Ok(Connect {
-            version: if is_here {
+            version: if is_local {
                 ProtocolVersion::V5
             } else {
                 bridge.version
@@ -219,8 +223,8 @@ impl Way {
         })
     }
 
-    /// What is subscribed to at the source, and what becomes of its topics.
-    fn subscriptions(&self) -> Result<(Vec<Mapping>, Subscribe), Broken> {
+    /// Returns the topic mappings, and the SUBSCRIBE packet for the source.
+    fn subscriptions(&self) -> Result<(Vec<Mapping>, Subscribe), BridgeError> {
         let mut topics = self.bridge.topics.iter();
         let mut mappings = Vec::new();
         let mut subscriptions = Vec::new();
@@ -230,7 +234,10 @@ impl Way {
         {
             let mapping = mapping(topic, self.direction);
             let filter = TopicFilter::try_from(mapping.filter.as_str());
-            let filter = filter.map_err(|error| Broken(error.to_string()))?;
+            let filter = filter.map_err(|source| BridgeError::InvalidFilter {
+                filter: mapping.filter.clone(),
+                source,
+            })?;
             subscriptions.push(Subscription {
                 filter,
                 options: SubscriptionOptions {
@@ -251,8 +258,8 @@ impl Way {
         Ok((mappings, subscribe))
     }
 
-    /// Names this bridge in messages: the same on all nodes, and another one than that of a bridge which
-    /// the other broker may have to this cluster.
+    /// Returns the mark that identifies this bridge in messages. It is the same on all nodes, and
+    /// differs from the mark of a bridge that the remote broker may have to this cluster.
     fn mark(&self) -> Utf8 {
         let (name, url) = (&self.bridge.name, &self.bridge.url);
         let digest = Sha256::digest(url);
@@ -274,40 +281,46 @@ fn mapping(topic: &BridgeTopic, direction: Direction) -> Mapping {
     }
 }
 
-fn read_password(path: &Path) -> Result<Bytes, Broken> {
-    let text = text_file::read(path)
-        .map_err(|error| Broken(format!("cannot read {}: {error}", path.display())))?;
+fn read_password(path: &Path) -> Result<Bytes, BridgeError> {
+    let text = text_file::read(path).map_err(|source| BridgeError::PasswordFile {
+        path: path.to_owned(),
+        source,
+    })?;
     Ok(Bytes::from(
         text.lines().next().unwrap_or_default().to_owned(),
     ))
 }
 
-/// Hands packets on until a connection breaks. `passed`: told how many messages have gone through.
-async fn carry(
-    mut passage: Passage,
+/// Forwards packets until a connection fails. Calls `on_forwarded` with the number of messages
+/// forwarded since the previous call.
+async fn relay(
+    mut forwarder: Forwarder,
     source: Link,
     target: Link,
-    passed: impl Fn(u64),
-) -> Result<(), Broken> {
-    // A broker may want to hear more often than the bridge has offered [MQTT-3.2.2-21].
-    let wanted = [&source, &target].map(|link| link.connack.server_keep_alive);
-    let wanted = wanted.into_iter().flatten().filter(|seconds| *seconds > 0);
-    let keep_alive = Duration::from_secs(wanted.fold(KEEP_ALIVE_S, u16::min).into());
+    on_forwarded: impl Fn(u64),
+) -> Result<(), BridgeError> {
+    // A broker may require a shorter keep alive than the bridge requested [MQTT-3.2.2-21].
+    let requested = [&source, &target].map(|link| link.connack.server_keep_alive);
+    let requested = requested
+        .into_iter()
+        .flatten()
+        .filter(|seconds| *seconds > 0);
+    let keep_alive = Duration::from_secs(requested.fold(KEEP_ALIVE_S, u16::min).into());
     let (mut from_source, mut to_source) = (source.incoming, source.outgoing);
     let (mut from_target, mut to_target) = (target.incoming, target.outgoing);
-    let mut beat = interval(keep_alive / 2);
-    let mut heard = [Instant::now(); 2];
-    let mut told = 0;
+    let mut ping = interval(keep_alive / 2);
+    let mut last_received = [Instant::now(); 2];
+    let mut reported = 0;
     loop {
-        let has_room = !to_source.is_full() && !to_target.is_full();
-        let steps = tokio::select! {
-            packet = from_source.next(), if has_room => {
-                heard = [Instant::now(), heard[1]];
-                passage.take_from_source(packet?)?
+        let has_capacity = !to_source.is_full() && !to_target.is_full();
+        let outputs = tokio::select! {
+            packet = from_source.next(), if has_capacity => {
+                last_received = [Instant::now(), last_received[1]];
+                forwarder.on_source_packet(packet?)?
             }
             packet = from_target.next() => {
-                heard = [heard[0], Instant::now()];
-                passage.take_from_target(packet?)?
+                last_received = [last_received[0], Instant::now()];
+                forwarder.on_target_packet(packet?)?
             }
             written = to_source.flush(), if to_source.has_output() => {
                 written?;
@@ -317,22 +330,22 @@ async fn carry(
                 written?;
                 Vec::new()
             }
-            _ = beat.tick() => {
-                if heard.iter().any(|heard| heard.elapsed() > SILENT_MAX) {
-                    return Err(Broken("a broker does not answer any more".to_owned()));
+            _ = ping.tick() => {
+                if last_received.iter().any(|last_received| last_received.elapsed() > IDLE_TIMEOUT) {
+                    return Err(BridgeError::KeepAliveTimeout);
                 }
-                vec![Step::ToSource(Packet::Pingreq), Step::ToTarget(Packet::Pingreq)]
+                vec![Output::ToSource(Packet::Pingreq), Output::ToTarget(Packet::Pingreq)]
             }
         };
-        for step in steps {
-            match step {
-                Step::ToSource(packet) => to_source.put(&packet)?,
-                Step::ToTarget(packet) => to_target.put(&packet)?,
+        for output in outputs {
+            match output {
+                Output::ToSource(packet) => to_source.enqueue(&packet)?,
+                Output::ToTarget(packet) => to_target.enqueue(&packet)?,
             }
         }
-        if passage.passed > told {
-            passed(passage.passed.saturating_sub(told));
-            told = passage.passed;
+        if forwarder.forwarded > reported {
+            on_forwarded(forwarder.forwarded.saturating_sub(reported));
+            reported = forwarder.forwarded;
         }
     }
 }

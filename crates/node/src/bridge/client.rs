@@ -1,4 +1,4 @@
-//! A connection of a bridge: it is a client of both brokers.
+//! The MQTT client connection of a bridge to either of its brokers.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -9,26 +9,28 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, spli
 use tokio::time::timeout;
 
 use super::WINDOW;
-use super::forwarder::{Broken, Target};
+use super::error::BridgeError;
+use super::forwarder::TargetLimits;
 use crate::transport::dial::Stream;
 
-/// Until CONNACK, and for the SUBACK of each subscription.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// Bytes of a packet: all that the protocol allows.
+/// The timeout for sending CONNECT and receiving CONNACK.
+const CONNACK_TIMEOUT: Duration = Duration::from_secs(20);
+/// The largest packet that the protocol allows.
 const PACKET_BYTES_MAX: usize = 268_435_460;
-/// Bytes that wait for a broker before no more is taken from the other one.
+/// With this many bytes buffered for either broker, the bridge stops reading from the source.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
-/// Messages under way to a broker of 3.1.1, which cannot say how many it takes: mosquitto's default.
+/// The number of messages in flight to an MQTT 3.1.1 broker, which cannot report its limit. This is
+/// Mosquitto's default.
 const WINDOW_BEFORE_5: u16 = 20;
 
-/// What a broker sends.
+/// The read half of a connection.
 pub(super) struct Incoming {
     reader: ReadHalf<Box<dyn Stream>>,
     input: BytesMut,
     decoder: Decoder,
 }
 
-/// What it is sent.
+/// The write half of a connection.
 pub(super) struct Outgoing {
     writer: WriteHalf<Box<dyn Stream>>,
     output: BytesMut,
@@ -43,11 +45,14 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Sends CONNECT over a stream that stands, and takes the CONNACK.
+    /// Sends CONNECT over an open stream, and waits for CONNACK.
     ///
     /// # Errors
-    /// The broker refuses, or does not answer in time.
-    pub(super) async fn open(stream: Box<dyn Stream>, connect: Connect) -> Result<Self, Broken> {
+    /// The broker refuses the connection, or does not respond in time.
+    pub(super) async fn open(
+        stream: Box<dyn Stream>,
+        connect: Connect,
+    ) -> Result<Self, BridgeError> {
         let version = connect.version;
         let (reader, writer) = split(stream);
         let limits = Limits {
@@ -64,21 +69,18 @@ impl Link {
             output: BytesMut::new(),
             version,
         };
-        outgoing.put(&Packet::Connect(Box::new(connect)))?;
+        outgoing.enqueue(&Packet::Connect(Box::new(connect)))?;
         let opened = async {
             outgoing.flush().await?;
             incoming.next().await
         };
-        let answer = timeout(ANSWER_WITHIN, opened).await;
-        let answer =
-            answer.map_err(|_elapsed| Broken("the broker does not answer".to_owned()))??;
-        let Packet::Connack(connack) = answer else {
-            let kind = answer.packet_type();
-            return Err(Broken(format!("the broker answered CONNECT by {kind:?}")));
+        let response = timeout(CONNACK_TIMEOUT, opened).await;
+        let response = response.map_err(|_elapsed| BridgeError::ConnackTimeout)??;
+        let Packet::Connack(connack) = response else {
+            return Err(BridgeError::ExpectedConnack(response.packet_type()));
         };
         if connack.reason_code != ReasonCode::Success {
-            let reason = connack.reason_code;
-            return Err(Broken(format!("the broker refuses CONNECT: {reason:?}")));
+            return Err(BridgeError::ConnectRefused(connack.reason_code));
         }
         Ok(Self {
             incoming,
@@ -87,15 +89,15 @@ impl Link {
         })
     }
 
-    /// What the broker takes from a publisher, by its CONNACK.
-    pub(super) fn takes(&self) -> Target {
+    /// Returns the limits for publishers that the broker set in CONNACK.
+    pub(super) fn limits(&self) -> TargetLimits {
         let connack = &self.connack;
         let window = match self.outgoing.version {
             ProtocolVersion::V5 => connack.receive_maximum.map_or(WINDOW, NonZeroU16::get),
             ProtocolVersion::V31 | ProtocolVersion::V311 => WINDOW_BEFORE_5,
         };
         let packet_bytes_max = connack.maximum_packet_size;
-        Target {
+        TargetLimits {
             window: window.into(),
             max_qos: connack.maximum_qos.unwrap_or(Qos::ExactlyOnce),
             retains: connack.retain_available.unwrap_or(true),
@@ -105,28 +107,23 @@ impl Link {
 }
 
 impl Incoming {
-    /// The next packet. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Result<Packet, Broken> {
+    /// Reads the next packet. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Result<Packet, BridgeError> {
         loop {
-            let decoded = self.decoder.decode(&mut self.input);
-            let decoded = decoded
-                .map_err(|error| Broken(format!("the broker sent what is malformed: {error}")))?;
-            if let Some(packet) = decoded {
+            if let Some(packet) = self.decoder.decode(&mut self.input)? {
                 return Ok(packet);
             }
-            match self.reader.read_buf(&mut self.input).await {
-                Ok(0) => return Err(Broken("the broker closed the connection".to_owned())),
-                Ok(_) => {}
-                Err(error) => return Err(Broken(error.to_string())),
+            if self.reader.read_buf(&mut self.input).await? == 0 {
+                return Err(BridgeError::Closed);
             }
         }
     }
 }
 
 impl Outgoing {
-    /// Adds a packet to what is to be written.
-    pub(super) fn put(&mut self, packet: &Packet) -> Result<(), Broken> {
-        encode(packet, self.version, &mut self.output).map_err(|error| Broken(error.to_string()))
+    /// Appends a packet to the output buffer.
+    pub(super) fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+        Ok(encode(packet, self.version, &mut self.output)?)
     }
 
     pub(super) fn has_output(&self) -> bool {
@@ -137,16 +134,13 @@ impl Outgoing {
         self.output.len() >= OUTPUT_BYTES_MAX
     }
 
-    /// Writes all of it. Cancel-safe.
-    pub(super) async fn flush(&mut self) -> Result<(), Broken> {
-        let written = async {
-            while !self.output.is_empty() {
-                if self.writer.write_buf(&mut self.output).await? == 0 {
-                    return Err(std::io::ErrorKind::WriteZero.into());
-                }
+    /// Writes the whole output buffer. Cancel-safe.
+    pub(super) async fn flush(&mut self) -> Result<(), BridgeError> {
+        while !self.output.is_empty() {
+            if self.writer.write_buf(&mut self.output).await? == 0 {
+                return Err(BridgeError::Io(std::io::ErrorKind::WriteZero.into()));
             }
-            self.writer.flush().await
-        };
-        written.await.map_err(|error| Broken(error.to_string()))
+        }
+        Ok(self.writer.flush().await?)
     }
 }

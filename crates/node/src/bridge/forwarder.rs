@@ -1,16 +1,17 @@
-//! What goes through a bridge in one direction, packet by packet, without a socket.
+//! The state machine that forwards packets in one direction of a bridge. It performs no I/O.
 //!
-//! One broker sends to the bridge as to a subscriber, the other one gets it as from a publisher. Messages
-//! keep their packet ids, and each acknowledgement is handed back to the side that waits for it. So the
-//! two sessions hold all that is known of a handshake: whoever takes the bridge over, goes on with it.
+//! The bridge is a subscriber at the source broker and a publisher at the target broker. Messages
+//! keep their packet identifiers, and each acknowledgment is relayed to the side that waits for it.
+//! The two sessions therefore hold the whole state of a handshake, and the node that takes over the
+//! bridge can resume it.
 //!
 //! Invariants:
-//! - Nothing is acknowledged to the source before the target has acknowledged it.
-//! - The target gets no more unacknowledged messages than it takes.
-//! - A message does not come back to where the bridge has it from: it carries the bridge's mark.
+//! - A forwarded message is not acknowledged to the source before the target has acknowledged it.
+//! - The unacknowledged messages at the target never exceed its window.
+//! - A message never loops back to its source, because it carries the mark of the bridge.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "whatever else a broker sends ends the connection"
+    reason = "any other packet closes the connection"
 )]
 
 use std::collections::{BTreeSet, VecDeque};
@@ -19,186 +20,193 @@ use codec::{
     Ack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, Suback, TopicName, Utf8,
     encoded_len,
 };
-
-use crate::metrics::causes::LossCause;
-use crate::metrics::count;
 use router::covers;
 
-/// Messages of the source that carry it have been through this bridge.
+use super::error::{BridgeError, Side};
+use crate::metrics::causes::LossCause;
+use crate::metrics::count;
+
+/// The name of the user property that marks the messages that a bridge has forwarded.
 pub(super) const MARK: &str = "holdfast-bridge";
 
-/// Behind so many waiting messages, one of QoS 0 goes first: no window bounds how many of them come.
+/// With this many messages waiting, QoS 0 messages bypass the queue, because no window limits them.
 const WAITING_MAX: usize = 1_000;
 
-/// How topics are called on the other side.
+/// Maps topics at the source to topics at the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mapping {
-    /// Topic Filter at the source, with its prefix.
+    /// The Topic Filter at the source, including its prefix.
     pub(super) filter: String,
-    /// In front of the source's topics, and taken away.
+    /// The prefix that is removed from a topic.
     pub(super) source_prefix: String,
-    /// Put in front instead.
+    /// The prefix that replaces it.
     pub(super) target_prefix: String,
 }
 
-/// What the target takes.
+/// The limits of the target broker.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Target {
-    /// Unacknowledged messages at once.
+pub(super) struct TargetLimits {
+    /// The maximum number of unacknowledged messages.
     pub(super) window: usize,
     pub(super) max_qos: Qos,
     pub(super) retains: bool,
-    /// Its Maximum Packet Size, if it has named one.
+    /// Its Maximum Packet Size, if it has one.
     pub(super) packet_bytes_max: Option<usize>,
 }
 
 /// A packet for one of the two brokers.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum Output {
     ToSource(Packet),
     ToTarget(Packet),
 }
 
-/// Why a bridge has to connect anew: for people.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Broken(pub(super) String);
-
-/// One direction of a bridge, as long as its two connections last.
+/// The state of one direction of a bridge, for the lifetime of its two connections.
 #[derive(Debug)]
-pub(super) struct Passage {
+pub(super) struct Forwarder {
     mappings: Vec<Mapping>,
-    /// Tells this bridge from others.
+    /// Distinguishes this bridge from others.
     mark: Utf8,
-    target: Target,
-    /// What the target has not acknowledged.
+    target: TargetLimits,
+    /// Messages that the target has not acknowledged.
     in_flight: BTreeSet<PacketId>,
-    /// What it does not take yet.
+    /// Messages that wait for space in the target's window.
     waiting: VecDeque<Publish>,
-    /// QoS 2 messages that end here: the source's handshake is with the bridge.
-    ends_here: BTreeSet<PacketId>,
-    /// QoS 2 messages that the target gets at QoS 1: its PUBACK is the source's PUBREC.
-    lowered: BTreeSet<PacketId>,
-    /// Messages that were handed on and acknowledged.
-    pub(super) passed: u64,
+    /// QoS 2 messages that the target does not hold. The bridge completes their handshake itself.
+    terminated: BTreeSet<PacketId>,
+    /// QoS 2 messages forwarded at QoS 1. The target's PUBACK becomes a PUBREC to the source.
+    downgraded: BTreeSet<PacketId>,
+    /// The number of messages forwarded and, above QoS 0, acknowledged.
+    pub(super) forwarded: u64,
 }
 
-impl Passage {
-    pub(super) fn new(mappings: Vec<Mapping>, mark: Utf8, target: Target) -> Self {
+impl Forwarder {
+    pub(super) fn new(mappings: Vec<Mapping>, mark: Utf8, target: TargetLimits) -> Self {
         Self {
             mappings,
             mark,
             target,
             in_flight: BTreeSet::new(),
             waiting: VecDeque::new(),
-            ends_here: BTreeSet::new(),
-            lowered: BTreeSet::new(),
-            passed: 0,
+            terminated: BTreeSet::new(),
+            downgraded: BTreeSet::new(),
+            forwarded: 0,
         }
     }
 
-    /// What follows from a packet of the source.
+    /// Handles a packet from the source, and returns the packets to send.
     ///
     /// # Errors
-    /// The source does not speak to a subscriber.
-    pub(super) fn take_from_source(&mut self, packet: Packet) -> Result<Vec<Step>, Broken> {
+    /// The source rejected all subscriptions, or sent a packet that a subscriber does not expect.
+    pub(super) fn on_source_packet(&mut self, packet: Packet) -> Result<Vec<Output>, BridgeError> {
         match packet {
             Packet::Publish(publish) => Ok(self.publish(publish)),
             Packet::Pubrel(ack)
-                if self.ends_here.remove(&ack.packet_id)
+                if self.terminated.remove(&ack.packet_id)
                     || self.target.max_qos < Qos::ExactlyOnce =>
             {
-                Ok(vec![Step::ToSource(Packet::Pubcomp(Ack::success(
+                Ok(vec![Output::ToSource(Packet::Pubcomp(Ack::success(
                     ack.packet_id,
                 )))])
             }
             Packet::Pubrel(ack) => {
-                // Also from an earlier connection, when the message is not sent again.
+                // The PUBLISH may have been forwarded on an earlier connection.
                 self.in_flight.insert(ack.packet_id);
-                Ok(vec![Step::ToTarget(Packet::Pubrel(Ack::success(
+                Ok(vec![Output::ToTarget(Packet::Pubrel(Ack::success(
                     ack.packet_id,
                 )))])
             }
-            Packet::Suback(suback) => self.subscribed(&suback).map(|()| Vec::new()),
+            Packet::Suback(suback) => self.check_suback(&suback).map(|()| Vec::new()),
             Packet::Pingresp | Packet::Unsuback(_) => Ok(Vec::new()),
-            other => Err(ended("the source", &other)),
+            other => Err(unexpected(Side::Source, &other)),
         }
     }
 
-    /// What follows from a packet of the target.
+    /// Handles a packet from the target, and returns the packets to send.
     ///
     /// # Errors
-    /// The target has no room, or does not speak to a publisher.
-    pub(super) fn take_from_target(&mut self, packet: Packet) -> Result<Vec<Step>, Broken> {
-        let mut steps = Vec::new();
+    /// The target exceeded a quota, or sent a packet that a publisher does not expect.
+    pub(super) fn on_target_packet(&mut self, packet: Packet) -> Result<Vec<Output>, BridgeError> {
+        let mut outputs = Vec::new();
         match packet {
-            Packet::Puback(ack) if self.lowered.remove(&ack.packet_id) => {
-                self.settled(&ack)?;
-                steps.push(Step::ToSource(Packet::Pubrec(Ack::success(ack.packet_id))));
+            Packet::Puback(ack) if self.downgraded.remove(&ack.packet_id) => {
+                self.settle(&ack)?;
+                outputs.push(Output::ToSource(Packet::Pubrec(Ack::success(
+                    ack.packet_id,
+                ))));
             }
             Packet::Puback(ack) => {
-                self.settled(&ack)?;
-                steps.push(Step::ToSource(Packet::Puback(Ack::success(ack.packet_id))));
+                self.settle(&ack)?;
+                outputs.push(Output::ToSource(Packet::Puback(Ack::success(
+                    ack.packet_id,
+                ))));
             }
             Packet::Pubrec(ack) if ack.reason_code.is_error() => {
-                self.settled(&ack)?;
-                self.ends_here.insert(ack.packet_id);
-                steps.push(Step::ToSource(Packet::Pubrec(Ack::success(ack.packet_id))));
+                self.settle(&ack)?;
+                self.terminated.insert(ack.packet_id);
+                outputs.push(Output::ToSource(Packet::Pubrec(Ack::success(
+                    ack.packet_id,
+                ))));
             }
             Packet::Pubrec(ack) => {
-                steps.push(Step::ToSource(Packet::Pubrec(Ack::success(ack.packet_id))));
+                outputs.push(Output::ToSource(Packet::Pubrec(Ack::success(
+                    ack.packet_id,
+                ))));
             }
             Packet::Pubcomp(ack) => {
                 self.in_flight.remove(&ack.packet_id);
-                self.passed = self.passed.saturating_add(1);
-                steps.push(Step::ToSource(Packet::Pubcomp(Ack::success(ack.packet_id))));
+                self.forwarded = self.forwarded.saturating_add(1);
+                outputs.push(Output::ToSource(Packet::Pubcomp(Ack::success(
+                    ack.packet_id,
+                ))));
             }
             Packet::Pingresp => {}
-            other => return Err(ended("the target", &other)),
+            other => return Err(unexpected(Side::Target, &other)),
         }
         while self.in_flight.len() < self.target.window
             && let Some(publish) = self.waiting.pop_front()
         {
-            steps.push(self.hand_on(publish));
+            outputs.push(self.forward(publish));
         }
-        Ok(steps)
+        Ok(outputs)
     }
 
-    fn publish(&mut self, mut publish: Publish) -> Vec<Step> {
+    fn publish(&mut self, mut publish: Publish) -> Vec<Output> {
         let properties = &mut publish.properties.user_properties;
-        let has_passed = properties
+        let is_loop = properties
             .iter()
             .any(|(name, value)| name.as_str() == MARK && *value == self.mark);
-        let topic = publish.topic.as_ref().filter(|_| !has_passed);
-        let Some(topic) = topic.and_then(|topic| self.renamed(topic)) else {
-            return self.end_here(&publish);
+        let topic = publish.topic.as_ref().filter(|_| !is_loop);
+        let Some(topic) = topic.and_then(|topic| self.map_topic(topic)) else {
+            return self.terminate(&publish);
         };
         properties.push((Utf8::try_from(MARK).unwrap_or_default(), self.mark.clone()));
         publish.topic = Some(topic);
         publish.subscription_identifiers.clear();
         publish.retain &= self.target.retains;
         if self.is_too_large(&publish) {
-            // The target would end the connection, and be sent the same message again on the next.
-            tracing::warn!(topic = ?publish.topic, "a message of a bridge is larger than its target takes: it is dropped");
+            // The target would disconnect, and receive the same message again after each reconnect.
+            tracing::warn!(topic = ?publish.topic, "bridge dropped a message larger than the Maximum Packet Size of the target");
             count::dropped(LossCause::TooLarge);
-            return self.end_here(&publish);
+            return self.terminate(&publish);
         }
         if publish.qos > self.target.max_qos && self.target.max_qos == Qos::AtMostOnce {
-            // Nobody will acknowledge it.
-            let mut steps = self.end_here(&publish);
+            // The target does not acknowledge QoS 0, so the bridge does.
+            let mut outputs = self.terminate(&publish);
             (publish.qos, publish.packet_id, publish.dup) = (Qos::AtMostOnce, None, false);
-            steps.push(self.hand_on(publish));
-            return steps;
+            outputs.push(self.forward(publish));
+            return outputs;
         }
         if publish.qos > self.target.max_qos {
             publish.qos = self.target.max_qos;
-            self.lowered.extend(publish.packet_id);
+            self.downgraded.extend(publish.packet_id);
         }
-        let goes_now = match publish.packet_id {
+        let sends_now = match publish.packet_id {
             Some(_) => self.waiting.is_empty() && self.in_flight.len() < self.target.window,
             None => self.waiting.is_empty() || self.waiting.len() >= WAITING_MAX,
         };
-        if goes_now {
-            return vec![self.hand_on(publish)];
+        if sends_now {
+            return vec![self.forward(publish)];
         }
         self.waiting.push_back(publish);
         Vec::new()
@@ -206,71 +214,69 @@ impl Passage {
 
     fn is_too_large(&self, publish: &Publish) -> bool {
         self.target.packet_bytes_max.is_some_and(|bytes_max| {
-            // Only MQTT 5.0 names a maximum.
+            // Only MQTT 5.0 has a Maximum Packet Size.
             let bytes = encoded_len(&Packet::Publish(publish.clone()), ProtocolVersion::V5);
             !bytes.is_ok_and(|bytes| bytes <= bytes_max)
         })
     }
 
-    /// Logs each subscription that the source refuses. A bridge without any is not open.
-    fn subscribed(&self, suback: &Suback) -> Result<(), Broken> {
-        let answers = self.mappings.iter().zip(&suback.reason_codes);
-        for (Mapping { filter, .. }, reason) in answers.filter(|(_, reason)| reason.is_error()) {
-            tracing::error!(filter, ?reason, "a subscription of a bridge is refused");
+    /// Logs each subscription that the source rejected, and fails if it rejected all of them.
+    fn check_suback(&self, suback: &Suback) -> Result<(), BridgeError> {
+        let results = self.mappings.iter().zip(&suback.reason_codes);
+        for (Mapping { filter, .. }, reason) in results.filter(|(_, reason)| reason.is_error()) {
+            tracing::error!(filter, ?reason, "bridge subscription rejected");
         }
         if suback.reason_codes.iter().all(|reason| reason.is_error()) {
-            return Err(Broken("the source refuses every subscription".to_owned()));
+            return Err(BridgeError::SubscriptionsRejected);
         }
         Ok(())
     }
 
-    fn hand_on(&mut self, publish: Publish) -> Step {
+    fn forward(&mut self, publish: Publish) -> Output {
         match publish.packet_id {
             Some(packet_id) => {
                 self.in_flight.insert(packet_id);
             }
-            None => self.passed = self.passed.saturating_add(1),
+            None => self.forwarded = self.forwarded.saturating_add(1),
         }
-        Step::ToTarget(Packet::Publish(publish))
+        Output::ToTarget(Packet::Publish(publish))
     }
 
-    /// Acknowledges a message that goes no further.
-    fn end_here(&mut self, publish: &Publish) -> Vec<Step> {
+    /// Acknowledges a message to the source without waiting for the target.
+    fn terminate(&mut self, publish: &Publish) -> Vec<Output> {
         let Some(packet_id) = publish.packet_id else {
             return Vec::new();
         };
         let ack = Ack::success(packet_id);
-        vec![Step::ToSource(if publish.qos == Qos::ExactlyOnce {
-            self.ends_here.insert(packet_id);
+        vec![Output::ToSource(if publish.qos == Qos::ExactlyOnce {
+            self.terminated.insert(packet_id);
             Packet::Pubrec(ack)
         } else {
             Packet::Puback(ack)
         })]
     }
 
-    /// The target has dealt with a message, or refused it for good.
-    fn settled(&mut self, ack: &Ack) -> Result<(), Broken> {
+    /// Records that the target accepted a message or rejected it permanently.
+    fn settle(&mut self, ack: &Ack) -> Result<(), BridgeError> {
         self.in_flight.remove(&ack.packet_id);
         if ack.reason_code == ReasonCode::QuotaExceeded {
-            // It is not lost: the source has it until there is room.
-            return Err(Broken(
-                "the target has no room for more messages".to_owned(),
-            ));
+            // The message is not lost: the source resends it after the bridge reconnects.
+            return Err(BridgeError::QuotaExceeded);
         }
         if ack.reason_code.is_error() {
             let reason = ack.reason_code;
             tracing::warn!(
                 ?reason,
-                "the other broker refuses a message of a bridge: it is dropped"
+                "bridge dropped a message that the target broker rejected"
             );
         } else {
-            self.passed = self.passed.saturating_add(1);
+            self.forwarded = self.forwarded.saturating_add(1);
         }
         Ok(())
     }
 
-    /// The topic at the target; `None`: it is not to go there.
-    fn renamed(&self, topic: &TopicName) -> Option<TopicName> {
+    /// Returns the topic at the target, or `None` if the message is not to be forwarded.
+    fn map_topic(&self, topic: &TopicName) -> Option<TopicName> {
         let topic = topic.as_str();
         let mut mappings = self.mappings.iter();
         let mapping = mappings.find(|mapping| covers(&mapping.filter, topic))?;
@@ -279,16 +285,17 @@ impl Passage {
     }
 }
 
-fn ended(side: &str, packet: &Packet) -> Broken {
-    Broken(match packet {
-        Packet::Disconnect(disconnect) => {
-            format!("{side} ended the connection: {:?}", disconnect.reason_code)
-        }
-        other => format!(
-            "{side} sent {:?}, which was not expected",
-            other.packet_type()
-        ),
-    })
+fn unexpected(side: Side, packet: &Packet) -> BridgeError {
+    match packet {
+        Packet::Disconnect(disconnect) => BridgeError::Disconnected {
+            side,
+            reason: disconnect.reason_code,
+        },
+        other => BridgeError::UnexpectedPacket {
+            side,
+            packet_type: other.packet_type(),
+        },
+    }
 }
 
 #[cfg(test)]
@@ -316,24 +323,24 @@ mod tests {
         }
     }
 
-    fn passage(window: usize) -> Passage {
+    fn forwarder(window: usize) -> Forwarder {
         let mapping = Mapping {
-            filter: "here/a/#".to_owned(),
-            source_prefix: "here/".to_owned(),
-            target_prefix: "there/".to_owned(),
+            filter: "local/a/#".to_owned(),
+            source_prefix: "local/".to_owned(),
+            target_prefix: "remote/".to_owned(),
         };
-        let target = Target {
+        let target = TargetLimits {
             window,
             max_qos: Qos::ExactlyOnce,
             retains: true,
             packet_bytes_max: None,
         };
-        Passage::new(vec![mapping], Utf8::try_from("b").unwrap(), target)
+        Forwarder::new(vec![mapping], Utf8::try_from("b").unwrap(), target)
     }
 
-    fn sent(steps: &[Step]) -> Vec<&Publish> {
-        let sent = steps.iter().filter_map(|step| match step {
-            Step::ToTarget(Packet::Publish(publish)) => Some(publish),
+    fn sent(outputs: &[Output]) -> Vec<&Publish> {
+        let sent = outputs.iter().filter_map(|output| match output {
+            Output::ToTarget(Packet::Publish(publish)) => Some(publish),
             _ => None,
         });
         sent.collect()
@@ -341,118 +348,128 @@ mod tests {
 
     #[test]
     fn a_message_keeps_its_id_and_is_acknowledged_by_the_target() {
-        let mut passage = passage(10);
-        let first = publish("here/a/b", Some(7), Qos::ExactlyOnce);
-        let steps = passage.take_from_source(Packet::Publish(first)).unwrap();
-        let [handed_on] = sent(&steps)[..] else {
-            panic!("{steps:?}")
+        let mut forwarder = forwarder(10);
+        let first = publish("local/a/b", Some(7), Qos::ExactlyOnce);
+        let outputs = forwarder.on_source_packet(Packet::Publish(first)).unwrap();
+        let [forwarded] = sent(&outputs)[..] else {
+            panic!("{outputs:?}")
         };
-        assert_eq!(handed_on.topic.as_ref().unwrap().as_str(), "there/a/b");
-        assert_eq!((handed_on.packet_id, handed_on.retain), (Some(id(7)), true));
+        assert_eq!(forwarded.topic.as_ref().unwrap().as_str(), "remote/a/b");
+        assert_eq!((forwarded.packet_id, forwarded.retain), (Some(id(7)), true));
         let ack = || Ack::success(id(7));
-        let steps = passage.take_from_target(Packet::Pubrec(ack())).unwrap();
-        assert_eq!(steps, [Step::ToSource(Packet::Pubrec(ack()))]);
-        let steps = passage.take_from_source(Packet::Pubrel(ack())).unwrap();
-        assert_eq!(steps, [Step::ToTarget(Packet::Pubrel(ack()))]);
-        assert_eq!(passage.passed, 0);
-        let steps = passage.take_from_target(Packet::Pubcomp(ack())).unwrap();
-        assert_eq!(steps, [Step::ToSource(Packet::Pubcomp(ack()))]);
-        assert_eq!(passage.passed, 1);
+        let outputs = forwarder.on_target_packet(Packet::Pubrec(ack())).unwrap();
+        assert_eq!(outputs, [Output::ToSource(Packet::Pubrec(ack()))]);
+        let outputs = forwarder.on_source_packet(Packet::Pubrel(ack())).unwrap();
+        assert_eq!(outputs, [Output::ToTarget(Packet::Pubrel(ack()))]);
+        assert_eq!(forwarder.forwarded, 0);
+        let outputs = forwarder.on_target_packet(Packet::Pubcomp(ack())).unwrap();
+        assert_eq!(outputs, [Output::ToSource(Packet::Pubcomp(ack()))]);
+        assert_eq!(forwarder.forwarded, 1);
     }
 
     #[test]
-    fn what_has_passed_or_is_not_meant_ends_here() {
-        let mut passage = passage(10);
-        let once = publish("here/a", Some(1), Qos::AtLeastOnce);
-        let steps = passage.take_from_source(Packet::Publish(once)).unwrap();
-        let mut back = sent(&steps)[0].clone();
-        back.topic = Some(TopicName::try_from("here/a").unwrap());
+    fn looped_and_unmapped_messages_are_acknowledged_but_not_forwarded() {
+        let mut forwarder = forwarder(10);
+        let once = publish("local/a", Some(1), Qos::AtLeastOnce);
+        let outputs = forwarder.on_source_packet(Packet::Publish(once)).unwrap();
+        let mut back = sent(&outputs)[0].clone();
+        back.topic = Some(TopicName::try_from("local/a").unwrap());
         back.packet_id = Some(id(2));
-        let steps = passage.take_from_source(Packet::Publish(back)).unwrap();
-        assert_eq!(steps, [Step::ToSource(Packet::Puback(Ack::success(id(2))))]);
-        let other = publish("here/b", Some(3), Qos::ExactlyOnce);
-        let steps = passage.take_from_source(Packet::Publish(other)).unwrap();
-        assert_eq!(steps, [Step::ToSource(Packet::Pubrec(Ack::success(id(3))))]);
-        let released = Packet::Pubrel(Ack::success(id(3)));
-        let steps = passage.take_from_source(released).unwrap();
+        let outputs = forwarder.on_source_packet(Packet::Publish(back)).unwrap();
         assert_eq!(
-            steps,
-            [Step::ToSource(Packet::Pubcomp(Ack::success(id(3))))]
+            outputs,
+            [Output::ToSource(Packet::Puback(Ack::success(id(2))))]
+        );
+        let other = publish("local/b", Some(3), Qos::ExactlyOnce);
+        let outputs = forwarder.on_source_packet(Packet::Publish(other)).unwrap();
+        assert_eq!(
+            outputs,
+            [Output::ToSource(Packet::Pubrec(Ack::success(id(3))))]
+        );
+        let released = Packet::Pubrel(Ack::success(id(3)));
+        let outputs = forwarder.on_source_packet(released).unwrap();
+        assert_eq!(
+            outputs,
+            [Output::ToSource(Packet::Pubcomp(Ack::success(id(3))))]
         );
     }
 
     #[test]
-    fn the_target_gets_no_more_than_it_takes_and_all_in_order() {
-        let mut passage = passage(2);
+    fn messages_are_forwarded_in_order_within_the_window() {
+        let mut forwarder = forwarder(2);
         let mut seen = Vec::new();
         for number in 1..=5 {
-            let next = publish("here/a", Some(number), Qos::AtLeastOnce);
-            let steps = passage.take_from_source(Packet::Publish(next)).unwrap();
-            seen.extend(sent(&steps).iter().map(|publish| publish.packet_id));
+            let next = publish("local/a", Some(number), Qos::AtLeastOnce);
+            let outputs = forwarder.on_source_packet(Packet::Publish(next)).unwrap();
+            seen.extend(sent(&outputs).iter().map(|publish| publish.packet_id));
         }
         assert_eq!(seen, [Some(id(1)), Some(id(2))]);
         for number in 1..=5 {
             let ack = Packet::Puback(Ack::success(id(number)));
-            let steps = passage.take_from_target(ack).unwrap();
-            seen.extend(sent(&steps).iter().map(|publish| publish.packet_id));
+            let outputs = forwarder.on_target_packet(ack).unwrap();
+            seen.extend(sent(&outputs).iter().map(|publish| publish.packet_id));
         }
         assert_eq!(seen, [1, 2, 3, 4, 5].map(|number| Some(id(number))));
     }
 
     #[test]
-    fn a_full_target_gets_the_message_again_and_one_that_refuses_it_does_not() {
-        let answer = |reason_code| {
-            let mut passage = passage(2);
-            let first = publish("here/a", Some(1), Qos::AtLeastOnce);
-            passage.take_from_source(Packet::Publish(first)).unwrap();
-            passage.take_from_target(Packet::Puback(Ack::new(id(1), reason_code)))
+    fn only_quota_exceeded_causes_a_retry() {
+        let response = |reason_code| {
+            let mut forwarder = forwarder(2);
+            let first = publish("local/a", Some(1), Qos::AtLeastOnce);
+            forwarder.on_source_packet(Packet::Publish(first)).unwrap();
+            forwarder.on_target_packet(Packet::Puback(Ack::new(id(1), reason_code)))
         };
-        assert!(answer(ReasonCode::QuotaExceeded).is_err());
-        let acknowledged = Step::ToSource(Packet::Puback(Ack::success(id(1))));
-        assert_eq!(answer(ReasonCode::NotAuthorized), Ok(vec![acknowledged]));
+        assert!(response(ReasonCode::QuotaExceeded).is_err());
+        let acknowledged = Output::ToSource(Packet::Puback(Ack::success(id(1))));
+        assert_eq!(response(ReasonCode::NotAuthorized).unwrap(), [acknowledged]);
     }
 
     #[test]
     fn a_target_without_qos_2_sees_nothing_of_its_handshake() {
-        let mut passage = passage(2);
-        passage.target.max_qos = Qos::AtLeastOnce;
-        let first = publish("here/a", Some(1), Qos::ExactlyOnce);
-        let steps = passage.take_from_source(Packet::Publish(first)).unwrap();
-        assert_eq!((steps.len(), sent(&steps)[0].qos), (1, Qos::AtLeastOnce));
+        let mut forwarder = forwarder(2);
+        forwarder.target.max_qos = Qos::AtLeastOnce;
+        let first = publish("local/a", Some(1), Qos::ExactlyOnce);
+        let outputs = forwarder.on_source_packet(Packet::Publish(first)).unwrap();
+        assert_eq!(
+            (outputs.len(), sent(&outputs)[0].qos),
+            (1, Qos::AtLeastOnce)
+        );
         let ack = |number| Ack::success(id(number));
-        let steps = passage.take_from_target(Packet::Puback(ack(1))).unwrap();
-        assert_eq!(steps, [Step::ToSource(Packet::Pubrec(ack(1)))]);
-        // The second one is left from an earlier connection.
+        let outputs = forwarder.on_target_packet(Packet::Puback(ack(1))).unwrap();
+        assert_eq!(outputs, [Output::ToSource(Packet::Pubrec(ack(1)))]);
+        // Packet 2 is left over from an earlier connection.
         for number in [1, 2] {
-            let steps = passage
-                .take_from_source(Packet::Pubrel(ack(number)))
+            let outputs = forwarder
+                .on_source_packet(Packet::Pubrel(ack(number)))
                 .unwrap();
-            assert_eq!(steps, [Step::ToSource(Packet::Pubcomp(ack(number)))]);
+            assert_eq!(outputs, [Output::ToSource(Packet::Pubcomp(ack(number)))]);
         }
     }
 
     #[test]
     fn qos_0_does_not_pile_up_behind_a_target_that_acknowledges_nothing() {
-        let mut passage = passage(1);
-        let owed = (1..=2).map(|number| publish("here/a", Some(number), Qos::AtLeastOnce));
-        let flood = vec![publish("here/a", None, Qos::AtMostOnce); 2 * WAITING_MAX];
-        for next in owed.chain(flood) {
-            passage.take_from_source(Packet::Publish(next)).unwrap();
+        let mut forwarder = forwarder(1);
+        let unacknowledged =
+            (1..=2).map(|number| publish("local/a", Some(number), Qos::AtLeastOnce));
+        let flood = vec![publish("local/a", None, Qos::AtMostOnce); 2 * WAITING_MAX];
+        for next in unacknowledged.chain(flood) {
+            forwarder.on_source_packet(Packet::Publish(next)).unwrap();
         }
-        assert_eq!(passage.waiting.len(), WAITING_MAX);
+        assert_eq!(forwarder.waiting.len(), WAITING_MAX);
     }
 
     #[test]
-    fn a_bridge_whose_subscriptions_are_all_refused_is_not_open() {
-        let answered = |reason_code| {
-            passage(1).take_from_source(Packet::Suback(Suback {
+    fn the_bridge_fails_if_all_subscriptions_are_rejected() {
+        let on_suback = |reason_code| {
+            forwarder(1).on_source_packet(Packet::Suback(Suback {
                 packet_id: id(1),
                 reason_codes: vec![reason_code],
                 reason_string: None,
                 user_properties: Vec::new(),
             }))
         };
-        assert!(answered(ReasonCode::NotAuthorized).is_err());
-        assert!(answered(ReasonCode::Success).is_ok());
+        assert!(on_suback(ReasonCode::NotAuthorized).is_err());
+        assert!(on_suback(ReasonCode::Success).is_ok());
     }
 }

@@ -1,0 +1,65 @@
+//! The errors that make a bridge disconnect and retry.
+
+use std::path::PathBuf;
+use std::{fmt, io};
+
+use codec::{DecodeError, EncodeError, PacketType, ReasonCode};
+
+use crate::transport::dial::DialError;
+
+/// One of the two brokers, by its role in one direction of a bridge.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Side {
+    /// The broker that the bridge subscribes to.
+    Source,
+    /// The broker that the bridge publishes to.
+    Target,
+}
+
+/// Why a bridge must reconnect.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BridgeError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error("cannot create a socket pair for the local connection: {0}")]
+    SocketPair(#[source] io::Error),
+    #[error("cannot read password_file {}: {source}", .path.display())]
+    PasswordFile { path: PathBuf, source: io::Error },
+    #[error("invalid client ID or user name {text:?}: {source}")]
+    InvalidString { text: String, source: DecodeError },
+    #[error("invalid topic filter {filter:?}: {source}")]
+    InvalidFilter { filter: String, source: DecodeError },
+    #[error("timed out waiting for CONNACK")]
+    ConnackTimeout,
+    #[error("expected CONNACK, received {0:?}")]
+    ExpectedConnack(PacketType),
+    #[error("the broker refused the connection: {0:?}")]
+    ConnectRefused(ReasonCode),
+    #[error("the source broker rejected all subscriptions")]
+    SubscriptionsRejected,
+    #[error("the target broker rejected a message: quota exceeded")]
+    QuotaExceeded,
+    #[error("the {side} broker sent DISCONNECT: {reason:?}")]
+    Disconnected { side: Side, reason: ReasonCode },
+    #[error("the {side} broker sent an unexpected {packet_type:?} packet")]
+    UnexpectedPacket { side: Side, packet_type: PacketType },
+    #[error("keep alive timeout: a broker stopped responding")]
+    KeepAliveTimeout,
+    #[error("the broker closed the connection")]
+    Closed,
+    #[error("the broker sent a malformed packet: {0}")]
+    Decode(#[from] DecodeError),
+    #[error("cannot encode a packet: {0}")]
+    Encode(#[from] EncodeError),
+    #[error("connection lost: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Source => "source",
+            Self::Target => "target",
+        })
+    }
+}
