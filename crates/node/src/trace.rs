@@ -1,12 +1,11 @@
-//! Where is my message: each step of its way, as this node sees it.
+//! Message tracing: records each step that a message takes on this node.
 //!
-//! Nothing on the way carries a mark: a message is known by its topic and payload, on every node. While
-//! nobody asks, a step costs one look at a flag.
+//! Messages carry no trace ID. Every node identifies a message by a fingerprint of its topic and
+//! payload. While tracing and span export are off, a step costs one atomic load.
 
 mod export;
 
 use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,74 +15,104 @@ use codec::{Message, PacketId, Utf8};
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Acknowledgement, Settings};
+use router::covers;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::base::proto::query::TrailStep;
 use crate::base::timestamp::millis;
 
-/// Which way a message went.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Direction {
-    /// The client does not get it.
-    ToClient,
-    /// The client published it, and nobody gets it.
-    FromClient,
-}
-use router::covers;
-
 pub(crate) use export::run as export;
 
-/// Steps that are kept; older ones are forgotten.
+/// The direction of a message, relative to a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Direction {
+    /// The message is addressed to the client.
+    ToClient,
+    /// The client published the message.
+    FromClient,
+}
+
+/// The kind of a step in the path of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StepKind {
+    Received,
+    Stored,
+    Acknowledged,
+    Sent,
+    Delivered,
+    Dropped,
+    Refused,
+}
+
+impl StepKind {
+    /// Returns the released value of `step`, which peers and the admin API see.
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Received => "received",
+            Self::Stored => "stored",
+            Self::Acknowledged => "acknowledged",
+            Self::Sent => "sent",
+            Self::Delivered => "taken",
+            Self::Dropped => "dropped",
+            Self::Refused => "refused",
+        }
+    }
+}
+
+/// The maximum number of steps in each buffer. The oldest are discarded first.
 const STEPS_MAX: usize = 20_000;
-/// Packets whose acknowledgement is still to come.
-const UNDER_WAY_MAX: NonZeroUsize = NonZeroUsize::new(20_000).expect("not 0");
-/// Bytes of a topic that are kept.
+/// The maximum number of unacknowledged packets tracked. The least recently used are discarded.
+const IN_FLIGHT_MAX: NonZeroUsize = NonZeroUsize::new(20_000).expect("not 0");
+/// The length to which recorded topics are truncated.
 const TOPIC_BYTES_MAX: usize = 256;
-/// The name of a setting that asks for steps.
+/// The prefix of the cluster settings that define traces.
 const PREFIX: &str = "trace/";
 
-/// Whose messages are looked for.
+/// The definition of a trace: which messages it records, and until when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trail {
-    /// What this client publishes and gets.
+    /// Selects the messages that this client publishes or receives.
     pub(crate) client: Option<String>,
-    /// Messages on these topics.
+    /// Selects the messages that match this topic filter.
     pub(crate) topic: Option<String>,
-    /// In milliseconds since 1970.
+    /// The expiry time, as a Unix timestamp in milliseconds.
     pub(crate) until_ms: u64,
 }
 
-/// A packet that will be acknowledged.
+/// A packet that is awaiting its acknowledgment.
 #[derive(Clone, Debug)]
-struct UnderWay {
+struct InFlight {
     message: u64,
     topic: String,
     since: SystemTime,
 }
 
-/// From a client, or to it.
-type PacketName = (Direction, String, PacketId);
+/// Identifies an in-flight packet by direction, client ID and packet ID.
+type PacketKey = (Direction, String, PacketId);
 
 #[derive(Debug)]
 struct Recorder {
-    trails: Vec<Trail>,
-    /// Of the messages that are looked for.
+    traces: Vec<Trail>,
+    /// The steps that match a trace.
     steps: VecDeque<TrailStep>,
-    /// Of all others, as long as a client is looked for: they may be on their way to somebody else.
+    /// All other steps, kept while a client is traced so that its messages can be followed to their
+    /// subscribers.
     others: VecDeque<TrailStep>,
-    under_way: LruCache<PacketName, UnderWay>,
+    in_flight: LruCache<PacketKey, InFlight>,
     export: Option<export::Sampler>,
 }
 
-static IS_ON: AtomicBool = AtomicBool::new(false);
-/// While nobody looks for messages, only those whose name is below it are noted, for the export.
-static BELOW: AtomicU64 = AtomicU64::new(0);
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+/// Only messages with a lower fingerprint are recorded: all of them during a trace, and otherwise
+/// those sampled for export.
+static FINGERPRINT_LIMIT: AtomicU64 = AtomicU64::new(0);
 static RECORDER: LazyLock<Mutex<Recorder>> = LazyLock::new(|| {
     Mutex::new(Recorder {
-        trails: Vec::new(),
+        traces: Vec::new(),
         steps: VecDeque::new(),
         others: VecDeque::new(),
-        under_way: LruCache::new(UNDER_WAY_MAX),
+        in_flight: LruCache::new(IN_FLIGHT_MAX),
         export: None,
     })
 });
@@ -92,22 +121,22 @@ fn recorder() -> MutexGuard<'static, Recorder> {
     RECORDER.lock()
 }
 
-fn is_on() -> bool {
-    IS_ON.load(Ordering::Relaxed)
+fn is_enabled() -> bool {
+    IS_ENABLED.load(Ordering::Relaxed)
 }
 
 impl Trail {
-    /// What the setting of a trail is called.
+    /// Returns the name of the cluster setting that stores the trace `id`.
     pub(crate) fn setting(id: &str) -> Utf8 {
         Utf8::try_from(format!("{PREFIX}{id}").as_str()).unwrap_or_default()
     }
 
-    /// The trail that is called so.
+    /// Returns the trace with the given ID.
     pub(crate) fn find(settings: &Settings, id: &str) -> Option<Self> {
         serde_json::from_slice(&settings.get(&Self::setting(id))?.value).ok()
     }
 
-    /// All trails with the names of their settings.
+    /// Returns all traces, each with the name of its setting.
     pub(crate) fn all(settings: &Settings) -> impl Iterator<Item = (&Utf8, Self)> {
         let first = Utf8::try_from(PREFIX).unwrap_or_default();
         let settings = settings.range(first..);
@@ -121,8 +150,8 @@ impl Trail {
         millis(now) >= self.until_ms
     }
 
-    /// Whether a step is of a message that is looked for.
-    fn means(&self, step: &TrailStep) -> bool {
+    /// Returns whether a step matches the client or the topic filter of this trace.
+    fn matches(&self, step: &TrailStep) -> bool {
         let is_client = self
             .client
             .as_ref()
@@ -135,61 +164,61 @@ impl Trail {
     }
 }
 
-/// The cluster looks for these messages from now on.
+/// Activates the unexpired traces in the cluster settings, and deactivates all others.
 pub(crate) fn look_for(settings: &Settings) {
     let now = SystemTime::now();
-    let trails = Trail::all(settings).map(|(_, trail)| trail);
-    let trails: Vec<Trail> = trails.filter(|trail| !trail.is_over(now)).collect();
-    if trails.is_empty() && !is_on() {
+    let traces = Trail::all(settings).map(|(_, trace)| trace);
+    let traces: Vec<Trail> = traces.filter(|trace| !trace.is_over(now)).collect();
+    if traces.is_empty() && !is_enabled() {
         return;
     }
     let mut recorder = recorder();
-    if recorder.trails != trails {
-        recorder.trails = trails;
-        recorder.switch();
+    if recorder.traces != traces {
+        recorder.traces = traces;
+        recorder.update_flags();
     }
 }
 
-/// The steps of messages that a trail means, and of those that are named.
-pub(crate) fn steps(trail: &Trail, messages: &[u64]) -> Vec<TrailStep> {
+/// Returns the steps that match `trace`, and the steps of the messages with the given fingerprints.
+pub(crate) fn steps(trace: &Trail, messages: &[u64]) -> Vec<TrailStep> {
     let recorder = recorder();
-    let is_named = |step: &TrailStep| messages.contains(&step.message);
+    let is_requested = |step: &TrailStep| messages.contains(&step.message);
     let steps = recorder
         .steps
         .iter()
-        .filter(|step| trail.means(step) || is_named(step));
-    let others = recorder.others.iter().filter(|step| is_named(step));
+        .filter(|step| trace.matches(step) || is_requested(step));
+    let others = recorder.others.iter().filter(|step| is_requested(step));
     steps.chain(others).cloned().collect()
 }
 
 impl Recorder {
-    fn switch(&mut self) {
-        let is_on = !self.trails.is_empty() || self.export.is_some();
-        let sampled = self.export.as_ref().map_or(0, export::Sampler::below);
-        let below = if self.trails.is_empty() {
+    fn update_flags(&mut self) {
+        let is_enabled = !self.traces.is_empty() || self.export.is_some();
+        let sampled = self.export.as_ref().map_or(0, export::Sampler::limit);
+        let limit = if self.traces.is_empty() {
             sampled
         } else {
             u64::MAX
         };
-        BELOW.store(below, Ordering::Relaxed);
-        IS_ON.store(is_on, Ordering::Relaxed);
-        if !is_on {
-            self.under_way.clear();
+        FINGERPRINT_LIMIT.store(limit, Ordering::Relaxed);
+        IS_ENABLED.store(is_enabled, Ordering::Relaxed);
+        if !is_enabled {
+            self.in_flight.clear();
         }
-        if self.trails.is_empty() {
+        if self.traces.is_empty() {
             self.others = VecDeque::new();
         }
     }
 
     fn add(&mut self, step: TrailStep) {
         let now = SystemTime::now();
-        if self.trails.iter().any(|trail| trail.is_over(now)) {
-            self.trails.retain(|trail| !trail.is_over(now));
-            self.switch();
+        if self.traces.iter().any(|trace| trace.is_over(now)) {
+            self.traces.retain(|trace| !trace.is_over(now));
+            self.update_flags();
         }
-        let steps = if self.trails.iter().any(|trail| trail.means(&step)) {
+        let steps = if self.traces.iter().any(|trace| trace.matches(&step)) {
             &mut self.steps
-        } else if self.trails.iter().any(|trail| trail.client.is_some()) {
+        } else if self.traces.iter().any(|trace| trace.client.is_some()) {
             &mut self.others
         } else {
             return;
@@ -207,63 +236,68 @@ impl Recorder {
         packet_id: PacketId,
         step: &TrailStep,
     ) {
-        let under_way = UnderWay {
+        let in_flight = InFlight {
             message: step.message,
             topic: step.topic.clone(),
             since: SystemTime::now(),
         };
-        self.under_way
-            .put((direction, client_id.to_owned(), packet_id), under_way);
+        self.in_flight
+            .put((direction, client_id.to_owned(), packet_id), in_flight);
     }
 }
 
-/// Names a message by what is in it.
-fn name(message: &Message) -> u64 {
-    // With the same keys in every process.
-    let mut hasher = DefaultHasher::new();
-    message.topic.as_bytes().hash(&mut hasher);
-    message.payload.hash(&mut hasher);
-    // 0 and the highest number stand for other things.
-    hasher.finish().clamp(1, u64::MAX - 1)
+/// Returns the fingerprint of a message: the XXH3-64 hash of the topic length (a little-endian
+/// `u64`), the topic and the payload.
+///
+/// Nodes compare fingerprints, so the result must be the same in every release and on every
+/// platform.
+fn fingerprint(topic: &[u8], payload: &[u8]) -> u64 {
+    let mut hasher = Xxh3::new();
+    hasher.update(&u64::try_from(topic.len()).unwrap_or(u64::MAX).to_le_bytes());
+    hasher.update(topic);
+    hasher.update(payload);
+    // 0 means "unknown message", and `u64::MAX` is the limit that admits every fingerprint.
+    hasher.digest().clamp(1, u64::MAX - 1)
 }
 
-fn step(kind: &str, client_id: &str, packet_id: Option<PacketId>) -> TrailStep {
+fn step(kind: StepKind, client_id: &str, packet_id: Option<PacketId>) -> TrailStep {
     let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     TrailStep {
         at_us: u64::try_from(at.unwrap_or_default().as_micros()).unwrap_or(u64::MAX),
-        step: kind.to_owned(),
+        step: kind.as_str().to_owned(),
         client_id: client_id.to_owned(),
         packet_id: packet_id.map_or(0, |id| u32::from(id.get())),
         ..TrailStep::default()
     }
 }
 
-/// `None`: nobody wants to know it.
-fn of_message(
-    kind: &str,
+/// Creates a step for a message. Returns `None` if no trace is active and the message is not
+/// sampled.
+fn message_step(
+    kind: StepKind,
     client_id: &str,
     packet_id: Option<PacketId>,
     message: &Message,
 ) -> Option<TrailStep> {
-    let name = name(message);
-    (name < BELOW.load(Ordering::Relaxed)).then(|| TrailStep {
-        topic: shortened(message.topic.as_str()),
-        message: name,
+    let fingerprint = fingerprint(message.topic.as_bytes(), &message.payload);
+    (fingerprint < FINGERPRINT_LIMIT.load(Ordering::Relaxed)).then(|| TrailStep {
+        topic: truncate_topic(message.topic.as_str()),
+        message: fingerprint,
         ..step(kind, client_id, packet_id)
     })
 }
 
-fn shortened(topic: &str) -> String {
+fn truncate_topic(topic: &str) -> String {
     let end = topic.floor_char_boundary(TOPIC_BYTES_MAX);
     topic.get(..end).unwrap_or_default().to_owned()
 }
 
-/// A client publishes a message.
+/// Records that a client published a message.
 pub(crate) fn received(client_id: &str, packet_id: Option<PacketId>, message: &Message) {
-    if !is_on() {
+    if !is_enabled() {
         return;
     }
-    let Some(mut step) = of_message("received", client_id, packet_id, message) else {
+    let Some(mut step) = message_step(StepKind::Received, client_id, packet_id, message) else {
         return;
     };
     let (qos, bytes) = (message.qos as u8, message.payload.len());
@@ -272,117 +306,119 @@ pub(crate) fn received(client_id: &str, packet_id: Option<PacketId>, message: &M
     let mut recorder = recorder();
     match packet_id {
         Some(packet_id) => recorder.begin(Direction::FromClient, client_id, packet_id, &step),
-        None => export::passed(&recorder, &step, Direction::FromClient, SystemTime::now()),
+        None => export::record(&recorder, &step, Direction::FromClient, SystemTime::now()),
     }
     recorder.add(step);
 }
 
-/// A majority of the nodes has the message, and it was handed to the sessions of a shard.
+/// Records that a majority of the nodes stored a message and a shard queued it for its sessions.
 pub(crate) fn stored(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
-    if !is_on() {
+    if !is_enabled() {
         return;
     }
-    let mut step = step("stored", client_id, Some(packet_id));
+    let mut step = step(StepKind::Stored, client_id, Some(packet_id));
     step.detail = detail();
     let mut recorder = recorder();
     let key = (Direction::FromClient, client_id.to_owned(), packet_id);
-    if let Some(under_way) = recorder.under_way.get(&key) {
-        (step.message, step.topic) = (under_way.message, under_way.topic.clone());
+    if let Some(in_flight) = recorder.in_flight.get(&key) {
+        (step.message, step.topic) = (in_flight.message, in_flight.topic.clone());
         recorder.add(step);
     }
 }
 
-/// The publisher is answered.
+/// Records that a PUBLISH was acknowledged to its publisher.
 pub(crate) fn answered(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
-    if is_on() {
+    if is_enabled() {
         end(
             Direction::FromClient,
-            ("acknowledged", client_id),
+            StepKind::Acknowledged,
+            client_id,
             packet_id,
             detail(),
         );
     }
 }
 
-/// A message is on its way to a subscriber.
+/// Records that a message was sent to a subscriber.
 pub(crate) fn sent(client_id: &str, packet_id: Option<PacketId>, message: &Message, dup: bool) {
-    if !is_on() {
+    if !is_enabled() {
         return;
     }
-    let Some(mut step) = of_message("sent", client_id, packet_id, message) else {
+    let Some(mut step) = message_step(StepKind::Sent, client_id, packet_id, message) else {
         return;
     };
-    step.detail = if dup { "again" } else { "" }.to_owned();
+    step.detail = if dup { "redelivery" } else { "" }.to_owned();
     let mut recorder = recorder();
     match packet_id {
         Some(packet_id) => recorder.begin(Direction::ToClient, client_id, packet_id, &step),
-        None => export::passed(&recorder, &step, Direction::ToClient, SystemTime::now()),
+        None => export::record(&recorder, &step, Direction::ToClient, SystemTime::now()),
     }
     recorder.add(step);
 }
 
-/// A subscriber has acknowledged something.
+/// Records that a subscriber acknowledged a message.
 pub(crate) fn taken(client_id: &str, acknowledgement: Acknowledgement) {
-    if !is_on() {
+    if !is_enabled() {
         return;
     }
     let (packet_id, detail) = match acknowledgement {
         Acknowledgement::Puback(id) => (id, "PUBACK"),
         Acknowledgement::Pubcomp(id) => (id, "PUBCOMP"),
-        // The way ends with PUBCOMP, or with an error here.
+        // A QoS 2 delivery ends with PUBCOMP, unless PUBREC reports an error.
         Acknowledgement::Pubrec(id, code) if code.is_error() => (id, "PUBREC with an error"),
         Acknowledgement::Pubrec(..) => return,
     };
     end(
         Direction::ToClient,
-        ("taken", client_id),
+        StepKind::Delivered,
+        client_id,
         packet_id,
         detail.to_owned(),
     );
 }
 
-fn end(direction: Direction, (kind, client_id): (&str, &str), packet_id: PacketId, detail: String) {
+fn end(direction: Direction, kind: StepKind, client_id: &str, packet_id: PacketId, detail: String) {
     let mut step = step(kind, client_id, Some(packet_id));
     let mut recorder = recorder();
     let key = (direction, client_id.to_owned(), packet_id);
-    if let Some(UnderWay {
+    if let Some(InFlight {
         message,
         topic,
         since,
-    }) = recorder.under_way.pop(&key)
+    }) = recorder.in_flight.pop(&key)
     {
-        let took = since.elapsed().unwrap_or_default();
-        step.detail = format!("{detail} after {}", shown(took));
+        let latency = since.elapsed().unwrap_or_default();
+        step.detail = format!("{detail} after {}", format_latency(latency));
         (step.message, step.topic) = (message, topic);
-        export::passed(&recorder, &step, direction, since);
+        export::record(&recorder, &step, direction, since);
         recorder.add(step);
     }
 }
 
-/// A message that a client does not get, or published in vain.
+/// Records that a delivery to a client was dropped, or that its PUBLISH was rejected.
 pub(crate) fn lost(direction: Direction, client_id: &str, topic: &str, reason: &str) {
-    if !is_on() {
+    if !is_enabled() {
         return;
     }
     let kind = match direction {
-        Direction::ToClient => "dropped",
-        Direction::FromClient => "refused",
+        Direction::ToClient => StepKind::Dropped,
+        Direction::FromClient => StepKind::Refused,
     };
     let mut step = step(kind, client_id, None);
-    step.topic = shortened(topic);
+    step.topic = truncate_topic(topic);
     reason.clone_into(&mut step.detail);
     recorder().add(step);
 }
 
-fn shown(took: Duration) -> String {
-    format!("{:.1} ms", took.as_secs_f64() * 1_000.0)
+fn format_latency(latency: Duration) -> String {
+    format!("{:.1} ms", latency.as_secs_f64() * 1_000.0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn trail(client: Option<&str>, topic: Option<&str>) -> Trail {
+    fn trace(client: Option<&str>, topic: Option<&str>) -> Trail {
         Trail {
             client: client.map(str::to_owned),
             topic: topic.map(str::to_owned),
@@ -390,12 +426,12 @@ mod tests {
         }
     }
 
-    fn recorder_of(trails: Vec<Trail>) -> Recorder {
+    fn recorder_of(traces: Vec<Trail>) -> Recorder {
         Recorder {
-            trails,
+            traces,
             steps: VecDeque::new(),
             others: VecDeque::new(),
-            under_way: LruCache::new(UNDER_WAY_MAX),
+            in_flight: LruCache::new(IN_FLIGHT_MAX),
             export: None,
         }
     }
@@ -403,14 +439,25 @@ mod tests {
     fn step_of(client_id: &str, topic: &str) -> TrailStep {
         TrailStep {
             topic: topic.to_owned(),
-            ..step("sent", client_id, None)
+            ..step(StepKind::Sent, client_id, None)
         }
     }
 
+    /// The expected value comes from the reference implementation of XXH3.
     #[test]
-    fn a_topic_is_looked_for_alone_and_a_client_with_those_that_it_may_reach() {
-        let mut of_topic = recorder_of(vec![trail(None, Some("a/#"))]);
-        let mut of_client = recorder_of(vec![trail(Some("c"), None)]);
+    fn the_fingerprint_is_stable() {
+        assert_eq!(fingerprint(b"sensors/1", b"21.5"), 0xb934_8f3f_0090_3652);
+    }
+
+    #[test]
+    fn the_fingerprint_separates_the_topic_from_the_payload() {
+        assert_ne!(fingerprint(b"ab", b"c"), fingerprint(b"a", b"bc"));
+    }
+
+    #[test]
+    fn only_a_client_trace_keeps_the_steps_of_other_clients() {
+        let mut of_topic = recorder_of(vec![trace(None, Some("a/#"))]);
+        let mut of_client = recorder_of(vec![trace(Some("c"), None)]);
         for recorder in [&mut of_topic, &mut of_client] {
             recorder.add(step_of("c", "b"));
             recorder.add(step_of("d", "a/b"));
@@ -420,15 +467,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded_and_a_trail_ends() {
-        let mut recorder = recorder_of(vec![trail(Some("c"), None)]);
+    fn steps_are_bounded_and_a_trace_expires() {
+        let mut recorder = recorder_of(vec![trace(Some("c"), None)]);
         for _ in 0..STEPS_MAX + 5 {
             recorder.add(step_of("c", "b"));
         }
         assert_eq!(recorder.steps.len(), STEPS_MAX);
-        recorder.trails[0].until_ms = 1;
+        recorder.traces[0].until_ms = 1;
         recorder.steps.clear();
         recorder.add(step_of("c", "b"));
-        assert!(recorder.steps.is_empty() && recorder.trails.is_empty());
+        assert!(recorder.steps.is_empty() && recorder.traces.is_empty());
     }
 }
