@@ -1,13 +1,15 @@
-//! Configuration: file, environment and flags become one typed [`Config`].
+//! Configuration: merges the file, the environment and flags into one typed [`Config`].
 //!
-//! Precedence: flag over `HOLDFAST_SECTION__KEY` over file over built-in default. Every key of the
-//! operator's reference is known here, also those of features that do not exist yet (`later.rs`).
+//! Precedence, highest first: flags, `HOLDFAST_SECTION__KEY` variables, the file, built-in
+//! defaults.
 //!
 //! Invariants:
-//! - Reading depends on [`Sources`] alone (and, for `from-hostname`, on the host's name), writes
+//! - Loading depends only on [`Sources`] (and on the hostname, for `from-hostname`). It writes
 //!   nothing and never panics, whatever the input.
-//! - Every problem names place, key, value and what is allowed; all problems are reported at once.
-//! - The set of known keys is what the sections ask for: there is no second list to keep in step.
+//! - Every error names the location, the key, the value and what is allowed. All errors are
+//!   reported together.
+//! - The known keys are exactly those that the section readers request, so there is no second list
+//!   to maintain.
 
 mod acl;
 mod admin;
@@ -31,7 +33,7 @@ mod sources;
 mod storage;
 mod suggest;
 mod sys_topics;
-mod units;
+pub(crate) mod units;
 pub(crate) mod value;
 
 pub(crate) use acl::{AclRule, Actions, Permission, RuleText, Who};
@@ -56,70 +58,70 @@ pub(crate) use sys_topics::SysTopicsConfig;
 
 use std::collections::BTreeSet;
 
-use node::NodeAsWritten;
+use node::RawNodeConfig;
 use reader::Reader;
 use value::Table;
 
-/// What `bind` and `listen` take, for error messages.
-const ADDRESS: &str = "IP:PORT such as \"127.0.0.1:1883\" or \"[::]:1883\"";
+/// The format of `bind` and `listen`, for error messages.
+const ADDRESS: &str = "IP:PORT, such as \"127.0.0.1:1883\" or \"[::]:1883\"";
 
-/// Everything an operator can set that has an effect in this version.
+/// The validated configuration of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// `[node]`: who this node is and where it keeps its state.
+    /// `[node]`: the identity of this node and its data directory.
     pub(crate) node: NodeConfig,
-    /// `[cluster]`: who the nodes are, and how state is spread over them.
+    /// `[cluster]`: members, shards and failure detection.
     pub(crate) cluster: ClusterConfig,
     /// `[[listener]]`, at least one.
     pub(crate) listeners: Vec<ListenerConfig>,
-    /// `[mqtt]`: what the broker grants to clients of the protocol.
+    /// `[mqtt]`: protocol features and limits.
     pub(crate) mqtt: MqttConfig,
-    /// `[limits]`: what clients may make the cluster keep.
+    /// `[limits]`: limits on the resources that clients can consume.
     pub(crate) limits: LimitsConfig,
-    /// `[storage]`: what a node keeps on its disk.
+    /// `[storage]`: cache size, log compaction and disk limits.
     pub(crate) storage: StorageConfig,
-    /// `[auth]`: who may connect.
+    /// `[auth]`: how clients are authenticated.
     pub(crate) auth: AuthConfig,
-    /// `[[acl]]`, in order: which clients may publish and subscribe where.
+    /// `[[acl]]`: the ACL rules, in evaluation order.
     pub(crate) acl: Vec<AclRule>,
     /// `[admin]`: health, metrics and the admin API over HTTP.
     pub(crate) admin: AdminConfig,
-    /// `[log]`: what is logged, how, and where to.
+    /// `[log]`: log level, format and destination.
     pub(crate) log: LogConfig,
-    /// `[shutdown]`: how a node leaves.
+    /// `[shutdown]`: how a node drains before it stops.
     pub(crate) shutdown: ShutdownConfig,
-    /// `[[bridge]]`: topics that go to another broker, and come from there.
+    /// `[[bridge]]`: topics forwarded to and from other brokers.
     pub(crate) bridges: Vec<BridgeConfig>,
-    /// `[otlp]`: where spans of messages go.
+    /// `[otlp]`: export of OpenTelemetry spans.
     pub(crate) otlp: OtlpConfig,
-    /// `[sys_topics]`: statistics as retained messages below `$SYS/`.
+    /// `[sys_topics]`: statistics published as retained messages under `$SYS/`.
     pub(crate) sys_topics: SysTopicsConfig,
 }
 
-/// A configuration, and for each key who wrote it.
+/// A configuration, with the origin of each value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Loaded {
-    /// What the node runs with.
+    /// The configuration that the node runs with.
     pub(crate) config: Config,
     /// Every known key with its value and origin.
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Default for Config {
-    /// The built-in defaults: one durable node for this machine, on 127.0.0.1:1883.
+    /// Returns the built-in defaults: a single durable node that listens on 127.0.0.1:1883.
     fn default() -> Self {
         read(&mut Reader::default(), Table::new())
     }
 }
 
 impl Loaded {
-    /// Reads file, environment and flags, and checks every value.
+    /// Reads the file, the environment and flags, and validates every value.
     ///
     /// # Errors
-    /// [`ConfigError`]: the file cannot be read, or at least one key is wrong.
+    /// [`ConfigError`] if the file cannot be read or at least one key is invalid.
     pub(crate) fn load(sources: &Sources) -> Result<Self, ConfigError> {
         let known = known_keys();
-        let is_key = |key: &str| known.contains(&first_place(key));
+        let is_key = |key: &str| known.contains(&normalize_indices(key));
         let mut reader = Reader::default();
         let table = sources.merge(is_key, &mut reader.problems)?;
         let config = read(&mut reader, table);
@@ -134,26 +136,27 @@ impl Loaded {
     }
 }
 
-/// All keys there are, with place 0 for those of a list.
+/// Returns all known keys, with index 0 for keys inside a list.
 fn known_keys() -> BTreeSet<String> {
     let mut reader = Reader::default();
     read(&mut reader, Table::new());
-    acl::know_keys(&mut reader);
-    bridge::know_keys(&mut reader);
+    acl::register_keys(&mut reader);
+    bridge::register_keys(&mut reader);
     reader.known_keys()
 }
 
-/// The key with every place in a list as 0: `listener.3.bind` is `listener.0.bind`.
-fn first_place(key: &str) -> String {
-    let is_place = |step: &str| !step.is_empty() && step.bytes().all(|byte| byte.is_ascii_digit());
-    let steps: Vec<&str> = key
+/// Replaces every list index with 0: `listener.3.bind` becomes `listener.0.bind`.
+fn normalize_indices(key: &str) -> String {
+    let is_index =
+        |segment: &str| !segment.is_empty() && segment.bytes().all(|byte| byte.is_ascii_digit());
+    let segments: Vec<&str> = key
         .split('.')
-        .map(|step| if is_place(step) { "0" } else { step })
+        .map(|segment| if is_index(segment) { "0" } else { segment })
         .collect();
-    steps.join(".")
+    segments.join(".")
 }
 
-/// Reads every section; what is wrong is in `reader.problems` afterwards.
+/// Reads every section, and collects errors in `reader.problems`.
 fn read(reader: &mut Reader, mut root: Table) -> Config {
     let node = node::read(reader, &mut root);
     let cluster = cluster::read(reader, &mut root);
@@ -170,7 +173,7 @@ fn read(reader: &mut Reader, mut root: Table) -> Config {
     let bridges = bridge::read(reader, &mut root);
     let otlp = otlp::read(reader, &mut root);
     reader.finish(root);
-    let (node, cluster) = identify(reader, node, cluster);
+    let (node, cluster) = resolve_identity(reader, node, cluster);
     sockets::check(reader, &listeners, &cluster, &admin);
     Config {
         node,
@@ -190,10 +193,11 @@ fn read(reader: &mut Reader, mut root: Table) -> Config {
     }
 }
 
-/// Settles who this node is among its peers.
-fn identify(
+/// Resolves the ID, name and advertised address of this node, and checks the ID against
+/// `cluster.peers`.
+fn resolve_identity(
     reader: &mut Reader,
-    node: NodeAsWritten,
+    node: RawNodeConfig,
     mut cluster: ClusterConfig,
 ) -> (NodeConfig, ClusterConfig) {
     let id = node.id.unwrap_or(1);
@@ -206,13 +210,13 @@ fn identify(
         {
             reader.conflict(
                 &["cluster.peers", "node.id"],
-                "node.id is missing: a member of a cluster needs one, 1..65535 or \"from-hostname\" (or --node-id)",
+                "node.id is missing: set it (or --node-id) to 1..65535 or \"from-hostname\" on every member of a cluster",
             );
         }
     } else if !cluster.is_single_node() && own_entry.is_none() {
         reader.conflict(
             &["cluster.peers", "node.id"],
-            "node.id must be one of the ids in cluster.peers",
+            "node.id must be one of the IDs in cluster.peers",
         );
     }
     if cluster.advertise.is_none() {
@@ -237,5 +241,4 @@ fn identify(
 #[cfg(test)]
 mod mistakes;
 #[cfg(test)]
-#[path = "config/tests.rs"]
 mod tests;

@@ -1,52 +1,52 @@
-//! `[[acl]]`: which clients may publish and subscribe where.
+//! `[[acl]]`: the topics that clients may publish and subscribe to.
 
 use std::fmt;
 use std::sync::Arc;
 
-use codec::TopicFilter;
+use codec::{DecodeError, TopicFilter};
 use serde::{Deserialize, Serialize};
 
-use super::error::Problem;
+use super::error::{Problem, ValueError};
 use super::reader::{Reader, Section};
 use super::value::{Origin, Table, quote};
 
-/// One `[[acl]]`. The first that matches decides. None at all: an admitted client may do
-/// everything; one or more: what no rule allows is denied.
+/// One `[[acl]]` rule. The first matching rule applies. Without rules, an admitted client may do
+/// anything. With at least one rule, anything that no rule allows is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AclRule {
-    /// `who`: the clients that it is about. Required.
+    /// `who`: the clients that the rule applies to. Required.
     pub(crate) who: Who,
-    /// Whether it allows or denies: exactly one of `allow` and `deny` is written.
+    /// Whether the rule allows or denies. Exactly one of `allow` and `deny` must be set.
     pub(crate) permission: Permission,
-    /// `allow` or `deny`: what it is about, `"publish"`, `"subscribe"` or both.
+    /// The value of `allow` or `deny`: `"publish"`, `"subscribe"` or both.
     pub(crate) actions: Actions,
-    /// `topics`: Topic Filters, in which `%u` stands for the user name and `%c` for the client
-    /// identifier. Required.
+    /// `topics`: topic filters, in which `%u` is replaced with the username and `%c` with the
+    /// client ID. Required.
     pub(crate) topics: Arc<[Box<str>]>,
 }
 
-/// A rule as people write it.
+/// An unvalidated ACL rule, in the form that the admin API and the cluster settings use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RuleText {
     /// `"all"`, `"anonymous"`, `"user:PATTERN"`, `"client:PATTERN"` or `"group:NAME"`.
     pub(crate) who: String,
-    /// What it allows; else it has `deny`.
+    /// The allowed actions. Empty if `deny` is set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) allow: Vec<String>,
-    /// What it denies, `publish` and `subscribe`; a rule has either this or `allow`.
+    /// The denied actions: `publish`, `subscribe` or both. Empty if `allow` is set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) deny: Vec<String>,
-    /// Topic Filters, with `%u` and `%c`.
+    /// Topic filters, which may contain `%u` and `%c`.
     pub(crate) topics: Vec<String>,
 }
 
 impl RuleText {
-    /// A rule as the configuration has it, in words.
+    /// Converts a validated rule back to its text form.
     pub(crate) fn of(rule: &AclRule) -> Self {
         let Actions { publish, subscribe } = rule.actions;
         let actions = [("publish", publish), ("subscribe", subscribe)];
-        let actions = actions.into_iter().filter(|(_, is_meant)| *is_meant);
+        let actions = actions.into_iter().filter(|(_, is_set)| *is_set);
         let actions: Vec<String> = actions.map(|(name, _)| name.to_owned()).collect();
         let (allow, deny) = match rule.permission {
             Permission::Allow => (actions, Vec::new()),
@@ -61,23 +61,23 @@ impl RuleText {
     }
 }
 
-/// The clients that a rule is about.
+/// The clients that a rule applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Who {
     /// `"all"`: every client, anonymous ones included.
     All,
-    /// `"anonymous"`: those without a user name.
+    /// `"anonymous"`: clients without a username.
     Anonymous,
-    /// `"user:PATTERN"`: those with a user name that matches; `*` is any text.
+    /// `"user:PATTERN"`: clients whose username matches. `*` matches any text.
     User(String),
-    /// `"client:PATTERN"`: those whose client identifier matches.
+    /// `"client:PATTERN"`: clients whose client ID matches.
     Client(String),
-    /// `"group:NAME"`: those whose token has this name in its claim `groups`, and users that the
-    /// cluster has in this group.
+    /// `"group:NAME"`: clients whose JWT lists the name in its `groups` claim, and cluster users in
+    /// that group.
     Group(String),
 }
 
-/// What a rule says.
+/// Whether a rule allows or denies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Permission {
     /// The rule allows what it matches.
@@ -86,52 +86,81 @@ pub(crate) enum Permission {
     Deny,
 }
 
-/// What a rule is about.
+/// The actions that a rule applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Actions {
-    /// PUBLISH, and the will of CONNECT.
+    /// PUBLISH, and the will message in CONNECT.
     pub(crate) publish: bool,
-    /// SUBSCRIBE, and what is delivered.
+    /// SUBSCRIBE, and the delivery of messages.
     pub(crate) subscribe: bool,
 }
 
+/// The reason why a [`RuleText`] is invalid. The message starts with the name of the field.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RuleError {
+    #[error("{field}: invalid action {}: expected {ACTION}", quote(.action))]
+    Action { field: &'static str, action: String },
+    #[error("allow: {ALLOW_OR_DENY}")]
+    Permission,
+    #[error("who: invalid value {}: expected {WHO}", quote(.who))]
+    Who { who: String },
+    #[error("topics: {0}")]
+    Topic(#[from] TopicError),
+    #[error("topics: expected at least one topic filter")]
+    NoTopics,
+}
+
+/// The reason why an entry of `topics` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TopicError {
+    #[error("{} is a shared subscription: remove the $share/NAME/ prefix, because ACL rules apply to the filter that follows it", quote(.filter))]
+    Shared { filter: String },
+    #[error("invalid topic filter {}: {source}", quote(.filter))]
+    Invalid { filter: String, source: DecodeError },
+}
+
 impl AclRule {
-    /// Reads a rule that does not stand in the configuration.
+    /// Validates a rule that comes from outside the configuration, such as from the admin API.
     ///
     /// # Errors
-    /// What is wrong, with the name of the member.
-    pub(crate) fn parse(text: &RuleText) -> Result<Self, String> {
-        let actions = |name: &str, words: &[String]| {
-            let words = words.iter().map(|word| action(word));
-            let words: Result<Vec<bool>, String> = words.collect();
-            let words = words.map_err(|problem| format!("{name}: {problem}"))?;
-            Ok::<_, String>(together(&words))
+    /// [`RuleError`] for the first invalid field.
+    pub(crate) fn parse(text: &RuleText) -> Result<Self, RuleError> {
+        let actions = |field: &'static str, words: &[String]| {
+            let words = words.iter().map(|word| {
+                is_publish(word).ok_or_else(|| RuleError::Action {
+                    field,
+                    action: word.clone(),
+                })
+            });
+            let words: Result<Vec<bool>, RuleError> = words.collect();
+            words.map(|words| combine(&words))
         };
         let (permission, actions) =
             match (actions("allow", &text.allow)?, actions("deny", &text.deny)?) {
                 (Some(actions), None) => (Permission::Allow, actions),
                 (None, Some(actions)) => (Permission::Deny, actions),
-                (Some(_), Some(_)) | (None, None) => return Err(ONE_OF_BOTH.to_owned()),
+                (Some(_), Some(_)) | (None, None) => return Err(RuleError::Permission),
             };
-        let who = who(&text.who).ok_or_else(|| format!("who: expected {WHO}"))?;
+        let who = who(&text.who).ok_or_else(|| RuleError::Who {
+            who: text.who.clone(),
+        })?;
         Self::about_topics(who, permission, actions, &text.topics)
     }
 
-    /// The rule about these topics.
+    /// Creates a rule for the given topic filters.
     ///
     /// # Errors
-    /// What is wrong with one of them, or there is none.
+    /// [`RuleError`] if a filter is invalid or the list is empty.
     pub(crate) fn about_topics(
         who: Who,
         permission: Permission,
         actions: Actions,
         topics: &[String],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RuleError> {
         let topics = topics.iter().map(|filter| topic(filter));
-        let topics: Result<Vec<Box<str>>, String> = topics.collect();
-        let topics = topics.map_err(|problem| format!("topics: {problem}"))?;
+        let topics = topics.collect::<Result<Vec<_>, _>>()?;
         if topics.is_empty() {
-            return Err("topics: expected at least one Topic Filter".to_owned());
+            return Err(RuleError::NoTopics);
         }
         Ok(Self {
             who,
@@ -154,38 +183,39 @@ impl fmt::Display for Who {
     }
 }
 
-const ONE_OF_BOTH: &str =
-    "expected one of allow = [...] and deny = [...], with \"publish\", \"subscribe\" or both";
+const ALLOW_OR_DENY: &str =
+    "expected exactly one of allow and deny, with a list of \"publish\", \"subscribe\" or both";
+const ACTION: &str = "\"publish\" or \"subscribe\"";
 const WHO: &str = "\"user:PATTERN\", \"client:PATTERN\", \"group:NAME\", \"anonymous\" or \"all\"";
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> Vec<AclRule> {
     let tables = reader.list(root, "acl");
     let rules = tables.into_iter().enumerate();
     rules
-        .filter_map(|(place, (origin, table))| rule(reader, place, origin, table))
+        .filter_map(|(index, (origin, table))| rule(reader, index, origin, table))
         .collect()
 }
 
-/// Makes the keys of a rule known where there is none.
-pub(super) fn know_keys(reader: &mut Reader) {
+/// Registers the keys of a rule as known, even if no rule is configured.
+pub(super) fn register_keys(reader: &mut Reader) {
     rule(reader, 0, Origin::Default, Table::new());
 }
 
-/// Reads one rule; `None` when it lacks something.
-fn rule(reader: &mut Reader, place: usize, origin: Origin, table: Table) -> Option<AclRule> {
-    let mut section = reader.open(format!("acl.{place}"), table);
+/// Reads one rule. Returns `None` if a required key is missing or invalid.
+fn rule(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Option<AclRule> {
+    let mut section = reader.open(format!("acl.{index}"), table);
     let who_is_missing = !section.is_written("who");
     let who = section.parsed("who", (None, ""), WHO, |text| who(text).map(Some));
     let allow = actions(&mut section, "allow");
     let deny = actions(&mut section, "deny");
-    let topics = section.list("topics", (Vec::new(), &[]), topic);
+    let topics = section.list("topics", (Vec::new(), &[]), |text| Ok(topic(text)?));
     section.finish();
     let mut missing = |keys: &[&str], message: String| {
         let keys: Vec<String> = keys
             .iter()
-            .map(|key| format!("acl.{place}.{key}"))
+            .map(|key| format!("acl.{index}.{key}"))
             .collect();
-        // What is there and wrong has been said.
+        // An invalid value has already been reported.
         if reader
             .problems
             .iter()
@@ -207,14 +237,14 @@ fn rule(reader: &mut Reader, place: usize, origin: Origin, table: Table) -> Opti
         missing(&["who"], format!("missing: expected {WHO}"));
     }
     if topics.is_empty() {
-        let example = "missing: expected Topic Filters such as [\"sensors/%u/#\"]";
+        let example = "missing: expected a list of topic filters, such as [\"sensors/%u/#\"]";
         missing(&["topics"], example.to_owned());
     }
     let (permission, actions) = match (allow, deny) {
         (Some(actions), None) => (Permission::Allow, actions),
         (None, Some(actions)) => (Permission::Deny, actions),
         (Some(_), Some(_)) | (None, None) => {
-            missing(&["allow", "deny"], ONE_OF_BOTH.to_owned());
+            missing(&["allow", "deny"], ALLOW_OR_DENY.to_owned());
             return None;
         }
     };
@@ -229,24 +259,20 @@ fn rule(reader: &mut Reader, place: usize, origin: Origin, table: Table) -> Opti
     })
 }
 
-/// The actions of a list; `None`: it is empty, which is as if it were not there.
+/// Reads a list of actions. An empty list is treated as unset and returns `None`.
 fn actions(section: &mut Section<'_>, key: &'static str) -> Option<Actions> {
-    let words = section.list(key, (Vec::new(), &[]), action);
-    together(&words)
+    let words = section.list(key, (Vec::new(), &[]), |text| {
+        is_publish(text).ok_or_else(|| ValueError::entry(text, ACTION))
+    });
+    combine(&words)
 }
 
-/// Whether a word means to publish; else it means to subscribe.
-fn action(text: &str) -> Result<bool, String> {
-    match text {
-        "publish" | "subscribe" => Ok(text == "publish"),
-        _ => Err(format!(
-            "expected \"publish\" and \"subscribe\", got {}",
-            quote(text)
-        )),
-    }
+/// Returns true for `publish`, false for `subscribe`, and `None` for any other action.
+fn is_publish(action: &str) -> Option<bool> {
+    matches!(action, "publish" | "subscribe").then_some(action == "publish")
 }
 
-fn together(words: &[bool]) -> Option<Actions> {
+fn combine(words: &[bool]) -> Option<Actions> {
     (!words.is_empty()).then(|| Actions {
         publish: words.contains(&true),
         subscribe: words.contains(&false),
@@ -260,7 +286,7 @@ fn who(text: &str) -> Option<Who> {
         _ => {}
     }
     let (kind, name) = text.split_once(':')?;
-    // A blank behind the colon would make a rule for nobody.
+    // With a space after the colon, the rule would match no client.
     let name = name.trim();
     if name.is_empty() {
         return None;
@@ -273,15 +299,13 @@ fn who(text: &str) -> Option<Who> {
     }
 }
 
-/// A Topic Filter once `%u` and `%c` are replaced by something without wildcards.
-fn topic(text: &str) -> Result<Box<str>, String> {
+/// Checks that `text` is a valid topic filter once `%u` and `%c` are replaced.
+fn topic(text: &str) -> Result<Box<str>, TopicError> {
     let example = text.replace("%u", "u").replace("%c", "c");
+    let filter = text.to_owned();
     match TopicFilter::try_from(example.as_str()) {
-        Ok(filter) if filter.is_shared() => Err(format!(
-            "{} is a shared subscription: name the filter behind $share/NAME/, it is what is checked",
-            quote(text)
-        )),
-        Ok(_) => Ok(text.into()),
-        Err(error) => Err(format!("{} is no Topic Filter: {error}", quote(text))),
+        Ok(parsed) if parsed.is_shared() => Err(TopicError::Shared { filter }),
+        Ok(_) => Ok(filter.into()),
+        Err(source) => Err(TopicError::Invalid { filter, source }),
     }
 }

@@ -10,36 +10,38 @@ use super::value::Table;
 /// `[admin]`: health, metrics and the admin API over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AdminConfig {
-    /// `bind`: IP:PORT, port 0 takes any free one. Default 127.0.0.1:8080: not open to the network
-    /// unless asked.
+    /// `bind`: IP:PORT, where port 0 selects a free port. Default 127.0.0.1:8080, which is not
+    /// reachable from the network.
     pub(crate) bind: SocketAddr,
-    /// `token_file`: who may use the API, one line `ROLE TOKEN [NAME]` each. `None` (the default,
-    /// `""`): whoever reaches the port may do everything, so the port must be on loopback.
+    /// `token_file`: API tokens, one `ROLE TOKEN [NAME]` per line. With `None` (the default, `""`),
+    /// every caller has full access, so `bind` must be a loopback address.
     pub(crate) token_file: Option<PathBuf>,
-    /// `metrics_auth`: also metrics need a token. Default false: a scrape shows no secret.
+    /// `metrics_auth`: whether `/metrics` also requires a token. Default false, because metrics
+    /// contain no secrets.
     pub(crate) metrics_auth: bool,
-    /// `ui`: whether the port has the page for people. Default true.
+    /// `ui`: whether the dashboard is served. Default true.
     pub(crate) ui: bool,
-    /// `cert` and `key`: the port speaks HTTPS. `None` (the default, both `""`): plain HTTP.
+    /// `cert` and `key`: enable HTTPS. With `None` (the default, both `""`), the port serves plain
+    /// HTTP.
     pub(crate) tls: Option<AdminTls>,
 }
 
-/// What the admin port shows to whoever connects.
+/// The TLS certificate of the admin port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AdminTls {
-    /// `cert`: the certificate and those between it and a root, PEM.
+    /// `cert`: PEM file with the certificate and its intermediate certificates.
     pub(crate) cert: PathBuf,
-    /// `key`: its private key, PEM.
+    /// `key`: PEM file with the private key.
     pub(crate) key: PathBuf,
 }
 
-const BUILT_IN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
+const DEFAULT_BIND: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AdminConfig {
     let mut section = reader.section(root, "admin");
     let bind = section.parsed(
         "bind",
-        (BUILT_IN, "127.0.0.1:8080"),
+        (DEFAULT_BIND, "127.0.0.1:8080"),
         super::ADDRESS,
         |text| text.parse().ok(),
     );
@@ -52,7 +54,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AdminConfig {
         (Some(cert), Some(key)) => Some(AdminTls { cert, key }),
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {
-            let message = "HTTPS needs both: set the other one, or neither";
+            let message = "HTTPS requires both cert and key: set both or neither";
             reader.conflict(&["admin.cert", "admin.key"], message);
             None
         }
@@ -68,7 +70,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AdminConfig {
     config
 }
 
-/// Nobody but this machine may reach the API without a token.
+/// Checks that only this host can reach the API without a token.
 fn check(reader: &mut Reader, config: &AdminConfig) {
     if config.token_file.is_some() {
         return;
@@ -76,14 +78,14 @@ fn check(reader: &mut Reader, config: &AdminConfig) {
     if !config.bind.ip().is_loopback() {
         reader.conflict(
             &["admin.token_file", "admin.bind"],
-            "this address is not loopback, so admin.token_file is needed: a file with a line `admin TOKEN` \
-             (a token is made by `openssl rand -hex 24`); or bind to 127.0.0.1",
+            "admin.token_file is required on a non-loopback address: set it to a file with the \
+             line `admin TOKEN` (generate a token with `openssl rand -hex 24`), or bind to 127.0.0.1",
         );
     }
     if config.metrics_auth {
         reader.conflict(
             &["admin.token_file", "admin.metrics_auth"],
-            "there is no token to ask for: set admin.token_file as well",
+            "metrics_auth requires tokens: set admin.token_file",
         );
     }
 }

@@ -1,40 +1,41 @@
-//! `[auth]`: who may connect.
+//! `[auth]`: how clients are authenticated.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::error::ValueError;
+use super::listener::file;
 use super::reader::{Reader, Section, text};
 use super::value::{Kind, Table};
 
-/// `[auth]`: who may connect.
+/// `[auth]`: how clients are authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AuthConfig {
-    /// `anonymous`: clients without credentials. Default `loopback`: a try-out on one machine
-    /// works, and nothing is open to the network by accident.
+    /// `anonymous`: where clients may connect without credentials. Default `loopback`, so that
+    /// local testing works and nothing is exposed to the network by accident.
     pub(crate) anonymous: AnonymousAccess,
-    /// `password_file`: users and what their passwords are checked against, one line each, as
-    /// `holdfast hash-password` or `mosquitto_passwd` writes them. `None` (the default, `""`): user
-    /// name and password of a CONNECT mean nothing.
+    /// `password_file`: usernames and password hashes, one per line, as written by `holdfast
+    /// hash-password` or `mosquitto_passwd`. With `None` (the default, `""`), no password file is
+    /// consulted.
     pub(crate) password_file: Option<PathBuf>,
-    /// `first_user` and `first_password`: a user that the cluster gets if it has none; see
-    /// `holdfast users`. `None` (the default, `""`): nobody.
+    /// `first_user` and `first_password`: a user that is created if the cluster has none; see
+    /// `holdfast users`. With `None` (the default, `""`), no user is created.
     pub(crate) first_user: Option<FirstUser>,
-    /// `jwt`: tokens in the place of a password.
+    /// `jwt`: JSON Web Tokens, sent as the password.
     pub(crate) jwt: JwtConfig,
-    /// `http`: a web service that knows users. `None`: it has no URL.
+    /// `http`: an HTTP authentication service. `None` if no URL is set.
     pub(crate) http: Option<HttpAuthConfig>,
-    /// `ban_file`: `client:ID`, `user:NAME` or `net:CIDR` in each line, who is not let in whatever
-    /// it shows. `None` (the default, `""`): nobody.
+    /// `ban_file`: clients that are rejected regardless of their credentials, one `client:ID`,
+    /// `user:NAME` or `net:CIDR` per line. With `None` (the default, `""`), no client is banned.
     pub(crate) ban_file: Option<PathBuf>,
-    /// `scram_file`: users of the authentication method SCRAM-SHA-256, one line each, as
-    /// `holdfast hash-password --scram` prints them. `None` (the default, `""`): there is no such
-    /// method.
+    /// `scram_file`: SCRAM-SHA-256 users, one per line, as printed by `holdfast hash-password
+    /// --scram`. With `None` (the default, `""`), the authentication method is disabled.
     pub(crate) scram_file: Option<PathBuf>,
 }
 
 impl AuthConfig {
-    /// Every file that this section names.
+    /// Returns every file that this section refers to.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let Self {
             anonymous: _,
@@ -57,12 +58,12 @@ impl AuthConfig {
     }
 }
 
-/// A user to begin with.
+/// The initial user of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct FirstUser {
-    /// `first_user`: the name under which the user logs in.
+    /// `first_user`: the name of the user.
     pub(crate) name: String,
-    /// `first_password`: best from a file, by `HOLDFAST_AUTH__FIRST_PASSWORD_FILE`.
+    /// `first_password`: preferably read from a file with `HOLDFAST_AUTH__FIRST_PASSWORD_FILE`.
     pub(crate) password: String,
 }
 
@@ -72,37 +73,39 @@ impl fmt::Debug for FirstUser {
     }
 }
 
-/// `auth.http`: a web service that is asked about users whom the broker does not know.
+/// `auth.http`: an HTTP service that authenticates users unknown to the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HttpAuthConfig {
-    /// `url`, `http://` or `https://`: gets a POST for each login. `""` (the default): there is none.
+    /// `url`, `http://` or `https://`: receives a POST request for each login. `""` (the default)
+    /// disables the service.
     pub(crate) url: String,
-    /// `timeout`, default 2s: after that the service counts as away.
+    /// `timeout`, default 2s: how long to wait before the service is considered unavailable.
     pub(crate) timeout: Duration,
-    /// `cache`, default 60s: how long an answer holds for the next login that is the same.
+    /// `cache`, default 60s: how long a response is reused for identical logins.
     pub(crate) cache: Duration,
-    /// `ca`: PEM file with the authorities to trust. `None` (the default, `""`): those of the system.
+    /// `ca`: PEM file with the trusted CAs. With `None` (the default, `""`), the system CAs are
+    /// used.
     pub(crate) ca: Option<PathBuf>,
 }
 
-/// `auth.jwt`: which tokens clients may show.
+/// `auth.jwt`: how JSON Web Tokens are validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct JwtConfig {
-    /// `jwks_file`: keys as a JSON Web Key Set. `None` (the default, `""`): there is none.
+    /// `jwks_file`: verification keys as a JSON Web Key Set. Default `""`, which is `None`.
     pub(crate) jwks_file: Option<PathBuf>,
-    /// `key_file`: public keys as PEM, or the secret of an HMAC, and nothing that could be mistaken
-    /// for one. `None` (the default, `""`): there is none.
+    /// `key_file`: PEM public keys, or an HMAC secret that cannot be mistaken for a public key.
+    /// Default `""`, which is `None`.
     pub(crate) key_file: Option<PathBuf>,
-    /// `audience`: what the claim `aud` of a token must contain. `""` (the default): only tokens
-    /// without that claim are taken, since one that has it is for somebody else. `"*"`: it is not
-    /// looked at.
+    /// `audience`: a value that the `aud` claim must contain. With `""` (the default), only tokens
+    /// without that claim are accepted, because a token that has it is intended for another
+    /// service. `"*"` disables the check.
     pub(crate) audience: String,
-    /// `issuer`: what the claim `iss` of a token must be. `""` (the default): it is not looked at.
+    /// `issuer`: the required value of the `iss` claim. `""` (the default) disables the check.
     pub(crate) issuer: String,
 }
 
 impl JwtConfig {
-    /// Whether clients may show tokens.
+    /// Returns whether JWT authentication is enabled.
     #[must_use]
     pub(crate) fn is_configured(&self) -> bool {
         self.jwks_file.is_some() || self.key_file.is_some()
@@ -114,9 +117,9 @@ impl JwtConfig {
 pub(crate) enum AnonymousAccess {
     /// `"loopback"`: on listeners bound to a loopback address.
     Loopback,
-    /// `true`: everywhere, on every listener.
+    /// `true`: on every listener.
     Always,
-    /// `false`: nowhere; every client must show who it is.
+    /// `false`: on no listener. Every client must authenticate.
     Never,
 }
 
@@ -136,17 +139,17 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
             "loopback" => Ok(AnonymousAccess::Loopback),
             "true" => Ok(AnonymousAccess::Always),
             "false" => Ok(AnonymousAccess::Never),
-            _ => Err(format!("expected {expected}")),
+            _ => Err(ValueError::expected(expected)),
         }
     });
     let password_file = file(&mut section, "password_file");
     let any = |text: &str| Some(text.to_owned());
-    let name = section.parsed("first_user", (String::new(), ""), "a name", any);
+    let name = section.parsed("first_user", (String::new(), ""), "a username", any);
     let password = section.secret("first_password");
     let mut tokens = section.sub("jwt");
     let jwks_file = file(&mut tokens, "jwks_file");
     let key_file = file(&mut tokens, "key_file");
-    let mut claim = |key| tokens.parsed(key, (String::new(), ""), "a text", any);
+    let mut claim = |key| tokens.parsed(key, (String::new(), ""), "a string", any);
     let jwt = JwtConfig {
         jwks_file,
         key_file,
@@ -165,18 +168,18 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
         if !claim.is_empty() && !jwt.is_configured() {
             reader.conflict(
                 &[key],
-                "no token is looked at without auth.jwt.jwks_file or auth.jwt.key_file",
+                "JWT authentication is disabled: set auth.jwt.jwks_file or auth.jwt.key_file",
             );
         }
     }
-    let is_said = reader
+    let is_reported = reader
         .problems
         .iter()
         .any(|problem| problem.key() == "auth.first_password");
-    if name.is_empty() != password.is_empty() && !is_said {
+    if name.is_empty() != password.is_empty() && !is_reported {
         reader.conflict(
             &["auth.first_user"],
-            "a first user needs both auth.first_user and auth.first_password",
+            "auth.first_user and auth.first_password must be set together",
         );
     }
     AuthConfig {
@@ -193,7 +196,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
 
 fn http(section: &mut Section<'_>) -> Option<HttpAuthConfig> {
     let mut http = section.sub("http");
-    let expected = "a URL that begins with http:// or https://";
+    let expected = "a URL that starts with http:// or https://";
     let url = http.parsed("url", (String::new(), ""), expected, |url| {
         let is_url = url.is_empty() || url.starts_with("http://") || url.starts_with("https://");
         is_url.then(|| url.to_owned())
@@ -216,13 +219,5 @@ fn http(section: &mut Section<'_>) -> Option<HttpAuthConfig> {
         timeout,
         cache,
         ca,
-    })
-}
-
-/// Reads a path; an empty one is none.
-fn file(section: &mut Section<'_>, key: &'static str) -> Option<PathBuf> {
-    section.read(key, (None, "\"\"".to_owned()), |value| {
-        let path = text(value, "a path")?;
-        Ok((!path.is_empty()).then(|| PathBuf::from(path)))
     })
 }

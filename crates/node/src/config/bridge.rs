@@ -1,75 +1,77 @@
-//! `[[bridge]]`: topics that go to another broker, and come from there.
+//! `[[bridge]]`: topics forwarded to and from other brokers.
 
 use std::path::PathBuf;
 
 use codec::{ProtocolVersion, Qos, TopicFilter};
 
-use super::error::Problem;
-use super::reader::{Reader, Section, text};
-use super::value::{Origin, Table, quote};
+use super::error::{Problem, ValueError};
+use super::reader::{Reader, Section};
+use super::value::{Origin, Table};
 use crate::base::broker_url::BrokerUrl;
 
-/// One `[[bridge]]`: another broker, and the topics that go there or come from there.
+/// One `[[bridge]]`: a remote broker and the topics forwarded to or from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BridgeConfig {
-    /// `name`, letters, digits, `-` and `_`: names the bridge in the log, in metrics and in its sessions.
-    /// Required; the same on all nodes.
+    /// `name`, letters, digits, `-` and `_`: identifies the bridge in logs, metrics and its
+    /// sessions. Required, and must be the same on all nodes.
     pub(crate) name: String,
-    /// `url`: a listener of the other broker, `mqtt://`, `mqtts://`, `ws://` or `wss://`. Required.
+    /// `url` of the remote broker: `mqtt://`, `mqtts://`, `ws://` or `wss://`. Required.
     pub(crate) url: String,
-    /// `topics`, each as behind the word `topic` in mosquitto's configuration: `"FILTER [DIRECTION [QOS
-    /// [PREFIX-HERE [PREFIX-THERE]]]]"`. Required.
+    /// `topics`, each in the syntax of Mosquitto's `topic` option: `"FILTER [DIRECTION [QOS
+    /// [LOCAL-PREFIX [REMOTE-PREFIX]]]]"`. Required.
     pub(crate) topics: Vec<BridgeTopic>,
-    /// `user` at the other broker. `None` (the default, `""`): the bridge shows nothing.
+    /// `user`: the username at the remote broker. With `None` (the default, `""`), the bridge
+    /// connects anonymously.
     pub(crate) user: Option<String>,
-    /// `password_file`: its first line is the password. `None` (the default, `""`): there is none.
+    /// `password_file`: a file whose first line is the password. Default `""`, which is `None`.
     pub(crate) password_file: Option<PathBuf>,
-    /// `client_id` at the other broker, where `-out` and `-in` are put behind it. Default
-    /// `holdfast-NAME`.
+    /// `client_id`: the client ID at the remote broker, to which `-out` or `-in` is appended.
+    /// Default `holdfast-NAME`.
     pub(crate) client_id: String,
-    /// `version`, `"5"` (the default) or `"3.1.1"`: what the other broker speaks.
+    /// `version`: the MQTT version of the remote broker, `"5"` (the default) or `"3.1.1"`.
     pub(crate) version: ProtocolVersion,
-    /// `ca`: PEM file with the authorities to trust. `None` (the default, `""`): those of the system.
+    /// `ca`: PEM file with the trusted CAs. With `None` (the default, `""`), the system CAs are
+    /// used.
     pub(crate) ca: Option<PathBuf>,
-    /// `cert`: PEM file with the certificate that the bridge shows. `None` (the default, `""`): none.
+    /// `cert`: PEM file with the client certificate of the bridge. Default `""`, which is `None`.
     pub(crate) cert: Option<PathBuf>,
-    /// `key`: PEM file with its private key.
+    /// `key`: PEM file with the private key for `cert`.
     pub(crate) key: Option<PathBuf>,
 }
 
-/// Topics that a bridge carries.
+/// A set of topics that a bridge forwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BridgeTopic {
-    /// Topic Filter as it is on both sides, without the prefixes.
+    /// The topic filter on both sides, without the prefixes.
     pub(crate) filter: String,
-    /// Which way the messages go; `out` where nothing is said.
+    /// The forwarding direction. Default `out`.
     pub(crate) direction: Direction,
-    /// The highest QoS; default 1.
+    /// The maximum QoS. Default 1.
     pub(crate) qos: Qos,
-    /// In front of the topics in this cluster; `""` is none.
+    /// The topic prefix in this cluster. May be empty.
     pub(crate) here: String,
-    /// In front of the topics at the other broker.
+    /// The topic prefix at the remote broker. May be empty.
     pub(crate) there: String,
 }
 
-/// Where messages go, seen from this cluster.
+/// The forwarding direction, relative to this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// From the other broker.
+    /// From the remote broker to this cluster.
     In,
-    /// To the other broker.
+    /// From this cluster to the remote broker.
     Out,
-    /// Messages go both ways.
+    /// Both to and from the remote broker.
     Both,
 }
 
 impl Direction {
-    /// Whether topics with this direction go `other`, which is one way.
+    /// Returns whether this direction includes `other`, which is `In` or `Out`.
     pub(crate) fn goes(self, other: Self) -> bool {
         self == Self::Both || self == other
     }
 
-    /// As in the configuration.
+    /// Returns the name used in the configuration.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::In => "in",
@@ -80,29 +82,30 @@ impl Direction {
 }
 
 const EXPECTED: &str =
-    "\"FILTER [in|out|both [QOS [PREFIX-HERE [PREFIX-THERE]]]]\", such as \"sensors/# out 1\"";
+    "\"FILTER [in|out|both [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]\", such as \"sensors/# out 1\"";
+const URL: &str = "mqtt://, mqtts://, ws:// or wss:// followed by HOST or HOST:PORT";
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> Vec<BridgeConfig> {
     let tables = reader.list(root, "bridge");
     let mut bridges: Vec<BridgeConfig> = Vec::new();
-    for (place, (origin, table)) in tables.into_iter().enumerate() {
-        let bridge = bridge(reader, place, (origin, table));
+    for (index, (origin, table)) in tables.into_iter().enumerate() {
+        let bridge = bridge(reader, index, origin, table);
         if bridges.iter().any(|other| other.name == bridge.name) && !bridge.name.is_empty() {
-            let key = format!("bridge.{place}.name");
-            reader.conflict(&[&key], "another bridge has this name");
+            let key = format!("bridge.{index}.name");
+            reader.conflict(&[&key], "bridge names must be unique");
         }
         bridges.push(bridge);
     }
     bridges
 }
 
-/// Makes the keys of a bridge known where there is none.
-pub(super) fn know_keys(reader: &mut Reader) {
-    bridge(reader, 0, (Origin::Default, Table::new()));
+/// Registers the keys of a bridge as known, even if no bridge is configured.
+pub(super) fn register_keys(reader: &mut Reader) {
+    bridge(reader, 0, Origin::Default, Table::new());
 }
 
-fn bridge(reader: &mut Reader, place: usize, (origin, table): (Origin, Table)) -> BridgeConfig {
-    let mut section = reader.open(format!("bridge.{place}"), table);
+fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> BridgeConfig {
+    let mut section = reader.open(format!("bridge.{index}"), table);
     let is_name = |text: &str| {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
@@ -110,21 +113,20 @@ fn bridge(reader: &mut Reader, place: usize, (origin, table): (Origin, Table)) -
     let name = section.parsed(
         "name",
         (String::new(), ""),
-        "1 to 64 letters, digits, - and _",
+        "1 to 64 letters, digits, '_' or '-'",
         |text| is_name(text).then(|| text.to_owned()),
     );
-    let url = section.read("url", (String::new(), "\"\"".to_owned()), |value| {
-        let url = text(value, "the URL of a broker")?;
-        BrokerUrl::parse(url).map(|_| url.to_owned())
+    let url = section.parsed("url", (String::new(), ""), URL, |url| {
+        BrokerUrl::parse(url).is_ok().then(|| url.to_owned())
     });
     let topics = section.list("topics", (Vec::new(), &[]), topic);
-    let user = some_text(&mut section, "user");
-    let password_file = some_text(&mut section, "password_file").map(PathBuf::from);
-    let client_id = some_text(&mut section, "client_id");
+    let user = optional_string(&mut section, "user");
+    let password_file = optional_string(&mut section, "password_file").map(PathBuf::from);
+    let client_id = optional_string(&mut section, "client_id");
     let versions = [("5", ProtocolVersion::V5), ("3.1.1", ProtocolVersion::V311)];
     let version = section.choice("version", "5", &versions, ProtocolVersion::V5);
     let [ca, cert, key] =
-        ["ca", "cert", "key"].map(|key| some_text(&mut section, key).map(PathBuf::from));
+        ["ca", "cert", "key"].map(|key| optional_string(&mut section, key).map(PathBuf::from));
     section.finish();
     let bridge = BridgeConfig {
         client_id: client_id.unwrap_or_else(|| format!("holdfast-{name}")),
@@ -138,17 +140,17 @@ fn bridge(reader: &mut Reader, place: usize, (origin, table): (Origin, Table)) -
         cert,
         key,
     };
-    check(reader, place, origin, &bridge);
+    check(reader, index, origin, &bridge);
     bridge
 }
 
-/// What one key alone does not show.
-fn check(reader: &mut Reader, place: usize, origin: Origin, bridge: &BridgeConfig) {
-    let key_of = |key: &str| format!("bridge.{place}.{key}");
-    let mut require = |key: &str, is_there: bool, expected: &str| {
+/// Checks for missing keys and for conflicts between keys.
+fn check(reader: &mut Reader, index: usize, origin: Origin, bridge: &BridgeConfig) {
+    let key_of = |key: &str| format!("bridge.{index}.{key}");
+    let mut require = |key: &str, is_set: bool, expected: &str| {
         let key = key_of(key);
         let has_problem = reader.problems.iter().any(|problem| problem.key() == key);
-        if !is_there && !has_problem {
+        if !is_set && !has_problem {
             reader.problems.push(Problem {
                 origin: origin.clone(),
                 key,
@@ -165,7 +167,7 @@ fn check(reader: &mut Reader, place: usize, origin: Origin, bridge: &BridgeConfi
     require(
         "url",
         !bridge.url.is_empty(),
-        "the other broker, such as \"mqtt://example.com\"",
+        "the URL of the remote broker, such as \"mqtt://example.com\"",
     );
     require(
         "topics",
@@ -175,7 +177,7 @@ fn check(reader: &mut Reader, place: usize, origin: Origin, bridge: &BridgeConfi
     require(
         "cert",
         bridge.cert.is_some() == bridge.key.is_some(),
-        "both cert and key, or none of them",
+        "both cert and key, or neither",
     );
     let loops = |topic: &BridgeTopic| topic.direction == Direction::Both;
     if bridge.version != ProtocolVersion::V5 && bridge.topics.iter().any(loops) {
@@ -183,53 +185,48 @@ fn check(reader: &mut Reader, place: usize, origin: Origin, bridge: &BridgeConfi
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         reader.conflict(
             &keys,
-            "\"both\" needs version = \"5\": before MQTT 5 a message cannot carry where it has been, and would go round for ever",
+            "direction \"both\" requires version = \"5\": MQTT 3.1.1 cannot mark forwarded messages, so they would loop indefinitely",
         );
     }
 }
 
-fn some_text(section: &mut Section<'_>, key: &'static str) -> Option<String> {
-    section.parsed(key, (None, ""), "a text", |text| {
+fn optional_string(section: &mut Section<'_>, key: &'static str) -> Option<String> {
+    section.parsed(key, (None, ""), "a string", |text| {
         Some((!text.is_empty()).then(|| text.to_owned()))
     })
 }
 
-fn topic(written: &str) -> Result<BridgeTopic, String> {
-    let wrong = || format!("expected {EXPECTED}, got {}", quote(written));
-    let mut words = written.split_whitespace();
+fn topic(entry: &str) -> Result<BridgeTopic, ValueError> {
+    let invalid = || ValueError::entry(entry, EXPECTED);
+    let mut words = entry.split_whitespace();
     let mut word = || {
         words
             .next()
             .map(|word| if word == "\"\"" { "" } else { word })
     };
-    let filter = word().ok_or_else(wrong)?.to_owned();
+    let filter = word().ok_or_else(invalid)?.to_owned();
     let direction = match word() {
         Some("out") | None => Direction::Out,
         Some("in") => Direction::In,
         Some("both") => Direction::Both,
-        Some(_) => return Err(wrong()),
+        Some(_) => return Err(invalid()),
     };
     let qos = match word() {
         Some("0") => Qos::AtMostOnce,
         Some("1") | None => Qos::AtLeastOnce,
         Some("2") => Qos::ExactlyOnce,
-        Some(_) => return Err(wrong()),
+        Some(_) => return Err(invalid()),
     };
     let here = word().unwrap_or_default().to_owned();
     let there = word().unwrap_or_default().to_owned();
     if word().is_some() {
-        return Err(wrong());
+        return Err(invalid());
     }
     for prefix in [&here, &there] {
         let filter = format!("{prefix}{filter}");
         match TopicFilter::try_from(filter.as_str()) {
             Ok(found) if !found.is_shared() && !prefix.contains(['+', '#']) => {}
-            Ok(_) | Err(_) => {
-                return Err(format!(
-                    "{} is no Topic Filter that a bridge can carry",
-                    quote(&filter)
-                ));
-            }
+            Ok(_) | Err(_) => return Err(ValueError::BridgeFilter { filter }),
         }
     }
     Ok(BridgeTopic {
@@ -246,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_written_as_for_mosquitto() {
+    fn topics_use_the_mosquitto_syntax() {
         let parsed = topic("# both 2 \"\" plant/7/").unwrap();
         let expected = BridgeTopic {
             filter: "#".to_owned(),
@@ -261,7 +258,7 @@ mod tests {
             (plain.direction, plain.qos),
             (Direction::Out, Qos::AtLeastOnce)
         );
-        for wrong in [
+        for invalid in [
             "",
             "a up",
             "a out 3",
@@ -270,7 +267,7 @@ mod tests {
             "$share/g/a",
             "a out 1 b c d",
         ] {
-            assert!(topic(wrong).is_err(), "{wrong}");
+            assert!(topic(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `[cluster]`: who the nodes are, how state is spread over them, and how fast a failure is seen.
+//! `[cluster]`: members, shards and failure detection.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -7,83 +7,87 @@ use std::time::Duration;
 
 use raft_store::Timeouts;
 
+use super::error::ValueError;
 use super::listener::file;
 use super::reader::{Reader, Section};
 use super::value::Table;
 
-/// `[cluster]`. Without it (no `peers`) the node is a cluster of its own: a quorum of one.
+/// `[cluster]`. Without `peers`, the node forms a single-node cluster with a quorum of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterConfig {
-    /// `name`: nodes that call their cluster otherwise are refused. Default `holdfast`.
+    /// `name`: peers with a different cluster name are rejected. Default `holdfast`.
     pub(crate) name: String,
-    /// `listen`: where other nodes connect. Default `0.0.0.0:7400`; not bound by a single node.
+    /// `listen`: the address for peer connections. Default `0.0.0.0:7400`. A single node does not
+    /// bind it.
     pub(crate) listen: SocketAddr,
-    /// `advertise`: this node's address as it is shown to people; other nodes connect to what their
-    /// own `peers` says. Default: this node's entry in `peers`. `None` for a single node that set
-    /// nothing.
+    /// `advertise`: the address of this node, for display only. Peers connect to the address in
+    /// their own `peers`. Defaults to this node's entry in `peers`, and is `None` on a single node.
     pub(crate) advertise: Option<HostPort>,
-    /// `peers`: all nodes, this one included. Who they are is fixed when the cluster begins; where
-    /// they are is read at each start. Empty: a single node.
+    /// `peers`: all nodes, including this one. The IDs are fixed when the cluster is created, and
+    /// the addresses are read at every start. Empty for a single node.
     pub(crate) peers: Vec<Peer>,
-    /// `shards`: parts of the replicated state, 1..256, fixed at the first start. Default: what the
-    /// cluster has, and 1 in a new one. Fewer shards make larger batches.
+    /// `shards`, 1..256: the number of shards, fixed at the first start. Defaults to the shard
+    /// count of the existing cluster, or 1 in a new cluster. Fewer shards give larger batches.
     pub(crate) shards: u16,
-    /// `shards` is not set: if the cluster has another number, that counts.
+    /// True if `shards` is unset, in which case the node adopts the cluster's shard count.
     pub(crate) adopts_shards: bool,
-    /// `replicas`, 1..7: accepted and without effect; every node has a copy of each shard.
+    /// `replicas`, 1..7: accepted but ignored. Every node has a replica of every shard.
     pub(crate) replicas: u8,
-    /// `heartbeat`: how often a leader shows that it lives, 1ms..1m. Default 100ms: a tenth of a
-    /// slow election, and cheap.
+    /// `heartbeat`, 1ms..1m: the interval between Raft heartbeats. Default 100ms, which is cheap
+    /// and a tenth of the maximum election timeout.
     pub(crate) heartbeat: Duration,
-    /// `election_timeout`: a follower waits a random time between these. Default 500ms..1s: several
-    /// lost heartbeats, and a new leader within about a second. A vote must be synced and answered
-    /// in a quarter of the second one.
+    /// `election_timeout`: the range from which a follower picks a random timeout. Default
+    /// 500ms..1s, which tolerates several lost heartbeats and elects a leader in about a second. A
+    /// vote must be synced and returned within a quarter of the upper bound.
     pub(crate) election_timeout: (Duration, Duration),
-    /// `lease`: a node may serve this long after a majority answered it. Default 1s: one slow
-    /// answer costs nothing, yet a cut-off node stops before the others have moved on.
+    /// `lease`: how long a node may serve after a majority has responded to it. Default 1s, which
+    /// tolerates one slow response but stops a partitioned node before the others proceed without
+    /// it.
     pub(crate) lease: Duration,
-    /// `quorum_lost_after`: without a lease this long, clients are closed so that they go
-    /// elsewhere. Default 3s: an election in between does not disturb them.
+    /// `quorum_lost_after`: how long a node without a lease waits before it disconnects its
+    /// clients, so that they reconnect elsewhere. Default 3s, so that an election does not
+    /// disconnect them.
     pub(crate) quorum_lost_after: Duration,
-    /// `node_down_after`: silent this long, a node is declared down; wills and expiry start.
-    /// Default 5s: above `lease` + `quorum_lost_after`, so that it has closed its clients itself.
+    /// `node_down_after`: how long a node may be unresponsive before it is declared down, which
+    /// starts will and expiry timers. Default 5s. It exceeds `lease` + `quorum_lost_after`, so that
+    /// the node has already disconnected its clients.
     pub(crate) node_down_after: Duration,
-    /// `upgrade_grace`: so long after its last node was replaced, a cluster can go back to the older
-    /// binary. Default 1h.
+    /// `upgrade_grace`: how long a cluster can still be rolled back after its last node was
+    /// upgraded. Default 1h.
     pub(crate) upgrade_grace: Duration,
-    /// `secret_file`: what all nodes know and show each other, at least 16 bytes; the line's end
-    /// does not count. Not looked at with `[cluster.tls]`. Default none: whoever reaches the port
-    /// is believed to be a node.
+    /// `secret_file`: the shared secret that authenticates peers, at least 16 bytes excluding the
+    /// line ending. Ignored if `[cluster.tls]` is set. By default there is none, and any caller
+    /// that reaches the port is trusted as a peer.
     pub(crate) secret_file: Option<PathBuf>,
-    /// `[cluster.tls]`: nodes show each other certificates, and what they say is encrypted.
+    /// `[cluster.tls]`: mutual TLS between nodes.
     pub(crate) tls: Option<ClusterTls>,
 }
 
-/// `[cluster.tls]`, all three files or none.
+/// `[cluster.tls]`. Either all three files are set, or none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterTls {
-    /// `cert`: this node's certificate, for both sides of a connection, PEM. It names the hosts in
-    /// `cluster.peers`.
+    /// `cert`: PEM file with this node's certificate, used as both client and server. It must be
+    /// valid for the hosts in `cluster.peers`.
     pub(crate) cert: PathBuf,
-    /// `key`: its private key, PEM.
+    /// `key`: PEM file with the private key.
     pub(crate) key: PathBuf,
-    /// `ca`: who signs the certificates of nodes and of nobody else, PEM.
+    /// `ca`: PEM file with a CA that signs only node certificates.
     pub(crate) ca: PathBuf,
 }
 
 impl ClusterConfig {
-    /// The interval between a node's heartbeats: several in a lease may get lost, and a dead process
-    /// is to be noticed soon.
+    /// Returns the interval between lease heartbeats. It is short enough to tolerate several lost
+    /// heartbeats per lease and to detect a dead process quickly.
     pub(crate) fn beat(&self) -> Duration {
         (self.lease / 5).clamp(self.heartbeat, 2 * self.heartbeat)
     }
 
-    /// A link between two nodes counts as broken after this long without a response.
+    /// Returns how long a link may go without a response before it is considered broken.
     pub(crate) fn link_timeout(&self) -> Duration {
         self.lease.max(3 * self.beat())
     }
 
-    /// Whether this node is a cluster of its own.
+    /// Returns whether this is a single-node cluster.
     pub(crate) fn is_single_node(&self) -> bool {
         self.peers.is_empty()
     }
@@ -109,7 +113,7 @@ impl fmt::Display for HostPort {
 pub(crate) struct Peer {
     /// 1..65535: the peer's `node.id`.
     pub(crate) id: u16,
-    /// Where it listens for other nodes.
+    /// The address at which the peer accepts connections from other nodes.
     pub(crate) address: HostPort,
 }
 
@@ -119,12 +123,12 @@ impl fmt::Display for Peer {
     }
 }
 
-/// More would make each write slower, and none safer.
+/// The maximum cluster size. More nodes would slow down every write without making it safer.
 const PEERS_MAX: usize = 7;
-/// The shortest and the longest time that any of the timeouts may be.
+/// The allowed range of every timeout.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
-/// Nodes of two releases are not to work together for longer.
+/// The longest time for which a cluster may run two releases side by side.
 const UPGRADE_GRACE_MAX: Duration = Duration::from_hours(30 * 24);
 
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7400);
@@ -137,7 +141,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> ClusterConfig {
     tls.finish();
     section.finish();
     config.tls = cluster_tls(reader, files);
-    // A default that is written out, as `config print --effective` does, is no mistake.
+    // An explicit default, as printed by `config print --effective`, is not an error.
     for (key, is_set) in [
         ("cluster.listen", config.listen != LISTEN),
         ("cluster.advertise", config.advertise.is_some()),
@@ -145,7 +149,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> ClusterConfig {
         if is_set && config.is_single_node() {
             reader.conflict(
                 &[key],
-                "only a member of a cluster uses it: list all nodes in cluster.peers",
+                "this key applies only to a multi-node cluster: remove it, or list all nodes in cluster.peers",
             );
         }
     }
@@ -175,9 +179,8 @@ fn keys(section: &mut Section<'_>) -> ClusterConfig {
             },
         ),
         peers: section.list("peers", (Vec::new(), &[]), |text| {
-            peer(text).ok_or_else(|| {
-                format!("expected entries ID@HOST:PORT such as \"1@holdfast-0:7400\", got {text:?}")
-            })
+            let expected = "ID@HOST:PORT, such as \"1@holdfast-0:7400\"";
+            peer(text).ok_or_else(|| ValueError::entry(text, expected))
         }),
         shards: section.integer("shards", 1, 1..=256),
         adopts_shards: false,
@@ -200,7 +203,10 @@ fn keys(section: &mut Section<'_>) -> ClusterConfig {
 fn cluster_tls(reader: &mut Reader, files: [Option<PathBuf>; 3]) -> Option<ClusterTls> {
     let keys = ["cluster.tls.cert", "cluster.tls.key", "cluster.tls.ca"];
     if files.iter().any(Option::is_some) && files.iter().any(Option::is_none) {
-        reader.conflict(&keys, "cert, key and ca belong together: all three or none");
+        reader.conflict(
+            &keys,
+            "cert, key and ca must be set together: set all three or none",
+        );
     }
     let [cert, key, ca] = files;
     Some(ClusterTls {
@@ -219,7 +225,8 @@ fn is_name_char(c: char) -> bool {
 /// Reads the pair `["500ms", "1000ms"]`.
 fn election_timeout(section: &mut Section<'_>) -> (Duration, Duration) {
     let default = (Duration::from_millis(500), Duration::from_secs(1));
-    let expected = "expected two durations, the shorter first, such as [\"500ms\", \"1000ms\"]";
+    let expected =
+        "two durations from 1ms to 10m, the shorter first, such as [\"500ms\", \"1000ms\"]";
     let key = "election_timeout";
     let pair = section.list(
         key,
@@ -227,22 +234,23 @@ fn election_timeout(section: &mut Section<'_>) -> (Duration, Duration) {
         |text| {
             super::units::parse_duration(text)
                 .filter(|duration| (TIMEOUT_MIN..=TIMEOUT_MAX).contains(duration))
-                .ok_or_else(|| expected.to_owned())
+                .ok_or_else(|| ValueError::expected(expected))
         },
     );
     match pair.as_slice() {
         [shorter, longer] if shorter < longer => (*shorter, *longer),
         _ => {
+            let message = ValueError::expected(expected).to_string();
             section
                 .reader
-                .conflict(&["cluster.election_timeout"], expected);
+                .conflict(&["cluster.election_timeout"], &message);
             default
         }
     }
 }
 
-/// Checks the rules that tie the timeouts together: those of Raft, which the start needs, and those
-/// that guard the lease.
+/// Checks the constraints between the timeouts: those that Raft needs to start, and those that keep
+/// the lease safe.
 fn check_timeouts(reader: &mut Reader, config: &ClusterConfig) {
     if let Err(error) = Timeouts::new(config.heartbeat, config.election_timeout) {
         reader.conflict(
@@ -253,13 +261,13 @@ fn check_timeouts(reader: &mut Reader, config: &ClusterConfig) {
     if config.heartbeat >= config.lease {
         reader.conflict(
             &["cluster.heartbeat", "cluster.lease"],
-            "lease must be longer than heartbeat, or it runs out between two answers",
+            "lease must be longer than heartbeat, or it expires between heartbeats",
         );
     }
     if config.lease.saturating_add(config.quorum_lost_after) >= config.node_down_after {
         reader.conflict(
             &["cluster.lease", "cluster.quorum_lost_after", "cluster.node_down_after"],
-            "lease + quorum_lost_after must be less than node_down_after: a node closes its clients before the others declare it down",
+            "lease + quorum_lost_after must be less than node_down_after, so that a node disconnects its clients before it is declared down",
         );
     }
 }
@@ -271,18 +279,20 @@ fn check_peers(reader: &mut Reader, config: &ClusterConfig) {
             earlier.find(|earlier| earlier.id == peer.id || earlier.address == peer.address)
         {
             let message = format!(
-                "each node has an id and an address of its own: {same} and {peer} share one"
+                "each node must have a unique ID and address: {same} conflicts with {peer}"
             );
             reader.conflict(&["cluster.peers"], &message);
         }
     }
     if config.peers.len() > PEERS_MAX {
-        let message = format!("a cluster has at most {PEERS_MAX} nodes, as every one has all data");
+        let message = format!(
+            "a cluster can have at most {PEERS_MAX} nodes, because every node stores all data"
+        );
         reader.conflict(&["cluster.peers"], &message);
     }
 }
 
-/// Reads a member of `cluster.peers`, written as `ID@HOST:PORT`.
+/// Parses an entry of `cluster.peers` in the form `ID@HOST:PORT`.
 pub(crate) fn peer(text: &str) -> Option<Peer> {
     let (id, address) = text.split_once('@')?;
     let id = id.parse().ok().filter(|id| *id > 0)?;
@@ -292,7 +302,7 @@ pub(crate) fn peer(text: &str) -> Option<Peer> {
     })
 }
 
-/// Reads `HOST:PORT`, where an IPv6 address is in brackets.
+/// Parses `HOST:PORT`. An IPv6 address must be in brackets.
 fn host_port(text: &str) -> Option<HostPort> {
     let (host, port) = text.rsplit_once(':')?;
     let port = port.parse().ok().filter(|port| *port > 0)?;

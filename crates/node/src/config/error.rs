@@ -1,14 +1,20 @@
-//! What is wrong with a configuration, in the operator's words: where, which key, which value,
-//! and what is allowed.
+//! Configuration errors. Each names the location, the key, the value and what is allowed.
 
 use std::fmt;
+use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use super::value::Origin;
+use codec::DecodeError;
 
-/// One thing that is wrong with the configuration.
+use super::acl::TopicError;
+use super::units::{show_duration, show_size};
+use super::value::{Origin, quote};
+
+/// A single error in the configuration.
 ///
-/// Shown on one line as `PLACE: KEY = VALUE: MESSAGE`, for example
+/// Displayed on one line as `LOCATION: KEY = VALUE: MESSAGE`, for example
 /// `holdfast.toml:12: cluster.heartbeat = "fast": expected a duration such as "100ms"`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
@@ -19,7 +25,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// The full key, e.g. `cluster.heartbeat`; empty when the file is not TOML at all.
+    /// Returns the full key, such as `cluster.heartbeat`. It is empty for a TOML syntax error.
     pub(crate) fn key(&self) -> &str {
         &self.key
     }
@@ -37,24 +43,118 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Why there is no configuration to start with. Always exit code 2: nothing was started and
-/// nothing was written; correct the line and start again.
+/// The configuration cannot be loaded. The exit code is always 2, and nothing has been started or
+/// written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The file named by `--config` cannot be read.
     #[error("cannot read the configuration file {}: {source}", path.display())]
     Unreadable {
-        /// The file as it was named.
+        /// The path as it was specified.
         path: PathBuf,
-        /// What the operating system said.
-        source: std::io::Error,
+        /// The underlying I/O error.
+        source: io::Error,
     },
-    /// One or more keys are wrong; one line each.
+    /// One or more keys are invalid. Displayed as one line per error.
     #[error("{}", lines(.0))]
     Invalid(Vec<Problem>),
 }
 
-/// Joins problems to one line each.
+/// The reason why the value of a key is invalid: the `MESSAGE` part of a [`Problem`].
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("expected {0}")]
+    Invalid(Expected),
+    #[error("expected {expected}, got {found}")]
+    Type {
+        expected: Expected,
+        found: &'static str,
+    },
+    #[error("invalid entry {}: expected {expected}", quote(.entry))]
+    Entry {
+        entry: String,
+        expected: &'static str,
+    },
+    #[error("invalid entry {}: {source}; expected {expected}", quote(.entry))]
+    EntryFilter {
+        entry: String,
+        expected: &'static str,
+        source: DecodeError,
+    },
+    #[error("invalid TOML: expected a list, such as [\"a\", \"b\"]")]
+    ListSyntax,
+    #[error(transparent)]
+    AclTopic(#[from] TopicError),
+    #[error("cannot bridge {}: expected a valid topic filter that is not a shared subscription, and prefixes without wildcards", quote(.filter))]
+    BridgeFilter { filter: String },
+    #[error(
+        "cannot derive a node ID from the hostname {hostname:?}: expected a name that ends in an \
+         ordinal, such as \"holdfast-0\""
+    )]
+    HostnameWithoutOrdinal { hostname: String },
+    #[error("cannot read the hostname: {0}")]
+    HostnameUnreadable(#[source] io::Error),
+}
+
+impl ValueError {
+    /// Returns the error for a value that does not match `expected`.
+    pub(super) fn expected(expected: impl Into<Expected>) -> Self {
+        Self::Invalid(expected.into())
+    }
+
+    /// Returns the error for an entry of a list that does not match `expected`.
+    pub(super) fn entry(entry: &str, expected: &'static str) -> Self {
+        Self::Entry {
+            entry: entry.to_owned(),
+            expected,
+        }
+    }
+}
+
+/// The values that a key accepts. Displayed after the word "expected".
+#[derive(Debug, Clone)]
+pub(super) enum Expected {
+    Format(&'static str),
+    OneOf(Vec<&'static str>),
+    Integer(RangeInclusive<u64>),
+    Size(RangeInclusive<u64>),
+    Duration(RangeInclusive<Duration>),
+}
+
+impl From<&'static str> for Expected {
+    fn from(format: &'static str) -> Self {
+        Self::Format(format)
+    }
+}
+
+impl fmt::Display for Expected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Format(format) => f.write_str(format),
+            Self::OneOf(words) => {
+                let words: Vec<String> = words.iter().map(|word| quote(word)).collect();
+                write!(f, "one of {}", words.join(", "))
+            }
+            Self::Integer(range) => {
+                write!(f, "an integer from {} to {}", range.start(), range.end())
+            }
+            Self::Size(range) => write!(
+                f,
+                "a size from {} to {}, such as \"64KiB\", \"1MiB\" or a number of bytes",
+                show_size(*range.start()),
+                show_size(*range.end())
+            ),
+            Self::Duration(range) => write!(
+                f,
+                "a duration from {} to {}, such as \"100ms\", \"2s\", \"5m\", \"1h\" or \"7d\"",
+                show_duration(*range.start()),
+                show_duration(*range.end())
+            ),
+        }
+    }
+}
+
+/// Formats the errors, one per line.
 fn lines(problems: &[Problem]) -> String {
     let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
     lines.join("\n")

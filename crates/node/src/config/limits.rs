@@ -1,70 +1,75 @@
-//! `[limits]`: what clients may make the cluster keep. `max_connections` belongs to each
-//! `[[listener]]`: `listener.rs`.
+//! `[limits]`: limits on the resources that clients can consume. `max_connections` is set per
+//! `[[listener]]`; see `listener.rs`.
 
 use codec::TopicFilter;
 use session::SessionLimits;
 
+use super::error::ValueError;
 use super::mqtt::MqttConfig;
 use super::reader::Reader;
 use super::units::{parse_duration, parse_size};
 use super::value::{Kind, Table, Value};
 
-/// The longest time for `retained_expiry`: a hundred years.
+/// The maximum duration in `retained_expiry`: 100 years.
 const EXPIRY_MAX_S: u32 = 36_500 * 86_400;
 
-/// `[limits]`: what clients may make the cluster keep.
+/// `[limits]`: limits on the resources that clients can consume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LimitsConfig {
-    /// `queue_max_messages`, 1..1000000000: messages that wait for one session. Default 100000.
+    /// `queue_max_messages`, 1..1000000000: the maximum number of queued messages per session.
+    /// Default 100000.
     pub(crate) queue_max_messages: u64,
-    /// `queue_max_bytes`, bytes, 1KiB..1TiB: the same in bytes. Default 256MiB: with the messages
-    /// above, some 2.6 KiB each.
+    /// `queue_max_bytes`, 1KiB..1TiB: the maximum queued bytes per session. Default 256MiB, or
+    /// about 2.6 KiB per message at the default `queue_max_messages`.
     pub(crate) queue_max_bytes: u64,
-    /// `queue_overflow`: what happens to a message that finds its queue full. Default
-    /// `drop_newest`: a session that nobody comes back to costs only itself.
+    /// `queue_overflow`: the policy for a full queue. Default `drop_newest`, so that an abandoned
+    /// session affects no other client.
     pub(crate) queue_overflow: QueueOverflow,
-    /// `buffers_max_bytes`, bytes, 1MiB..1TiB: memory of one node for what is on its way to and
-    /// from all its clients: live messages that wait, and the buffers of sockets. Default 256MiB:
-    /// one subscriber may lag as far behind as `queue_max_bytes` allows, not several.
+    /// `buffers_max_bytes`, 1MiB..1TiB: the memory per node for data in transit to and from all
+    /// clients, that is, queued live-plane messages and socket buffers. Default 256MiB, which lets
+    /// one subscriber, but not several, lag by `queue_max_bytes`.
     pub(crate) buffers_max_bytes: u64,
-    /// `inflight_max`, 1..65535: unacknowledged QoS 1 and 2 messages that we send to one client;
-    /// its own Receive Maximum may be lower. Default 100, as for the other direction.
+    /// `inflight_max`, 1..65535: the maximum number of unacknowledged QoS 1 and 2 messages sent to
+    /// one client. The client's Receive Maximum may be lower. Default 100, the same as
+    /// `mqtt.receive_maximum`.
     pub(crate) inflight_max: u16,
-    /// `retained_max`, 1..1000000000: retained messages in the whole cluster, divided among the
-    /// shards. Default 1000000: with the bytes below, 1 KiB each.
+    /// `retained_max`, 1..1000000000: the maximum number of retained messages in the cluster,
+    /// divided among the shards. Default 1000000, or 1 KiB each at the default
+    /// `retained_max_bytes`.
     pub(crate) retained_max: u64,
-    /// `retained_max_bytes`, bytes, 1KiB..1TiB: the same in bytes. Default 1GiB. They are kept in
-    /// the memory of every node.
+    /// `retained_max_bytes`, 1KiB..1TiB: the maximum total size of retained messages, which every
+    /// node keeps in memory. Default 1GiB.
     pub(crate) retained_max_bytes: u64,
-    /// `retained_expiry`, `"FILTER DURATION"`, 1s..100 years: how long retained messages of these topics
-    /// are kept at most; the first filter that matches counts. Default none: for ever, or as long as
-    /// their publisher says.
+    /// `retained_expiry`, a list of `"FILTER DURATION"`, 1s..100 years: the maximum lifetime of
+    /// retained messages by topic. The first matching filter applies. By default the list is empty,
+    /// and a message is kept indefinitely or until the expiry that its publisher set.
     pub(crate) retained_expiry: Vec<RetainedExpiry>,
-    /// `sessions_max`, 0..1000000000: sessions in the whole cluster, connected or not; one more is
-    /// refused (0x97). Default 0: no limit, since only the operator knows how many clients there
-    /// are.
+    /// `sessions_max`, 0..1000000000: the maximum number of sessions in the cluster, connected or
+    /// not. Further sessions are rejected (0x97). Default 0 (unlimited), because only the operator
+    /// knows the number of clients.
     pub(crate) sessions_max: u64,
-    /// `connect_rate`, 0..1000000: CONNECTs that one node looks at in a second, and as many at
-    /// once; more are refused (0x9F). 0: no limit. Default 1000: each costs an entry of a shard's
-    /// log.
+    /// `connect_rate`, 0..1000000: the CONNECT packets that a node processes per second, and the
+    /// burst size. Further ones are rejected (0x9F). 0 means unlimited. Default 1000, because each
+    /// costs a Raft log entry.
     pub(crate) connect_rate: u32,
-    /// `publish_rate`, 0..1000000: PUBLISHes that one client may send in a second, and as many at
-    /// once; then it is not read. Default 0: no limit.
+    /// `publish_rate`, 0..1000000: the PUBLISH packets that a client may send per second, and the
+    /// burst size. Above it, the node pauses reading from the client. Default 0 (unlimited).
     pub(crate) publish_rate: u32,
-    /// `byte_rate`, bytes, 0..1TiB: the same in bytes of all its packets. Default 0: no limit.
+    /// `byte_rate`, 0..1TiB: like `publish_rate`, but for the bytes of all packets. Default 0
+    /// (unlimited).
     pub(crate) byte_rate: u64,
-    /// `memory_high`: resident memory of this process above which new connections are refused
-    /// (0x89), until a twentieth less is used. Default 80% of what there is: the rest is for what
-    /// connected clients make it keep.
+    /// `memory_high`: the resident memory above which new connections are rejected (0x89), until
+    /// usage is 5% below it. Default 80% of the available memory, which leaves the rest for
+    /// connected clients.
     pub(crate) memory_high: MemoryHigh,
 }
 
 impl LimitsConfig {
-    /// The bounds of a session that is opened now. `v5`: its client speaks MQTT 5.0.
+    /// Returns the limits for a new session. `v5` is true if its client uses MQTT 5.0.
     pub(crate) fn of_session(&self, receive_maximum: u16, v5: bool) -> SessionLimits {
         SessionLimits {
             inflight_max: self.inflight_max,
-            // Before 5.0 a client cannot know our Receive Maximum; TCP bounds what it sends.
+            // An MQTT 3.1.1 client cannot learn the Receive Maximum, so only TCP limits it.
             receive_maximum: if v5 { receive_maximum } else { u16::MAX },
             queue_messages_max: u32::try_from(self.queue_max_messages).unwrap_or(u32::MAX),
             queue_bytes_max: self.queue_max_bytes,
@@ -78,34 +83,35 @@ impl LimitsConfig {
     }
 }
 
-/// How long the retained messages of some topics are kept.
+/// The maximum lifetime of retained messages that match a filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RetainedExpiry {
-    /// The topics whose messages end.
+    /// The topics that the limit applies to.
     pub(crate) filter: TopicFilter,
-    /// The longest Message Expiry Interval that they may have, in seconds.
+    /// The maximum Message Expiry Interval, in seconds.
     pub(crate) seconds: u32,
 }
 
-/// A bound on the memory of this process.
+/// A limit on the resident memory of this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MemoryHigh {
-    /// `0`: none, memory has no bound.
+    /// `0`: memory is not limited.
     Off,
-    /// `"80%"`: of the machine's memory, or of the control group's if that is less.
+    /// `"80%"`: a percentage of the machine's memory, or of the cgroup limit if that is lower.
     Percent(u8),
     /// A size in bytes.
     Bytes(u64),
 }
 
-/// What happens to a message for a queue that is full. Each loss is counted.
+/// The policy for a message whose queue is full. Every dropped message is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueOverflow {
-    /// `reject`: v5 QoS 1 publishers get reason code 0x97; otherwise as `DropNewest`.
+    /// `reject`: MQTT 5.0 publishers at QoS 1 receive reason code 0x97. Otherwise like
+    /// `DropNewest`.
     Reject,
     /// `drop_newest`: the new message is not queued.
     DropNewest,
-    /// `drop_oldest`: the oldest queued message makes room.
+    /// `drop_oldest`: the oldest queued message is dropped.
     DropOldest,
     /// `disconnect`: the session's client is disconnected and the message not queued.
     Disconnect,
@@ -147,31 +153,37 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table, mqtt: &MqttConfig) -> 
     if config.queue_max_bytes < u64::from(mqtt.max_packet_size) {
         reader.conflict(
             &["mqtt.max_packet_size", "limits.queue_max_bytes"],
-            "queue_max_bytes must be at least max_packet_size, or the largest messages never fit",
+            "queue_max_bytes must be at least max_packet_size, or the largest messages cannot be queued",
         );
     }
     if config.buffers_max_bytes < u64::from(mqtt.max_packet_size) {
         reader.conflict(
             &["mqtt.max_packet_size", "limits.buffers_max_bytes"],
-            "buffers_max_bytes must be at least max_packet_size, or the largest packets never fit",
+            "buffers_max_bytes must be at least max_packet_size, or the largest packets cannot be buffered",
         );
     }
     config
 }
 
-fn retained_expiry(text: &str) -> Result<RetainedExpiry, String> {
-    const EXPECTED: &str = "expected a topic filter and a time, such as \"plant/# 30d\"";
-    let (filter, time) = text.trim().rsplit_once(' ').ok_or(EXPECTED)?;
+fn retained_expiry(text: &str) -> Result<RetainedExpiry, ValueError> {
+    const EXPECTED: &str =
+        "a topic filter and a duration from 1s to 36500d, such as \"plant/# 30d\"";
+    let invalid = || ValueError::entry(text, EXPECTED);
+    let (filter, duration) = text.trim().rsplit_once(' ').ok_or_else(invalid)?;
     let filter =
-        TopicFilter::try_from(filter.trim_end()).map_err(|error| format!("{EXPECTED}: {error}"))?;
-    let time = parse_duration(time).ok_or(EXPECTED)?;
-    let seconds = u32::try_from(time.as_secs()).ok();
-    let seconds = seconds.filter(|seconds| (1..=EXPIRY_MAX_S).contains(seconds));
-    let seconds = seconds.ok_or_else(|| format!("{EXPECTED}; the time may be 1s to 36500d"))?;
+        TopicFilter::try_from(filter.trim_end()).map_err(|source| ValueError::EntryFilter {
+            entry: text.to_owned(),
+            expected: EXPECTED,
+            source,
+        })?;
+    let seconds = parse_duration(duration)
+        .and_then(|duration| u32::try_from(duration.as_secs()).ok())
+        .filter(|seconds| (1..=EXPIRY_MAX_S).contains(seconds))
+        .ok_or_else(invalid)?;
     Ok(RetainedExpiry { filter, seconds })
 }
 
-fn memory_high(value: &Value) -> Result<MemoryHigh, String> {
+fn memory_high(value: &Value) -> Result<MemoryHigh, ValueError> {
     let bytes = match &value.kind {
         Kind::Integer(bytes) => u64::try_from(*bytes).ok(),
         Kind::Untyped(text) | Kind::String(text) => {
@@ -189,8 +201,8 @@ fn memory_high(value: &Value) -> Result<MemoryHigh, String> {
     match bytes {
         Some(0) => Ok(MemoryHigh::Off),
         Some(bytes) => Ok(MemoryHigh::Bytes(bytes)),
-        None => {
-            Err("expected \"1%\" to \"100%\", a size such as \"4GiB\", or 0 for none".to_owned())
-        }
+        None => Err(ValueError::expected(
+            "\"1%\" to \"100%\", a size such as \"4GiB\", or 0 for no limit",
+        )),
     }
 }

@@ -1,4 +1,4 @@
-//! `[[listener]]`: where clients connect, and over what.
+//! `[[listener]]`: the addresses and transports on which clients connect.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -8,30 +8,32 @@ use super::error::Problem;
 use super::reader::{Reader, Section, text};
 use super::value::{Origin, Table};
 
-/// One `[[listener]]`. Any of them replaces the built-in one, tcp on 127.0.0.1:1883.
+/// One `[[listener]]`. Configuring any listener replaces the default, TCP on 127.0.0.1:1883.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListenerConfig {
-    /// `name`: label in logs and metrics, unique. Default `tcp` for the first, then `listener-N`.
+    /// `name`: a unique label for logs and metrics. Default `tcp` for the first listener, then
+    /// `listener-N`.
     pub(crate) name: String,
-    /// `kind`: what MQTT is carried by. Default `mqtt`: TCP.
+    /// `kind`: the transport. Default `mqtt`, which is plain TCP.
     pub(crate) kind: ListenerKind,
-    /// `bind`: IP:PORT, port 0 takes any free one; of a `unix` listener the path of its socket.
-    /// Required but for the first, whose default is 127.0.0.1:1883: a try-out is not open to the
-    /// network.
+    /// `bind`: IP:PORT, where port 0 selects a free port, or the socket path of a `unix` listener.
+    /// Required except for the first listener, which defaults to 127.0.0.1:1883 so that it is not
+    /// reachable from the network.
     pub(crate) bind: Bind,
-    /// `max_connections`: above, new ones are closed at once, 1..10000000. Default 100000: what a
-    /// node of common size serves; bounds its memory.
+    /// `max_connections`, 1..10000000: connections beyond this limit are closed immediately.
+    /// Default 100000, which a typical node can serve and which bounds its memory.
     pub(crate) max_connections: u32,
-    /// `proxy_protocol`: every connection begins with a header of the PROXY protocol, version 1 or
-    /// 2. Default off: whoever may send one is believed.
+    /// `proxy_protocol`: whether every connection starts with a PROXY protocol header, version 1 or
+    /// 2. Default off, because the header is trusted without verification.
     pub(crate) proxy_protocol: bool,
-    /// `cert`, `key`, `client_ca`, `client_cert`: of `mqtts` and `wss`, which need the first two.
+    /// `cert`, `key`, `client_ca` and `client_cert`, for `mqtts` and `wss`. The first two are
+    /// required.
     pub(crate) tls: Option<ListenerTls>,
-    /// `identity_from`: what is taken as the client's user name. Default: that of CONNECT.
+    /// `identity_from`: the source of the client's username. Default: the User Name in CONNECT.
     pub(crate) identity_from: IdentityFrom,
 }
 
-/// What MQTT is carried by.
+/// The transport of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ListenerKind {
     /// `"mqtt"`: TCP without encryption.
@@ -47,7 +49,7 @@ pub(crate) enum ListenerKind {
 }
 
 impl ListenerKind {
-    /// Whether connections of this kind are encrypted.
+    /// Returns whether connections of this kind are encrypted.
     pub(crate) fn is_tls(self) -> bool {
         matches!(self, Self::Mqtts | Self::Wss)
     }
@@ -68,17 +70,17 @@ const KINDS: [(&str, ListenerKind); 5] = [
     ("unix", ListenerKind::Unix),
 ];
 
-/// Where a listener listens.
+/// The address that a listener binds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Bind {
     /// An address of this host.
     Ip(SocketAddr),
-    /// A file that this node makes.
+    /// The path of a Unix domain socket that this node creates.
     Path(PathBuf),
 }
 
 impl Bind {
-    /// The address, if it is one.
+    /// Returns the IP address and port, or `None` for a Unix domain socket.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         match self {
             Self::Ip(address) => Some(*address),
@@ -86,7 +88,7 @@ impl Bind {
         }
     }
 
-    /// Only this host reaches it.
+    /// Returns whether the address is reachable only from this host.
     pub(crate) fn is_loopback(&self) -> bool {
         self.address()
             .is_none_or(|address| address.ip().is_loopback())
@@ -102,43 +104,44 @@ impl fmt::Display for Bind {
     }
 }
 
-/// Files and rules of a listener's TLS.
+/// The TLS settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListenerTls {
-    /// `cert`: the certificate and those between it and a root, PEM.
+    /// `cert`: PEM file with the certificate and its intermediate certificates.
     pub(crate) cert: PathBuf,
-    /// `key`: its private key, PEM.
+    /// `key`: PEM file with the private key.
     pub(crate) key: PathBuf,
-    /// `client_ca`: who signs the certificates of clients, PEM. `None`: nobody.
+    /// `client_ca`: PEM file with the CAs that sign client certificates, if any.
     pub(crate) client_ca: Option<PathBuf>,
-    /// `client_cert`: whether clients show one. Default `none`.
+    /// `client_cert`: whether clients must present a certificate. Default `none`.
     pub(crate) client_cert: ClientCertificate,
 }
 
-/// Whether clients show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClientCertificate {
-    /// `"none"`: they are not asked for one.
+    /// `"none"`: no client certificate is requested.
     None,
-    /// `"optional"`: one that is shown must be good.
+    /// `"optional"`: a certificate is verified if the client presents one.
     Optional,
-    /// `"required"`: without a good one there is no connection.
+    /// `"required"`: connections without a valid certificate are rejected.
     Required,
 }
 
-/// Where a client's user name comes from.
+/// The source of a client's username.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IdentityFrom {
     /// `"username"`: the User Name of CONNECT.
     Username,
-    /// `"cert_cn"`: the common name of its certificate's subject.
+    /// `"cert_cn"`: the common name in the subject of the client certificate.
     CertificateCn,
-    /// `"cert_san"`: its certificate's first subject alternative name (DNS, mail or URI).
+    /// `"cert_san"`: the first subject alternative name (DNS, email or URI) of the client
+    /// certificate.
     CertificateSan,
 }
 
-const BUILT_IN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1883);
-const SOCKET_PATH: &str = "the absolute path of a socket such as \"/run/holdfast/mqtt.sock\"";
+const DEFAULT_BIND: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1883);
+const SOCKET_PATH: &str = "the absolute path of a socket, such as \"/run/holdfast/mqtt.sock\"";
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> Vec<ListenerConfig> {
     let mut tables = reader.list(root, "listener");
@@ -148,54 +151,54 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> Vec<ListenerConfig>
     let listeners: Vec<ListenerConfig> = tables
         .into_iter()
         .enumerate()
-        .filter_map(|(place, (origin, table))| listener(reader, place, origin, table))
+        .filter_map(|(index, (origin, table))| listener(reader, index, origin, table))
         .collect();
-    for (place, listener) in listeners.iter().enumerate() {
+    for (index, listener) in listeners.iter().enumerate() {
         if listeners
             .iter()
-            .take(place)
+            .take(index)
             .any(|earlier| earlier.name == listener.name)
         {
             reader.conflict(
-                &[&format!("listener.{place}.name")],
-                "each listener has a name of its own",
+                &[&format!("listener.{index}.name")],
+                "listener names must be unique",
             );
         }
-        // Of IP addresses `sockets` knows more.
-        let taken = |earlier: &ListenerConfig| {
+        // `sockets::check` finds conflicts between IP addresses.
+        let has_same_path = |earlier: &ListenerConfig| {
             earlier.bind == listener.bind && listener.bind.address().is_none()
         };
-        if listeners.iter().take(place).any(taken) {
+        if listeners.iter().take(index).any(has_same_path) {
             reader.conflict(
-                &[&format!("listener.{place}.bind")],
-                "another listener has the same address",
+                &[&format!("listener.{index}.bind")],
+                "another listener uses the same address: choose a different path",
             );
         }
     }
     listeners
 }
 
-/// Reads one listener; `None` when it lacks what only the first may lack.
+/// Reads one listener. Returns `None` if `bind` is required and missing.
 fn listener(
     reader: &mut Reader,
-    place: usize,
+    index: usize,
     origin: Origin,
     table: Table,
 ) -> Option<ListenerConfig> {
-    let mut section = reader.open(format!("listener.{place}"), table);
-    let name = name(&mut section, place);
+    let mut section = reader.open(format!("listener.{index}"), table);
+    let name = name(&mut section, index);
     let kind = section.choice("kind", "mqtt", &KINDS, ListenerKind::Mqtt);
-    let bind_is_missing = (place > 0 || kind == ListenerKind::Unix) && !section.is_written("bind");
+    let bind_is_missing = (index > 0 || kind == ListenerKind::Unix) && !section.is_written("bind");
     let bind = bind(&mut section, kind);
     let max_connections = section.integer("max_connections", 100_000, 1..=10_000_000);
     let switch = [("off", false), ("v1v2", true)];
     let proxy_protocol = section.choice("proxy_protocol", "off", &switch, false);
-    let tls = TlsAsWritten::read(&mut section);
+    let tls = RawTlsConfig::read(&mut section);
     section.finish();
     let identity_from = tls.identity_from;
-    let tls = tls.check(reader, place, kind, proxy_protocol);
+    let tls = tls.check(reader, index, kind, proxy_protocol);
     if bind_is_missing {
-        let key = format!("listener.{place}.bind");
+        let key = format!("listener.{index}.bind");
         let message = format!("missing: expected {}", expected_bind(kind));
         reader.problems.push(Problem {
             origin,
@@ -216,11 +219,11 @@ fn listener(
     })
 }
 
-fn name(section: &mut Section<'_>, place: usize) -> String {
-    let default = if place == 0 {
+fn name(section: &mut Section<'_>, index: usize) -> String {
+    let default = if index == 0 {
         "tcp".to_owned()
     } else {
-        format!("listener-{place}")
+        format!("listener-{index}")
     };
     section.parsed(
         "name",
@@ -237,7 +240,7 @@ fn name(section: &mut Section<'_>, place: usize) -> String {
 }
 
 fn bind(section: &mut Section<'_>, kind: ListenerKind) -> Bind {
-    let default = (Bind::Ip(BUILT_IN), "127.0.0.1:1883");
+    let default = (Bind::Ip(DEFAULT_BIND), "127.0.0.1:1883");
     section.parsed("bind", default, expected_bind(kind), |text| match kind {
         ListenerKind::Unix => text
             .starts_with('/')
@@ -257,7 +260,7 @@ fn expected_bind(kind: ListenerKind) -> &'static str {
     }
 }
 
-/// Reads the path of a file; the empty one is none.
+/// Reads a file path. An empty string is `None`.
 pub(super) fn file(section: &mut Section<'_>, key: &'static str) -> Option<PathBuf> {
     section.read(key, (None, "\"\"".to_owned()), |value| {
         let path = text(value, "a path")?;
@@ -265,8 +268,8 @@ pub(super) fn file(section: &mut Section<'_>, key: &'static str) -> Option<PathB
     })
 }
 
-/// The keys of TLS before they are compared with each other.
-struct TlsAsWritten {
+/// The TLS keys of a listener, before they are checked against each other.
+struct RawTlsConfig {
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
     client_ca: Option<PathBuf>,
@@ -274,7 +277,7 @@ struct TlsAsWritten {
     identity_from: IdentityFrom,
 }
 
-impl TlsAsWritten {
+impl RawTlsConfig {
     fn read(section: &mut Section<'_>) -> Self {
         let client_cert = [
             ("none", ClientCertificate::None),
@@ -305,34 +308,34 @@ impl TlsAsWritten {
         }
     }
 
-    /// What a listener of this kind has of it; complains about what does not fit together.
+    /// Returns the TLS settings for a listener of this kind, and reports conflicting keys.
     fn check(
         self,
         reader: &mut Reader,
-        place: usize,
+        index: usize,
         kind: ListenerKind,
         proxied: bool,
     ) -> Option<ListenerTls> {
-        let asks = self.client_cert != ClientCertificate::None;
-        let mut complain = |keys: &[&str], message: &str| {
+        let requests_cert = self.client_cert != ClientCertificate::None;
+        let mut report = |keys: &[&str], message: &str| {
             let keys: Vec<String> = keys
                 .iter()
-                .map(|k| format!("listener.{place}.{k}"))
+                .map(|k| format!("listener.{index}.{k}"))
                 .collect();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
             reader.conflict(&keys, message);
         };
         match self.identity_from {
             IdentityFrom::Username => {}
-            IdentityFrom::CertificateCn if asks || proxied => {}
-            IdentityFrom::CertificateCn => complain(
+            IdentityFrom::CertificateCn if requests_cert || proxied => {}
+            IdentityFrom::CertificateCn => report(
                 &["client_cert", "proxy_protocol", "identity_from"],
-                "cert_cn needs certificates: client_cert = \"optional\" or \"required\", or a proxy that tells of them",
+                "cert_cn requires client certificates: set client_cert = \"optional\" or \"required\", or enable proxy_protocol behind a proxy that forwards the common name",
             ),
-            IdentityFrom::CertificateSan if asks => {}
-            IdentityFrom::CertificateSan => complain(
+            IdentityFrom::CertificateSan if requests_cert => {}
+            IdentityFrom::CertificateSan => report(
                 &["client_cert", "identity_from"],
-                "cert_san needs client_cert = \"optional\" or \"required\"",
+                "cert_san requires client certificates: set client_cert = \"optional\" or \"required\"",
             ),
         }
         if !kind.is_tls() {
@@ -340,30 +343,36 @@ impl TlsAsWritten {
                 ("cert", self.cert.is_some()),
                 ("key", self.key.is_some()),
                 ("client_ca", self.client_ca.is_some()),
-                ("client_cert", asks),
+                ("client_cert", requests_cert),
             ];
             for (key, is_written) in written {
                 if is_written {
-                    complain(&["kind", key], "only kinds mqtts and wss have it");
+                    report(
+                        &["kind", key],
+                        "this key applies only to TLS listeners: remove it, or set kind = \"mqtts\" or \"wss\"",
+                    );
                 }
             }
             return None;
         }
-        match (asks, &self.client_ca) {
-            (true, None) => complain(
+        match (requests_cert, &self.client_ca) {
+            (true, None) => report(
                 &["client_ca", "client_cert"],
-                "certificates of clients need client_ca, the file of who signs them",
+                "client certificates cannot be verified: set client_ca to the PEM file of the CA that signs them",
             ),
-            (false, Some(_)) => complain(
+            (false, Some(_)) => report(
                 &["client_cert", "client_ca"],
-                "with client_ca say whether clients need a certificate: client_cert = \"optional\" or \"required\"",
+                "client_ca has no effect without client certificates: set client_cert = \"optional\" or \"required\"",
             ),
             (true, Some(_)) | (false, None) => {}
         }
         for (key, is_missing) in [("cert", self.cert.is_none()), ("key", self.key.is_none())] {
             if is_missing {
-                let message = format!("{} needs both cert and key: {key} is missing", kind.name());
-                complain(&["kind", key], &message);
+                let message = format!(
+                    "{} requires both cert and key: {key} is missing",
+                    kind.name()
+                );
+                report(&["kind", key], &message);
             }
         }
         Some(ListenerTls {

@@ -1,32 +1,32 @@
-//! `[log]`: what is logged, how, and where to.
+//! `[log]`: log level, format and destination.
 
 use super::reader::Reader;
 use super::value::Table;
 use crate::config::logging;
 
-/// `[log]`: what is logged, how, and where to.
+/// `[log]`: log level, format and destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LogConfig {
-    /// `format`. Default `auto`: people read text, collectors read JSON.
+    /// `format`. Default `auto`: text on a terminal, JSON for log collectors.
     pub(crate) format: LogFormat,
     /// `level`, also `HOLDFAST_LOG`: a level, or a list of `TARGET=LEVEL`. Default `info`.
     pub(crate) level: String,
-    /// `target`. Default `stderr`: standard output stays free.
+    /// `target`. Default `stderr`, which leaves standard output unused.
     pub(crate) target: LogTarget,
 }
 
-/// How a log line looks.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogFormat {
-    /// `auto`: text on a terminal, else JSON.
+    /// `auto`: text on a terminal, otherwise JSON.
     Auto,
-    /// `text`: one line for people.
+    /// `text`: human-readable lines.
     Text,
-    /// `json`: one JSON object a line.
+    /// `json`: one JSON object per line.
     Json,
 }
 
-/// Where log lines go.
+/// The destination of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogTarget {
     /// `stderr`: the standard error stream.
@@ -43,8 +43,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> LogConfig {
         ("json", LogFormat::Json),
     ];
     let targets = [("stderr", LogTarget::Stderr), ("stdout", LogTarget::Stdout)];
-    let expected =
-        "error, warn, info, debug, trace, off, or a list such as \"info,holdfast::raft=debug\"";
+    let expected = logging::LEVELS;
     let config = LogConfig {
         format: section.choice("format", "auto", &formats, LogFormat::Auto),
         level: section.parsed("level", ("info".to_owned(), "info"), expected, |text| {

@@ -1,5 +1,6 @@
-//! Log targets: the names by which operators filter log lines and search for them. By default a
-//! line has the path of its module; what has moved since operators know it keeps its old name here.
+//! Log targets: the names by which operators filter and search logs. The target of a log line is
+//! its module path, except that a module that has moved keeps its released target through this
+//! table.
 
 use std::fmt;
 
@@ -13,7 +14,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
-/// The path of a module, and the target of its log lines.
+/// Pairs of a module path and its released log target.
 const KEPT: &[(&str, &str)] = &[
     ("node::access::policy", "node::auth::policy"),
     ("node::access::scram", "node::auth::scram"),
@@ -113,13 +114,13 @@ const KEPT: &[(&str, &str)] = &[
     ),
 ];
 
-/// The target of what a module logs.
+/// Returns the log target of a module.
 fn target_of(module: &str) -> &str {
     let kept = KEPT.iter().find(|(path, _)| *path == module);
     kept.map_or(module, |(_, target)| target)
 }
 
-/// Lets log lines pass by level and target.
+/// Filters log events by level and released target.
 #[derive(Debug)]
 pub(crate) struct ByTarget(pub(crate) Targets);
 
@@ -148,7 +149,7 @@ impl<S: Subscriber> Layer<S> for ByTarget {
     }
 }
 
-/// Writes lines as another format does, but for their target.
+/// Wraps an event formatter, and replaces the module path with the released target.
 #[derive(Debug)]
 pub(crate) struct WithTarget<F>(pub(crate) F);
 
@@ -172,7 +173,7 @@ where
         let mut line = String::new();
         self.0
             .format_event(context, Writer::new(&mut line), event)?;
-        // JSON has it behind the fields, text in front of them.
+        // The target comes after the fields in JSON, and before them in text.
         let in_json = format!("\"target\":\"{module}\"");
         match line.rsplit_once(&in_json) {
             Some((before, after)) => {
@@ -214,7 +215,7 @@ mod tests {
         }
     }
 
-    /// What is written at a level of the lines of three modules, one of which has moved.
+    /// Logs from three modules, one of which has moved, and returns the output at `level`.
     fn written(level: &str, is_json: bool) -> String {
         let lines = Lines::default();
         let layer = tracing_subscriber::fmt::layer()
@@ -222,7 +223,7 @@ mod tests {
             .without_time()
             .with_ansi(false);
         let registry = tracing_subscriber::registry().with(ByTarget(filter(level).unwrap()));
-        let say = || {
+        let log = || {
             tracing::info!(target: "node::connection::connect", about = "node::connection::connect", "one");
             tracing::info!(target: "node::connection::arrival", "two");
             tracing::info!(target: "node::connection", "three");
@@ -230,17 +231,17 @@ mod tests {
         if is_json {
             let json = layer.json().flatten_event(true);
             let subscriber = registry.with(json.map_event_format(WithTarget));
-            tracing::subscriber::with_default(subscriber, say);
+            tracing::subscriber::with_default(subscriber, log);
         } else {
             let subscriber = registry.with(layer.map_event_format(WithTarget));
-            tracing::subscriber::with_default(subscriber, say);
+            tracing::subscriber::with_default(subscriber, log);
         }
         let written = lines.0.lock().unwrap().clone();
         String::from_utf8(written).unwrap()
     }
 
     #[test]
-    fn what_has_moved_is_found_by_the_name_that_operators_know() {
+    fn a_moved_module_keeps_its_released_target() {
         let one = " INFO node::connect: one about=\"node::connection::connect\"\n";
         assert_eq!(
             written("off,holdfast::connect=info", false).lines().count(),

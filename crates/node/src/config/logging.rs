@@ -1,8 +1,8 @@
-//! Turns `log.*` into a `tracing` subscriber.
+//! Builds the `tracing` subscriber from `log.*`.
 //!
-//! Operators know one name, `holdfast`; our crates have several. A level without a target is meant
-//! for us: libraries stay at `warn`, and openraft at `error`, since it writes dozens of lines a
-//! second at `warn` for as long as one peer is away.
+//! Operators use the single name `holdfast` for all workspace crates. A level without a target
+//! applies to those crates. Libraries stay at `warn`, and openraft at `error`, because it logs
+//! dozens of warnings per second while a peer is offline.
 
 use std::io::{self, IsTerminal as _};
 use std::sync::OnceLock;
@@ -19,7 +19,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::config::log_targets::{ByTarget, WithTarget};
 use crate::config::{LogConfig, LogFormat, LogTarget};
 
-/// The crates whose log lines are ours; `holdfast` is the binary.
+/// The workspace crates. `holdfast` is the binary.
 const OUR_CRATES: [&str; 6] = [
     "holdfast",
     "node",
@@ -29,66 +29,78 @@ const OUR_CRATES: [&str; 6] = [
     "router",
 ];
 
-/// One line for each change by an administrator.
+/// The target of the audit log, which has one line per administrative change.
 const AUDIT: &str = "holdfast::audit";
 
-/// The filter in force, and the way to change it.
-struct InForce {
+/// The syntax of `log.level`, for error messages.
+pub(super) const LEVELS: &str =
+    "error, warn, info, debug, trace, off, or a list such as \"info,holdfast::raft=debug\"";
+
+/// The reason why the log level cannot be changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LevelError {
+    #[error("invalid log level {level:?}: expected {LEVELS}")]
+    Invalid { level: String },
+    #[error("logging is not initialized")]
+    NotInitialized,
+    #[error("cannot change the log level: {0}")]
+    Reload(#[from] reload::Error),
+}
+
+/// The current log filter and the handle that replaces it.
+struct ActiveFilter {
     handle: reload::Handle<ByTarget, Registry>,
     level: Mutex<String>,
 }
 
-static IN_FORCE: OnceLock<InForce> = OnceLock::new();
+static ACTIVE_FILTER: OnceLock<ActiveFilter> = OnceLock::new();
 
-/// The level in force, as it was written; empty when this process does not log.
+/// Returns the current level as it was specified, or an empty string if logging is not initialized.
 pub(crate) fn level() -> String {
-    let level = IN_FORCE.get().map(|in_force| {
-        let level = in_force.level.lock();
+    let level = ACTIVE_FILTER.get().map(|active| {
+        let level = active.level.lock();
         level.clone()
     });
     level.unwrap_or_default()
 }
 
-/// Changes what is logged from now on, in the words of `log.level`.
+/// Changes the log level. `text` has the syntax of `log.level`.
 ///
 /// # Errors
-/// A sentence: the text is no level, or this process does not log.
-pub(crate) fn set_level(text: &str) -> Result<(), String> {
-    let new = filter(text).ok_or_else(|| {
-        "level is error, warn, info, debug, trace, off, or a list such as \"info,holdfast::raft=debug\""
-            .to_owned()
+/// [`LevelError`] if the level is invalid or logging is not initialized.
+pub(crate) fn set_level(text: &str) -> Result<(), LevelError> {
+    let new = filter(text).ok_or_else(|| LevelError::Invalid {
+        level: text.to_owned(),
     })?;
-    let in_force = IN_FORCE.get().ok_or("this process does not log")?;
-    in_force
-        .handle
-        .reload(ByTarget(new))
-        .map_err(|error| error.to_string())?;
-    let mut level = in_force.level.lock();
+    let active = ACTIVE_FILTER.get().ok_or(LevelError::NotInitialized)?;
+    active.handle.reload(ByTarget(new))?;
+    let mut level = active.level.lock();
     text.clone_into(&mut level);
     Ok(())
 }
 
-/// openraft logs an error for each shard that ends, also when it was asked to.
+/// Silences openraft, which logs an error for every shard that stops, even in a clean shutdown.
 pub(crate) fn stopping() {
-    let Some(in_force) = IN_FORCE.get() else {
+    let Some(active) = ACTIVE_FILTER.get() else {
         return;
     };
     if let Some(filter) = filter(&level()) {
         let quieter = filter.with_target("openraft", LevelFilter::OFF);
-        // The process ends: there is nobody to tell but the log.
-        drop(in_force.handle.reload(ByTarget(quieter)));
+        // The process is exiting, so a failure can be ignored.
+        drop(active.handle.reload(ByTarget(quieter)));
     }
 }
 
-/// Reads a filter: a level for everything of ours, or a list of `TARGET=LEVEL`.
+/// Parses a filter: a level for all workspace crates, or a list of `TARGET=LEVEL`. Returns `None`
+/// if the filter is invalid.
 ///
-/// `holdfast` stands for all our crates, `holdfast::raft` for the shards, `holdfast::NAME` for a
-/// module of the node; any other target is the path of a library. `None`: not understood.
+/// `holdfast` selects all workspace crates, `holdfast::raft` the shards, and `holdfast::NAME` a
+/// module of the node. Any other target is the module path of a library.
 pub(crate) fn filter(text: &str) -> Option<Targets> {
     let mut filter = Targets::new()
         .with_default(LevelFilter::WARN)
         .with_target("openraft", LevelFilter::ERROR)
-        // Who changed what is kept however quiet the log is, unless it is named itself.
+        // The audit log is kept at every level, unless the filter names it explicitly.
         .with_target(AUDIT, LevelFilter::INFO);
     let mut directives = 0;
     for directive in text
@@ -115,14 +127,14 @@ pub(crate) fn filter(text: &str) -> Option<Targets> {
     (directives > 0).then_some(filter)
 }
 
-/// A level by name; a number, which `tracing` would take as well, is more likely a mistake.
+/// Parses a level name. `tracing` also accepts numbers, but a number is more likely a typo.
 fn named_level(text: &str) -> Option<LevelFilter> {
     text.parse()
         .ok()
         .filter(|_| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphabetic()))
 }
 
-/// The module paths that an operator's target stands for.
+/// Expands a target in a filter to the module paths that it selects.
 fn targets(target: &str) -> Option<Vec<String>> {
     let is_path = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':' | '-');
     if target.is_empty() || !target.chars().all(is_path) {
@@ -137,8 +149,8 @@ fn targets(target: &str) -> Option<Vec<String>> {
     })
 }
 
-/// Starts logging for this process. A second call changes nothing, so that tests may start several
-/// nodes in one process.
+/// Initializes logging for this process. Later calls have no effect, so that tests can start
+/// several nodes in one process.
 pub(crate) fn init(config: &LogConfig) {
     let (writer, is_terminal) = match config.target {
         LogTarget::Stderr => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
@@ -155,7 +167,7 @@ pub(crate) fn init(config: &LogConfig) {
     let filter = filter(&config.level).unwrap_or_default();
     let (filter, handle) = reload::Layer::new(ByTarget(filter));
     let registry = tracing_subscriber::registry().with(filter);
-    let begun = if is_text {
+    let initialized = if is_text {
         registry
             .with(lines.map_event_format(|format| WithTarget(format.with_ansi(is_terminal))))
             .try_init()
@@ -169,10 +181,10 @@ pub(crate) fn init(config: &LogConfig) {
             )
             .try_init()
     };
-    // An error means that there is a subscriber already.
-    if begun.is_ok() {
+    // An error means that a subscriber is already installed.
+    if initialized.is_ok() {
         let level = Mutex::new(config.level.clone());
-        IN_FORCE.set(InForce { handle, level }).ok();
+        ACTIVE_FILTER.set(ActiveFilter { handle, level }).ok();
     }
 }
 
@@ -194,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quieter_level_quietens_libraries_too() {
+    fn a_level_above_warn_also_applies_to_libraries() {
         let filter = filter("error").unwrap();
         assert!(!filter.would_enable("h2::codec", &Level::WARN));
     }
@@ -210,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_level_is_refused() {
+    fn invalid_levels_are_rejected() {
         for bad in [
             "",
             ",",

@@ -1,15 +1,14 @@
-//! Mistakes in a configuration file, and what the broker says of each: the table of
-//! `docs/operations/configuration-mistakes.md`, which an operator finds by the words of a message.
+//! A snapshot test of configuration errors: invalid files, and the message for each.
 //!
-//! `UPDATE=1 cargo test --release -p node --lib mistakes` writes the page anew.
+//! `UPDATE=1 cargo test --release -p node --lib mistakes` regenerates `mistakes.snap`.
 
 use std::fmt::Write as _;
 
 use super::tests::problems;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/config/mistakes.snap");
+const SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/config/mistakes.snap");
 
-/// Files with one mistake each.
+/// Configuration files with one error each.
 const MISTAKES: &[&str] = &[
     // Spelling.
     "[mqtt]\nrecieve_maximum = 10",
@@ -24,7 +23,7 @@ const MISTAKES: &[&str] = &[
     "[limits]\nqueue_max_mesages = 10",
     "[shutdown]\ngrace_period = \"5s\"",
     "max_qos = 1",
-    // No TOML.
+    // Invalid TOML.
     "[mqtt\nmax_qos = 1",
     "[mqtt]\nmax_qos = ",
     "[mqtt]\nmax_qos = 1\nmax_qos = 2",
@@ -114,41 +113,41 @@ const MISTAKES: &[&str] = &[
 ];
 
 #[test]
-fn each_mistake_gets_a_message_that_names_place_key_and_fix() {
-    let mut page = String::from(
-        "# Mistakes in the configuration\n\n\
-         What `holdfast run` and `holdfast config check` say of a file with one mistake: place in the file, key, value, and what is expected.\n\
-         All mistakes of a file are reported at once, with exit code 2.\n\
-         Written by `UPDATE=1 cargo test --release -p node --lib mistakes`, and compared by the tests.\n",
+fn each_error_names_the_location_the_key_and_the_fix() {
+    let mut snapshot = String::from(
+        "# Test snapshot: configuration errors\n\n\
+         Each case is a configuration file with one error, followed by the message that `holdfast run` and `holdfast config check` print for it.\n\
+         The test in `mistakes.rs` compares this file with the current messages.\n\
+         Do not edit it: regenerate it with `UPDATE=1 cargo test --release -p node --lib mistakes`.\n",
     );
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for text in MISTAKES {
-        let said = problems(text);
-        let [line] = said.as_slice() else {
-            wrong.push(format!("{text}\n{said:#?}"));
+        let errors = problems(text);
+        let [line] = errors.as_slice() else {
+            failures.push(format!("{text}\n{errors:#?}"));
             continue;
         };
         if !line.starts_with(|first: char| first.is_ascii_digit()) {
-            wrong.push(format!("{text}\nno line of the file in: {line}"));
+            failures.push(format!("{text}\nthe error has no line number: {line}"));
         }
-        let line = without_folder(line).replace('<', "&lt;");
-        write!(page, "\n```toml\n{text}\n```\n\n> {line}\n").unwrap();
+        let line = without_directory(line).replace('<', "&lt;");
+        write!(snapshot, "\n```toml\n{text}\n```\n\n> {line}\n").unwrap();
     }
-    assert_eq!(wrong, [""; 0]);
+    assert_eq!(failures, [""; 0]);
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(PAGE, &page).unwrap();
+        std::fs::write(SNAPSHOT, &snapshot).unwrap();
     }
-    let written = std::fs::read_to_string(PAGE).unwrap_or_default();
+    let written = std::fs::read_to_string(SNAPSHOT).unwrap_or_default();
     assert!(
-        written == page,
-        "{PAGE} is out of date: UPDATE=1 cargo test --release -p node --lib mistakes"
+        written == snapshot,
+        "{SNAPSHOT} is out of date: UPDATE=1 cargo test --release -p node --lib mistakes"
     );
 }
 
-/// Places in the file without the folder that the test keeps it in.
-fn without_folder(line: &str) -> String {
+/// Removes the temporary directory from the file locations in an error.
+fn without_directory(line: &str) -> String {
     let word = |word: &str| match word.split_once("holdfast.toml:") {
-        Some((_, place)) if word.starts_with('(') => format!("(holdfast.toml:{place}"),
+        Some((_, line)) if word.starts_with('(') => format!("(holdfast.toml:{line}"),
         Some(_) | None => word.to_owned(),
     };
     let words: Vec<String> = line.split(' ').map(word).collect();

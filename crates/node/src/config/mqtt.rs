@@ -1,73 +1,81 @@
-//! `[mqtt]`: what the broker grants to clients of the protocol.
+//! `[mqtt]`: protocol features and limits.
 
 use std::time::Duration;
 
 use codec::{Limits, Qos, TopicName, Utf8};
 use router::{Strategies, Strategy};
 
-use super::reader::{Reader, Section};
-use super::value::Table;
+use super::error::ValueError;
+use super::reader::{Reader, Section, show_list};
+use super::value::{Table, quote};
 
-/// `[mqtt]`: what the broker grants to clients of the protocol.
+/// `[mqtt]`: protocol features and limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MqttConfig {
-    /// `max_packet_size`, bytes, 1KiB..256MiB: a larger packet ends its connection [MQTT-3.1.2-24].
-    /// Default 1MiB: bounds what one client can make us buffer.
+    /// `max_packet_size`, 1KiB..256MiB: a larger packet closes the connection [MQTT-3.1.2-24].
+    /// Default 1MiB, which bounds the memory that one client can make the node buffer.
     pub(crate) max_packet_size: u32,
-    /// `max_qos`, 0..2: the highest QoS of PUBLISHes and wills from clients, and of subscriptions.
+    /// `max_qos`, 0..2: the maximum QoS of messages and wills from clients, and of subscriptions.
     /// Default 2.
     pub(crate) max_qos: Qos,
-    /// `receive_maximum`, 1..65535: unacknowledged QoS 1 and 2 publishes that we accept from one
-    /// client. Default 100: hides a round trip of 10 ms at 10,000 messages a second.
+    /// `receive_maximum`, 1..65535: the maximum number of unacknowledged QoS 1 and 2 messages from
+    /// one client. Default 100, which sustains 10,000 messages per second at a round-trip time of
+    /// 10 ms.
     pub(crate) receive_maximum: u16,
-    /// `topic_alias_maximum`, 0..65535: topic aliases that a v5 client may set, and the most that
-    /// we set for one that takes them. Default 16: each keeps one topic name in memory.
+    /// `topic_alias_maximum`, 0..65535: the maximum number of topic aliases in each direction for
+    /// an MQTT 5.0 client. Default 16, because each alias keeps a topic name in memory.
     pub(crate) topic_alias_maximum: u16,
-    /// `session_expiry_max`, seconds: caps the Session Expiry Interval that a client asks for; also
-    /// what a 3.1.1 client with clean session 0 gets. Default 7d: a long weekend plus repair.
+    /// `session_expiry_max`, in seconds: caps the Session Expiry Interval that a client requests.
+    /// It is also the expiry of MQTT 3.1.1 sessions with Clean Session 0. Default 7d, which covers
+    /// a long weekend and a repair.
     pub(crate) session_expiry_max_s: u32,
-    /// `keep_alive_max`, seconds: a v5 client that asks for more, or for none, gets this as Server
-    /// Keep Alive. `None` (`"0s"`, the default): no cap, since a 3.1.1 client cannot be told one.
+    /// `keep_alive_max`, in seconds: sent as Server Keep Alive to an MQTT 5.0 client that requests
+    /// a longer interval or none. `None` (`"0s"`) disables the cap, and is the default because MQTT
+    /// 3.1.1 clients cannot be notified of it.
     pub(crate) keep_alive_max_s: Option<u16>,
-    /// `retain_available`. Default true; false: retained PUBLISHes and wills are refused (0x9A).
+    /// `retain_available`. Default true. If false, retained messages and wills are rejected (0x9A).
     pub(crate) retain_available: bool,
-    /// `shared_subscriptions`. Default true; false: `$share/…` is refused (0x9E).
+    /// `shared_subscriptions`. Default true. If false, `$share/…` filters are rejected (0x9E).
     pub(crate) shared_subscriptions: bool,
-    /// `shared_strategy`, and its exceptions in `shared_strategy_by_group`: which member of a shared
-    /// subscription gets a message. Default `turns`: it spreads the load whatever is published.
+    /// `shared_strategy`, with overrides in `shared_strategy_by_group`: selects the member of a
+    /// shared subscription that receives a message. Default `round_robin` (an alias of `turns`),
+    /// which balances the load regardless of publisher and topic.
     pub(crate) shared_strategies: Strategies,
-    /// `wildcard_subscriptions`. Default true; false: filters with `+` or `#` are refused (0xA2).
+    /// `wildcard_subscriptions`. Default true. If false, filters with `+` or `#` are rejected
+    /// (0xA2).
     pub(crate) wildcard_subscriptions: bool,
-    /// `validate_payload_format`: whether a payload that is said to be UTF-8 is looked at; if it is
-    /// not, it is refused (0x99). Default false: it costs a pass over each such payload, and
-    /// whoever reads the payload finds out anyhow.
+    /// `validate_payload_format`: whether a payload that is declared as UTF-8 is validated, and
+    /// rejected if invalid (0x99). Default false, because it costs a pass over each such payload,
+    /// and the receiver detects the error anyway.
     pub(crate) validate_payload_format: bool,
-    /// `response_information`: what a v5 client is told that asks for Response Information, with
-    /// `%c` for its client identifier. `None` (`""`, the default): nothing.
+    /// `response_information`: the Response Information for MQTT 5.0 clients that request it, with
+    /// `%c` replaced by the client ID. With `None` (the default, `""`), none is sent.
     pub(crate) response_information: Option<String>,
-    /// `max_topic_levels`, 1..65536: levels of a topic or filter from a client. Default 64: what a
-    /// match costs grows with them.
+    /// `max_topic_levels`, 1..65536: the maximum number of levels in a topic or filter from a
+    /// client. Default 64, because the cost of matching grows with the levels.
     pub(crate) topic_levels_max: u32,
-    /// `max_topic_length`, bytes, 1..65535: length of a topic or filter from a client. Default
-    /// 65535, the most that the protocol can say.
+    /// `max_topic_length`, 1..65535: the maximum length of a topic or filter from a client, in
+    /// bytes. Default 65535, the protocol maximum.
     pub(crate) topic_length_max: u16,
-    /// `subscriptions_max`, 1..1000000: subscriptions of one session. Default 10000.
+    /// `subscriptions_max`, 1..1000000: the maximum number of subscriptions per session. Default
+    /// 10000.
     pub(crate) subscriptions_max: u32,
-    /// `connect_timeout`, 100ms..5m: how long a client may take to send CONNECT (section 3.1.4),
-    /// and the cluster to open its session. Default 10s: an election and a slow network fit in.
+    /// `connect_timeout`, 100ms..5m: the time allowed for a client to send CONNECT (section 3.1.4)
+    /// and for the cluster to open its session. Default 10s, which allows for an election and a
+    /// slow network.
     pub(crate) connect_timeout: Duration,
 }
 
 impl MqttConfig {
-    /// Whether a topic or filter of a client is within this node's own limits.
+    /// Returns whether a topic or filter is within the configured length and level limits.
     pub(crate) fn accepts_topic(&self, text: &str) -> bool {
         let levels = text.bytes().filter(|byte| *byte == b'/').count();
         let levels = u32::try_from(levels).unwrap_or(u32::MAX).saturating_add(1);
         text.len() <= usize::from(self.topic_length_max) && levels <= self.topic_levels_max
     }
 
-    /// Filters of one SUBSCRIBE or UNSUBSCRIBE: as many as a session may have, so that a client can
-    /// begin and end all of its subscriptions at once.
+    /// Returns the maximum number of filters in one SUBSCRIBE or UNSUBSCRIBE. It is at least
+    /// `subscriptions_max`, so that a client can add or remove all its subscriptions in one packet.
     pub(crate) fn topic_filters_max(&self) -> usize {
         let of_session = usize::try_from(self.subscriptions_max).unwrap_or(usize::MAX);
         of_session.max(Limits::default().topic_filters_max)
@@ -75,8 +83,8 @@ impl MqttConfig {
 }
 
 impl MqttConfig {
-    /// Basis for the response topics of one client (section 3.2.2.3.15). `None`: it is told none,
-    /// also if its identifier makes no topic.
+    /// Returns the Response Information for a client (section 3.2.2.3.15). Returns `None` if none
+    /// is configured, or if the client ID does not yield a valid topic name.
     pub(crate) fn response_information_for(&self, client_id: &str) -> Option<Utf8> {
         let pattern = self.response_information.as_deref()?;
         let text = Utf8::try_from(pattern.replace("%c", client_id).as_str()).ok()?;
@@ -84,7 +92,7 @@ impl MqttConfig {
     }
 }
 
-/// The longest session expiry, seconds: 0xFFFFFFFF would mean "never" [MQTT5 3.1.2.11.2].
+/// The maximum session expiry, in seconds. 0xFFFFFFFF would mean "never" [MQTT5 3.1.2.11.2].
 const SESSION_EXPIRY_MAX_S: u32 = u32::MAX - 1;
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
@@ -112,7 +120,8 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
     let max_qos: u8 = section.integer("max_qos", 2, 0..=2);
     let wildcard_subscriptions = section.boolean("wildcard_subscriptions", true);
     let validate_payload_format = section.boolean("validate_payload_format", false);
-    let expected = "a topic without wildcards, %c for the client identifier, or \"\" for none";
+    let expected =
+        "a topic without wildcards (%c is replaced with the client ID), or \"\" for none";
     let response_information = section.parsed(
         "response_information",
         (None, ""),
@@ -130,7 +139,10 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
         ("keep_alive_max", keep_alive_max),
     ] {
         if duration.subsec_nanos() != 0 {
-            reader.conflict(&[&format!("mqtt.{key}")], "MQTT counts whole seconds");
+            reader.conflict(
+                &[&format!("mqtt.{key}")],
+                "expected a duration in whole seconds",
+            );
         }
     }
     MqttConfig {
@@ -157,17 +169,34 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
     }
 }
 
+/// Reads the shared subscription strategies. They are printed under their canonical names, so
+/// switching to an alias does not count as a configuration change.
 fn shared_strategies(section: &mut Section<'_>) -> Strategies {
-    const NAMES: &str = "turns, publisher or topic";
-    let turns = (Strategy::Turns, Strategy::Turns.name());
-    let default = section.parsed("shared_strategy", turns, NAMES, Strategy::named);
-    let by_name = section.list("shared_strategy_by_group", (Vec::new(), &[]), |text| {
-        Strategies::parse_exception(text.trim()).ok_or_else(|| {
-            format!(
-                "expected a group's name without $share/, then {NAMES}, such as \"orders topic\""
-            )
-        })
+    const STRATEGY: &str = "one of \"round_robin\" (or \"turns\"), \"publisher\", \"topic\"";
+    const OVERRIDE: &str = "a group name without $share/ followed by round_robin (or turns), \
+                            publisher or topic, such as \"orders topic\"";
+    let round_robin = (Strategy::Turns, Strategy::Turns.name());
+    let default = section.parsed("shared_strategy", round_robin, STRATEGY, |name| {
+        Strategy::named(canonical_strategy(name))
     });
-    let by_name = by_name.into_iter().collect();
+    section.print_last_as(quote(default.name()));
+    let overrides = section.list("shared_strategy_by_group", (Vec::new(), &[]), |text| {
+        let invalid = || ValueError::entry(text, OVERRIDE);
+        let (group, name) = text.trim().rsplit_once(' ').ok_or_else(invalid)?;
+        let canonical = format!("{group} {}", canonical_strategy(name));
+        let parsed = Strategies::parse_exception(&canonical).ok_or_else(invalid)?;
+        Ok((canonical, parsed))
+    });
+    let (printed, by_name): (Vec<String>, _) = overrides.into_iter().unzip();
+    section.print_last_as(show_list(&printed));
     Strategies { default, by_name }
+}
+
+/// Resolves the alias `round_robin`. It exists only in the configuration: the Raft log keeps
+/// `turns`, which older releases can read.
+fn canonical_strategy(name: &str) -> &str {
+    match name {
+        "round_robin" => Strategy::Turns.name(),
+        _ => name,
+    }
 }

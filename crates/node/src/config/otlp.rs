@@ -1,26 +1,27 @@
-//! `[otlp]`: where spans of messages go.
+//! `[otlp]`: export of OpenTelemetry spans.
 
+use super::error::ValueError;
 use super::reader::Reader;
 use super::value::{Kind, Table};
 
-/// `[otlp]`: where spans of messages go.
+/// `[otlp]`: export of OpenTelemetry spans.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OtlpConfig {
-    /// `endpoint`: a collector of OpenTelemetry that takes OTLP over HTTP, such as
-    /// `"http://localhost:4318"`. `""` (the default): nothing is exported.
+    /// `endpoint`: an OpenTelemetry collector that accepts OTLP over HTTP, such as
+    /// `"http://localhost:4318"`. `""` (the default) disables the export.
     pub(crate) endpoint: String,
-    /// `sample`, 0 to 1, default 0.01: the share of messages.
+    /// `sample`, 0 to 1: the fraction of messages to export. Default 0.01.
     pub(crate) sample: f64,
 }
 
-/// A share is a number, and no `NaN`.
+/// Equality is total, because `sample` is never `NaN`.
 impl Eq for OtlpConfig {}
 
 const SAMPLE: f64 = 0.01;
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> OtlpConfig {
     let mut section = reader.section(root, "otlp");
-    let expected = "a URL that begins with http:// or https://";
+    let expected = "a URL that starts with http:// or https://";
     let endpoint = section.parsed("endpoint", (String::new(), ""), expected, |url| {
         let is_url = url.is_empty() || url.starts_with("http://") || url.starts_with("https://");
         is_url.then(|| url.to_owned())
@@ -38,7 +39,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> OtlpConfig {
             | Kind::Table(_) => None,
         };
         let number = number.filter(|number| (0.0..=1.0).contains(number));
-        number.ok_or_else(|| "expected a number from 0 to 1".to_owned())
+        number.ok_or_else(|| ValueError::expected("a number from 0 to 1"))
     });
     section.finish();
     OtlpConfig { endpoint, sample }

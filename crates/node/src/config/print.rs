@@ -1,4 +1,4 @@
-//! The configuration in force, as TOML with the place each value came from.
+//! Prints the effective configuration, with the origin of each value.
 
 use std::fmt::Write as _;
 
@@ -8,13 +8,13 @@ use super::value::Origin;
 /// Which values to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Printed {
-    /// What somebody wrote, without the defaults.
+    /// Only the values that are set explicitly.
     Written,
-    /// All values in force, defaults included.
+    /// All effective values, including defaults.
     Effective,
 }
 
-/// Prints entries as a TOML file that reads back as the same configuration.
+/// Formats entries as a TOML file that loads as the same configuration.
 pub(crate) fn print(entries: &[Entry], printed: Printed) -> String {
     let mut text = String::new();
     let mut section = "";
@@ -23,7 +23,7 @@ pub(crate) fn print(entries: &[Entry], printed: Printed) -> String {
         Printed::Written => entry.origin != Origin::Default,
     };
     let mut entries: Vec<&Entry> = entries.iter().filter(shown).collect();
-    // Stable, so that keys keep their order: the keys of a section come before its inner tables.
+    // A stable sort preserves the order of keys, and puts a section before its subtables.
     entries.sort_by(|a, b| a.section.cmp(&b.section));
     for entry in entries {
         if entry.section != section {
@@ -36,17 +36,17 @@ pub(crate) fn print(entries: &[Entry], printed: Printed) -> String {
     text
 }
 
-/// `[cluster.tls]`, or `[[listener]]` for a place in a list.
+/// Returns a section header: `[cluster.tls]`, or `[[listener]]` for an element of a list.
 fn header(section: &str) -> String {
     match section.rsplit_once('.') {
-        Some((list, place)) if place.bytes().all(|byte| byte.is_ascii_digit()) => {
+        Some((list, index)) if index.bytes().all(|byte| byte.is_ascii_digit()) => {
             format!("[[{list}]]")
         }
         _ => format!("[{section}]"),
     }
 }
 
-/// The entries as a JSON list of key, value (as TOML) and origin.
+/// Returns the entries as a JSON list of objects with `key`, `value` (as TOML) and `origin`.
 pub(crate) fn as_json(entries: &[Entry], printed: Printed) -> serde_json::Value {
     let is_shown =
         |entry: &&Entry| printed == Printed::Effective || entry.origin != Origin::Default;

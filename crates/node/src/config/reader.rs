@@ -1,61 +1,61 @@
-//! Reads typed values out of an untyped table, and remembers what was asked for.
+//! Reads typed values from an untyped table, and records which keys were requested.
 //!
-//! Every access names a key, so that the set of all keys needs no second list: a key of the table
-//! that nobody asked for is unknown. Problems are collected, so that an operator sees all of them
-//! at once; a value that is wrong reads as its default until then.
+//! Every read names its key, so no separate list of keys is needed: a key that is never requested
+//! is unknown. Errors are collected so that the operator sees them all together. Until they are
+//! reported, an invalid value reads as its default.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::error::Problem;
+use super::error::{Expected, Problem, ValueError};
 use super::suggest::nearest;
 use super::units::{parse_duration, parse_size, show_duration, show_size};
 use super::value::{Kind, Origin, Table, Value, parse_inline, quote};
 
-/// Printed in the place of a secret.
+/// The placeholder that is printed instead of a secret.
 const HIDDEN: &str = "(not shown)";
 
-/// A key with the value that is in force and who wrote it.
+/// A key with its effective value and origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// The section, e.g. `cluster.tls`, or `listener.0` for a place in a list.
+    /// The section, such as `cluster.tls`, or `listener.0` for an element of a list.
     pub(crate) section: String,
     /// The key inside its section.
     pub(crate) key: &'static str,
     /// The value as TOML.
     pub(crate) value: String,
-    /// Who wrote the value, and where.
+    /// Where the value was set.
     pub(crate) origin: Origin,
 }
 
 impl Entry {
-    /// Full key, e.g. `listener.0.bind`.
+    /// Returns the full key, such as `listener.0.bind`.
     pub(crate) fn full_key(&self) -> String {
         format!("{}.{}", self.section, self.key)
     }
 }
 
-/// What reading has found so far.
+/// The entries and errors collected while a configuration is read.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     pub(super) entries: Vec<Entry>,
     pub(super) problems: Vec<Problem>,
-    /// Keys that nobody asked for, until all known keys are known.
-    strangers: Vec<(String, Value)>,
+    /// Keys that were not requested. They are reported last, so that any known key can be
+    /// suggested.
+    unknown: Vec<(String, Value)>,
     /// Sections and lists by full name.
     groups: BTreeSet<String>,
 }
 
 impl Reader {
-    /// Opens a section; an absent one reads as all defaults.
+    /// Opens a section. An absent section reads as all defaults.
     pub(super) fn section(&mut self, root: &mut Table, name: &str) -> Section<'_> {
         let table = self.table(name, root.remove(name));
         self.open(name.to_owned(), table)
     }
 
-    /// Opens a section whose table was already taken out.
+    /// Opens a section whose table has already been removed from its parent.
     pub(super) fn open(&mut self, name: String, table: Table) -> Section<'_> {
         self.groups.insert(name.clone());
         Section {
@@ -65,8 +65,8 @@ impl Reader {
         }
     }
 
-    /// Takes a list of tables such as `[[listener]]`, each with the place where it begins; empty
-    /// when nobody wrote one.
+    /// Removes a list of tables such as `[[listener]]` from `root`, and returns each table with its
+    /// origin. Returns an empty list if the key is absent.
     pub(super) fn list(&mut self, root: &mut Table, name: &str) -> Vec<(Origin, Table)> {
         self.groups.insert(name.to_owned());
         let Some(value) = root.remove(name) else {
@@ -78,8 +78,8 @@ impl Reader {
         } = value
         else {
             let kind = value.kind_name();
-            let message = format!("expected a list of tables, written [[{name}]], got {kind}");
-            self.complain(name, &value, message);
+            let message = format!("expected a list of tables ([[{name}]]), got {kind}");
+            self.report(name, &value, message);
             return Vec::new();
         };
         let item = |(index, item): (usize, Value)| {
@@ -99,18 +99,15 @@ impl Reader {
                 ..
             }) => table,
             Some(value) => {
-                let message = format!(
-                    "expected a table, written [{name}], got {}",
-                    value.kind_name()
-                );
-                self.complain(name, &value, message);
+                let message = format!("expected a table ([{name}]), got {}", value.kind_name());
+                self.report(name, &value, message);
                 Table::new()
             }
         }
     }
 
-    /// Adds a problem with a value that was written somewhere.
-    pub(super) fn complain(&mut self, key: &str, value: &Value, message: String) {
+    /// Reports an error in an explicitly set value.
+    pub(super) fn report(&mut self, key: &str, value: &Value, message: String) {
         self.problems.push(Problem {
             origin: value.origin.clone(),
             key: key.to_owned(),
@@ -119,7 +116,7 @@ impl Reader {
         });
     }
 
-    /// The value in force of a key that was read.
+    /// Returns the entry of a key that has already been read.
     pub(super) fn entry(&self, key: &str) -> Option<&Entry> {
         self.entries
             .iter()
@@ -127,8 +124,8 @@ impl Reader {
             .find(|entry| entry.full_key() == key)
     }
 
-    /// Adds a problem that lies in several keys together. It is put where the last of them was
-    /// written by somebody; the message should name the values of the others.
+    /// Reports an error that involves several keys. It is attributed to the last of them that was
+    /// set explicitly, and the values of the others are appended to the message.
     pub(super) fn conflict(&mut self, keys: &[&str], message: &str) {
         let entries: Vec<&Entry> = keys.iter().filter_map(|key| self.entry(key)).collect();
         let blamed = entries
@@ -145,7 +142,7 @@ impl Reader {
         let with = if others.is_empty() {
             String::new()
         } else {
-            format!("; here {}", others.join(", "))
+            format!("; here {}", others.join("; related settings: {}"))
         };
         self.problems.push(Problem {
             origin: blamed.origin.clone(),
@@ -155,29 +152,31 @@ impl Reader {
         });
     }
 
-    /// Adds a problem for each key that nobody asked for, with the nearest one that exists.
+    /// Reports every unknown key, and suggests the most similar known key.
     pub(super) fn finish(&mut self, root: Table) {
         for (key, value) in root {
-            self.strangers.push((key, value));
+            self.unknown.push((key, value));
         }
         let known = self.known_keys();
-        for (key, value) in std::mem::take(&mut self.strangers) {
+        for (key, value) in std::mem::take(&mut self.unknown) {
             let message = match nearest(&key, &known, &self.groups) {
                 Some(near) => format!("unknown key; did you mean {near}?"),
-                None => "unknown key; `holdfast config print --effective` lists the known ones"
-                    .to_owned(),
+                None => {
+                    "unknown key; run `holdfast config print --effective` to list the valid keys"
+                        .to_owned()
+                }
             };
-            self.complain(&key, &value, message);
+            self.report(&key, &value, message);
         }
     }
 
-    /// Full names of all keys that were asked for.
+    /// Returns the full names of all requested keys.
     pub(super) fn known_keys(&self) -> BTreeSet<String> {
         self.entries.iter().map(Entry::full_key).collect()
     }
 }
 
-/// One table of the configuration while it is read.
+/// A table of the configuration that is being read.
 pub(super) struct Section<'r> {
     pub(super) reader: &'r mut Reader,
     pub(super) name: String,
@@ -185,43 +184,42 @@ pub(super) struct Section<'r> {
 }
 
 impl Section<'_> {
-    /// Opens a table inside this one, e.g. `[cluster.tls]`.
+    /// Opens a subtable, such as `[cluster.tls]`.
     pub(super) fn sub(&mut self, key: &'static str) -> Section<'_> {
         let name = format!("{}.{key}", self.name);
         let table = self.reader.table(&name, self.table.remove(key));
         self.reader.open(name, table)
     }
 
-    /// Reports the keys that nobody asked for.
+    /// Records the keys that were not requested as unknown.
     pub(super) fn finish(self) {
         for (key, value) in self.table {
             self.reader
-                .strangers
+                .unknown
                 .push((format!("{}.{key}", self.name), value));
         }
     }
 
-    /// Whether somebody wrote this key.
+    /// Returns whether the key is set and has not been read yet.
     pub(super) fn is_written(&self, key: &str) -> bool {
         self.table.contains_key(key)
     }
 
-    /// Reads a key with a rule of its own. `read` gets the value as written and says what is
-    /// expected when it is no good.
+    /// Reads a key with a custom parser. `default` is the default value and its TOML form.
     pub(super) fn read<T>(
         &mut self,
         key: &'static str,
         default: (T, String),
-        read: impl FnOnce(&Value) -> Result<T, String>,
+        read: impl FnOnce(&Value) -> Result<T, ValueError>,
     ) -> T {
         let (default, default_shown) = default;
         let (value, shown, origin) = match self.table.remove(key) {
             None => (default, default_shown, Origin::Default),
             Some(written) => match read(&written) {
                 Ok(value) => (value, canonical(&written, &default_shown), written.origin),
-                Err(message) => {
+                Err(error) => {
                     let full_key = format!("{}.{key}", self.name);
-                    self.reader.complain(&full_key, &written, message);
+                    self.reader.report(&full_key, &written, error.to_string());
                     (default, default_shown, Origin::Default)
                 }
             },
@@ -235,47 +233,49 @@ impl Section<'_> {
         value
     }
 
-    /// Reads a text that `parse` understands; `expected` completes "expected …".
+    /// Reads a string and converts it with `parse`. `expected` describes the valid values.
     pub(super) fn parsed<T>(
         &mut self,
         key: &'static str,
         default: (T, &str),
-        expected: &str,
+        expected: impl Into<Expected>,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> T {
+        let expected = expected.into();
         self.read(key, (default.0, quote(default.1)), |value| {
-            parse(text(value, expected)?).ok_or_else(|| format!("expected {expected}"))
+            parse(text(value, expected.clone())?).ok_or(ValueError::Invalid(expected))
         })
     }
 
-    /// Reads a text that is not to be shown to anybody.
+    /// Replaces the printed value of the key that was read last. `value` is TOML.
+    pub(super) fn print_last_as(&mut self, value: String) {
+        if let Some(entry) = self.reader.entries.last_mut() {
+            entry.value = value;
+        }
+    }
+
+    /// Reads a string that must never be printed.
     pub(super) fn secret(&mut self, key: &'static str) -> String {
-        let expected = "the secret itself, not what is printed in its place";
+        let expected = "the actual secret, not the placeholder that `holdfast config print` shows";
         let secret = self.parsed(key, (String::new(), ""), expected, |text| {
             (text != HIDDEN).then(|| text.to_owned())
         });
-        if let Some(entry) = self
-            .reader
-            .entries
-            .last_mut()
-            .filter(|_| !secret.is_empty())
-        {
-            entry.value = quote(HIDDEN);
+        if !secret.is_empty() {
+            self.print_last_as(quote(HIDDEN));
         }
         secret
     }
 
-    /// Reads one of several words.
+    /// Reads one of a fixed set of strings.
     pub(super) fn choice<T: Clone>(
         &mut self,
         key: &'static str,
         default: &str,
-        choices: &[(&str, T)],
+        choices: &[(&'static str, T)],
         fallback: T,
     ) -> T {
-        let words: Vec<String> = choices.iter().map(|(word, _)| quote(word)).collect();
-        let expected = format!("one of {}", words.join(", "));
-        self.parsed(key, (fallback, default), &expected, |text| {
+        let expected = Expected::OneOf(choices.iter().map(|(word, _)| *word).collect());
+        self.parsed(key, (fallback, default), expected, |text| {
             choices
                 .iter()
                 .find(|(word, _)| *word == text)
@@ -286,12 +286,11 @@ impl Section<'_> {
     /// Reads true or false.
     pub(super) fn boolean(&mut self, key: &'static str, default: bool) -> bool {
         self.read(key, (default, default.to_string()), |value| {
-            boolean(value)
-                .ok_or_else(|| format!("expected true or false, got {}", value.kind_name()))
+            boolean(value).ok_or_else(|| type_error(value, "true or false"))
         })
     }
 
-    /// Reads a whole number within a range.
+    /// Reads an integer within a range.
     pub(super) fn integer<T>(
         &mut self,
         key: &'static str,
@@ -299,20 +298,15 @@ impl Section<'_> {
         range: RangeInclusive<T>,
     ) -> T
     where
-        T: TryFrom<i64> + PartialOrd + Display + Copy,
+        T: TryFrom<i64> + Into<u64> + PartialOrd + Copy,
     {
-        self.read(key, (default, default.to_string()), |value| {
-            let expected = format!(
-                "expected a whole number from {} to {}",
-                range.start(),
-                range.end()
-            );
-            let number = whole_number(value)
-                .ok_or_else(|| format!("{expected}, got {}", value.kind_name()))?;
+        self.read(key, (default, default.into().to_string()), |value| {
+            let expected = Expected::Integer((*range.start()).into()..=(*range.end()).into());
+            let number = integer(value).ok_or_else(|| type_error(value, expected.clone()))?;
             T::try_from(number)
                 .ok()
                 .filter(|number| range.contains(number))
-                .ok_or(expected)
+                .ok_or(ValueError::Invalid(expected))
         })
     }
 
@@ -336,10 +330,6 @@ impl Section<'_> {
         range: RangeInclusive<u64>,
     ) -> u64 {
         self.read(key, (default, quote(&show_size(default))), |value| {
-            let (least, most) = (show_size(*range.start()), show_size(*range.end()));
-            let expected = format!(
-                "expected a size from {least} to {most}, such as \"64KiB\", \"1MiB\" or bytes"
-            );
             let bytes = match &value.kind {
                 Kind::Integer(bytes) => u64::try_from(*bytes).ok(),
                 Kind::Untyped(text) | Kind::String(text) => parse_size(text),
@@ -349,44 +339,38 @@ impl Section<'_> {
                 | Kind::List(_)
                 | Kind::Table(_) => None,
             };
-            bytes.filter(|bytes| range.contains(bytes)).ok_or(expected)
+            bytes
+                .filter(|bytes| range.contains(bytes))
+                .ok_or(ValueError::Invalid(Expected::Size(range)))
         })
     }
 
-    /// Reads a list of texts, each understood by `parse`.
+    /// Reads a list of strings, and converts each with `parse`.
     pub(super) fn list<T>(
         &mut self,
         key: &'static str,
         default: (Vec<T>, &[&str]),
-        parse: impl Fn(&str) -> Result<T, String>,
+        parse: impl Fn(&str) -> Result<T, ValueError>,
     ) -> Vec<T> {
-        let quoted: Vec<String> = default.1.iter().map(|text| quote(text)).collect();
-        let shown = format!("[{}]", quoted.join(", "));
-        self.read(key, (default.0, shown), |value| {
+        self.read(key, (default.0, show_list(default.1)), |value| {
             texts(value)?.iter().map(|text| parse(text)).collect()
         })
     }
 }
 
-/// The value as it is printed: what came as text takes the type that its default has.
+/// Formats strings as a TOML array.
+pub(super) fn show_list(texts: &[impl AsRef<str>]) -> String {
+    let quoted: Vec<String> = texts.iter().map(|text| quote(text.as_ref())).collect();
+    format!("[{}]", quoted.join(", "))
+}
+
+/// Formats a value as TOML. A value from a variable or flag takes the type of the key's default.
 fn canonical(written: &Value, default_shown: &str) -> String {
     let Kind::Untyped(text) = &written.kind else {
         return written.show();
     };
     if default_shown.starts_with('[') {
-        return texts(written).map_or_else(
-            |_| written.show(),
-            |texts| {
-                format!(
-                    "[{}]",
-                    texts
-                        .iter()
-                        .map(|text| quote(text))
-                        .collect::<Vec<_>>()
-                        .join(", ")
-                )
-            },
-        );
+        return texts(written).map_or_else(|_| written.show(), |texts| show_list(&texts));
     }
     let is_bare = text.trim().parse::<f64>().is_ok() || text.trim().parse::<bool>().is_ok();
     if default_shown.starts_with('"') || !is_bare {
@@ -396,8 +380,15 @@ fn canonical(written: &Value, default_shown: &str) -> String {
     }
 }
 
-/// The text of a value that is one.
-pub(super) fn text<'v>(value: &'v Value, expected: &str) -> Result<&'v str, String> {
+fn type_error(value: &Value, expected: impl Into<Expected>) -> ValueError {
+    ValueError::Type {
+        expected: expected.into(),
+        found: value.kind_name(),
+    }
+}
+
+/// Returns the value as a string, or a type error that describes what is `expected`.
+pub(super) fn text(value: &Value, expected: impl Into<Expected>) -> Result<&str, ValueError> {
     match &value.kind {
         Kind::Untyped(text) | Kind::String(text) => Ok(text),
         Kind::Integer(_)
@@ -405,12 +396,12 @@ pub(super) fn text<'v>(value: &'v Value, expected: &str) -> Result<&'v str, Stri
         | Kind::Boolean(_)
         | Kind::Datetime(_)
         | Kind::List(_)
-        | Kind::Table(_) => Err(format!("expected {expected}, got {}", value.kind_name())),
+        | Kind::Table(_) => Err(type_error(value, expected)),
     }
 }
 
-/// The number of a value that is a whole one.
-pub(super) fn whole_number(value: &Value) -> Option<i64> {
+/// Returns the value as an integer, if it is one.
+pub(super) fn integer(value: &Value) -> Option<i64> {
     match &value.kind {
         Kind::Integer(number) => Some(*number),
         Kind::Untyped(text) => text.trim().parse().ok(),
@@ -423,7 +414,7 @@ pub(super) fn whole_number(value: &Value) -> Option<i64> {
     }
 }
 
-/// The truth of a value that has one.
+/// Returns the value as a boolean, if it is one.
 pub(super) fn boolean(value: &Value) -> Option<bool> {
     match &value.kind {
         Kind::Boolean(value) => Some(*value),
@@ -437,28 +428,22 @@ pub(super) fn boolean(value: &Value) -> Option<bool> {
     }
 }
 
-fn duration(value: &Value, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
-    let expected = || {
-        let (least, most) = (show_duration(*range.start()), show_duration(*range.end()));
-        format!(
-            "a duration from {least} to {most}, such as \"100ms\", \"2s\", \"5m\", \"1h\" or \"7d\""
-        )
-    };
-    parse_duration(text(value, &expected())?)
+fn duration(value: &Value, range: &RangeInclusive<Duration>) -> Result<Duration, ValueError> {
+    let expected = Expected::Duration(range.clone());
+    parse_duration(text(value, expected.clone())?)
         .filter(|duration| range.contains(duration))
-        .ok_or_else(|| format!("expected {}", expected()))
+        .ok_or(ValueError::Invalid(expected))
 }
 
-/// The texts of a list: as TOML, or from the environment also `a,b`.
-fn texts(value: &Value) -> Result<Vec<String>, String> {
+/// Returns the strings of a list. A variable or flag may use TOML syntax or `a,b`.
+fn texts(value: &Value) -> Result<Vec<String>, ValueError> {
     match &value.kind {
         Kind::List(items) => items
             .iter()
-            .map(|item| text(item, "strings in the list").map(str::to_owned))
+            .map(|item| text(item, "each entry to be a string").map(str::to_owned))
             .collect(),
         Kind::Untyped(text) if text.trim_start().starts_with('[') => {
-            let list = parse_inline(text, &value.origin)
-                .ok_or("expected a list such as [\"a\", \"b\"]: this is not valid TOML")?;
+            let list = parse_inline(text, &value.origin).ok_or(ValueError::ListSyntax)?;
             texts(&list)
         }
         Kind::Untyped(text) if text.trim().is_empty() => Ok(Vec::new()),
@@ -468,9 +453,6 @@ fn texts(value: &Value) -> Result<Vec<String>, String> {
         | Kind::Float(_)
         | Kind::Boolean(_)
         | Kind::Datetime(_)
-        | Kind::Table(_) => Err(format!(
-            "expected a list of strings, got {}",
-            value.kind_name()
-        )),
+        | Kind::Table(_) => Err(type_error(value, "a list of strings")),
     }
 }

@@ -1,22 +1,22 @@
-//! `[shutdown]`: how a node leaves.
+//! `[shutdown]`: how a node drains before it stops.
 
 use std::time::Duration;
 
 use super::reader::Reader;
 use super::value::Table;
 
-/// `[shutdown]`: how a node leaves.
+/// `[shutdown]`: how a node drains before it stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ShutdownConfig {
-    /// `drain_timeout`, 1s..1h: how long handing over and saying goodbye to the clients may take;
-    /// then what is left of them is closed at once. Default 60s: at `close_rate`, 100000 clients
-    /// take 50.
+    /// `drain_timeout`, 1s..1h: the time allowed for transferring leadership and disconnecting
+    /// clients. After it, the remaining connections are closed immediately. Default 60s, because
+    /// 100000 clients take 50s at the default `close_rate`.
     pub(crate) drain_timeout: Duration,
-    /// `grace`, 0s..10m: how long the node serves on after it has become unready, so that balancers
-    /// notice. Default 0s; some seconds behind a balancer.
+    /// `grace`, 0s..10m: how long the node keeps serving after it reports not ready, so that load
+    /// balancers can react. Default 0s. Use a few seconds behind a load balancer.
     pub(crate) grace: Duration,
-    /// `close_rate`, 1..1000000: clients per second that are told to leave. Default 2000: they come
-    /// back elsewhere, and `limits.connect_rate` of two other nodes lets as many in.
+    /// `close_rate`, 1..1000000: clients disconnected per second. Default 2000, which two other
+    /// nodes can admit at the default `limits.connect_rate`.
     pub(crate) close_rate: u32,
 }
 

@@ -1,11 +1,11 @@
-//! The addresses that a node listens on: no two sockets can have the same one.
+//! Checks that no two sockets of a node bind the same address.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::reader::Reader;
 use super::{AdminConfig, ClusterConfig, ListenerConfig};
 
-/// Complains of each address that an earlier socket has taken.
+/// Reports every address that conflicts with an earlier one.
 pub(super) fn check(
     reader: &mut Reader,
     listeners: &[ListenerConfig],
@@ -14,27 +14,27 @@ pub(super) fn check(
 ) {
     let listeners = listeners.iter().enumerate();
     let mut sockets: Vec<(String, SocketAddr)> = listeners
-        .filter_map(|(place, listener)| {
-            Some((format!("listener.{place}.bind"), listener.bind.address()?))
+        .filter_map(|(index, listener)| {
+            Some((format!("listener.{index}.bind"), listener.bind.address()?))
         })
         .collect();
     if !cluster.is_single_node() {
         sockets.push(("cluster.listen".to_owned(), cluster.listen));
     }
     sockets.push(("admin.bind".to_owned(), admin.bind));
-    for (place, (key, address)) in sockets.iter().enumerate() {
-        let mut earlier = sockets.iter().take(place);
-        if let Some((taken, _)) = earlier.find(|(_, earlier)| overlap(*earlier, *address)) {
+    for (index, (key, address)) in sockets.iter().enumerate() {
+        let mut earlier = sockets.iter().take(index);
+        if let Some((earlier_key, _)) = earlier.find(|(_, earlier)| overlap(*earlier, *address)) {
             reader.conflict(
-                &[taken, key],
-                "another socket of this node has the same address",
+                &[earlier_key, key],
+                "two sockets of this node use the same address: choose a different port",
             );
         }
     }
 }
 
-/// Whether the system refuses the second of these. `0.0.0.0` stands for every IPv4 address; whether
-/// `[::]` does as well is a setting of the host.
+/// Returns whether binding both addresses would fail. `0.0.0.0` covers every IPv4 address. Whether
+/// `[::]` does too depends on the host, so that case is not reported.
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let is_any = |address: IpAddr| address.is_unspecified();
     one.port() == other.port()

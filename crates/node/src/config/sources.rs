@@ -1,43 +1,57 @@
-//! The four places a value can come from, merged: flag over environment over file over default.
+//! Merges the sources of the configuration. Precedence, highest first: flags, environment, file,
+//! defaults.
 
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, Problem};
 use super::value::{Kind, Origin, Table, Value, parse_file, put};
 use crate::base::text_file;
 
-/// Prefix of every environment variable that we read.
+/// The prefix of all configuration variables.
 const PREFIX: &str = "HOLDFAST_";
-/// Filter of the log, with the syntax of `RUST_LOG`; stands above `log.level`.
+/// The log filter, in `RUST_LOG` syntax. It overrides `log.level`.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
-/// Longest secret that is read from a `…_FILE`, bytes. Bounds memory when it names a wrong file.
+/// The maximum size of a secret in a `…_FILE`. It bounds memory if the variable names another file
+/// by accident.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
-/// One key that a flag of the command line sets.
+/// The reason why the file that a `…_FILE` variable names cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum SecretError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the file is larger than {SECRET_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error(transparent)]
+    Encoding(#[from] text_file::NotText),
+}
+
+/// A key that is set by a command-line flag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Override {
-    /// Full key, e.g. `listener.0.bind`.
+    /// The full key, such as `listener.0.bind`.
     pub(crate) key: String,
-    /// The value as text; the key decides how it is read.
+    /// The value as text. The key determines its type.
     pub(crate) value: String,
     /// The flag as written, for error messages.
     pub(crate) flag: String,
 }
 
-/// Everything a configuration is read from, so that reading it depends on nothing else.
+/// All inputs of a configuration, so that loading it depends on nothing else.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
-    /// `--config`; none: defaults, environment and flags only.
+    /// The file given with `--config`, if any.
     pub(crate) file: Option<PathBuf>,
-    /// The environment; variables that are not ours are skipped.
+    /// The environment. Unrelated variables are ignored.
     pub(crate) environment: Vec<(OsString, OsString)>,
-    /// `--set` and the other flags, the last one wins.
+    /// `--set` and the other flags. The last value of a key wins.
     pub(crate) overrides: Vec<Override>,
 }
 
 impl Sources {
-    /// File and flags as given, and the environment of this process.
+    /// Combines the given file and flags with the environment of this process.
     pub(crate) fn of_process(file: Option<PathBuf>, overrides: Vec<Override>) -> Self {
         Self {
             file,
@@ -46,12 +60,11 @@ impl Sources {
         }
     }
 
-    /// Merges the sources into one table. `is_key` tells keys of the configuration, by full name,
-    /// from others: it decides whether `HOLDFAST_A__B_FILE` is the key `a.b_file` or a file that
-    /// holds `a.b`.
+    /// Merges the sources into one table. `is_key` returns whether a full key is known, which
+    /// determines whether `HOLDFAST_A__B_FILE` sets `a.b_file` or names a file that contains `a.b`.
     ///
     /// # Errors
-    /// [`ConfigError::Unreadable`] for the file; everything else is added to `problems`.
+    /// [`ConfigError`] if the file cannot be read or parsed. Other errors are added to `problems`.
     pub(super) fn merge(
         &self,
         is_key: impl Fn(&str) -> bool,
@@ -64,12 +77,15 @@ impl Sources {
         for (name, text) in self.variables() {
             let origin = Origin::Environment(name.clone());
             let Some(text) = text else {
-                problems.push(problem(origin, &name, None, "not UTF-8"));
+                problems.push(problem(origin, &name, None, "the value is not valid UTF-8"));
                 continue;
             };
-            match variable(&name, text, &is_key) {
+            match variable(&name, &text, &is_key) {
                 Ok((key, text)) => set(&mut table, &key, text, origin, problems),
-                Err(message) => problems.push(problem(origin, &name, None, &message)),
+                Err(error) => {
+                    let message = format!("cannot read the secret from {text}: {error}");
+                    problems.push(problem(origin, &name, None, &message));
+                }
             }
         }
         for flag in &self.overrides {
@@ -79,8 +95,8 @@ impl Sources {
         Ok(table)
     }
 
-    /// Our variables in the order of their names, so that list places come in order; those
-    /// without `__` (such as `HOLDFAST_URL`) belong to other commands.
+    /// Returns the configuration variables, sorted so that list indices ascend. Variables without
+    /// `__`, such as `HOLDFAST_URL`, belong to other commands.
     fn variables(&self) -> Vec<(String, Option<String>)> {
         let mut variables: Vec<(String, Option<String>)> = self
             .environment
@@ -95,29 +111,29 @@ impl Sources {
                         .is_some_and(|rest| rest.contains("__"))
             })
             .collect();
-        variables.sort_by_cached_key(|(name, _)| places_in_order(name));
+        variables.sort_by_cached_key(|(name, _)| sort_key(name));
         variables
     }
 }
 
-/// Sort key under which `…__10__…` comes behind `…__9__…`, and [`LOG_VARIABLE`] behind all: it
-/// stands above `HOLDFAST_LOG__LEVEL`.
-fn places_in_order(name: &str) -> (bool, Vec<(u64, String)>) {
-    let steps = name
+/// Returns a key that sorts `…__10__…` after `…__9__…`, and [`LOG_VARIABLE`] last so that it
+/// overrides `HOLDFAST_LOG__LEVEL`.
+fn sort_key(name: &str) -> (bool, Vec<(u64, String)>) {
+    let segments = name
         .split("__")
-        .map(|step| (step.parse().unwrap_or(0), step.to_owned()))
+        .map(|segment| (segment.parse().unwrap_or(0), segment.to_owned()))
         .collect();
-    (name == LOG_VARIABLE, steps)
+    (name == LOG_VARIABLE, segments)
 }
 
-/// The key and the text that an environment variable stands for.
+/// Returns the key and the value that an environment variable sets.
 fn variable(
     name: &str,
-    text: String,
+    text: &str,
     is_key: impl Fn(&str) -> bool,
-) -> Result<(String, String), String> {
+) -> Result<(String, String), SecretError> {
     if name == LOG_VARIABLE {
-        return Ok(("log.level".to_owned(), text));
+        return Ok(("log.level".to_owned(), text.to_owned()));
     }
     let key = name
         .strip_prefix(PREFIX)
@@ -126,13 +142,13 @@ fn variable(
         .replace("__", ".");
     match key.strip_suffix("_file") {
         Some(secret_key) if !is_key(&key) => {
-            Ok((secret_key.to_owned(), read_secret(Path::new(&text))?))
+            Ok((secret_key.to_owned(), read_secret(Path::new(text))?))
         }
-        _ => Ok((key, text)),
+        _ => Ok((key, text.to_owned())),
     }
 }
 
-/// Puts a text of the environment or of a flag into the table.
+/// Inserts a value from a variable or flag into the table.
 fn set(table: &mut Table, key: &str, text: String, origin: Origin, problems: &mut Vec<Problem>) {
     let path: Vec<&str> = key.split('.').collect();
     let value = Value {
@@ -140,8 +156,8 @@ fn set(table: &mut Table, key: &str, text: String, origin: Origin, problems: &mu
         origin: origin.clone(),
     };
     let shown = value.show();
-    if let Err(message) = put(table, &path, value) {
-        problems.push(problem(origin, key, Some(shown), &message));
+    if let Err(error) = put(table, &path, value) {
+        problems.push(problem(origin, key, Some(shown), &error.to_string()));
     }
 }
 
@@ -163,20 +179,16 @@ fn read_file(path: &Path) -> Result<Table, ConfigError> {
     parse_file(path, &text).map_err(|problem| ConfigError::Invalid(vec![problem]))
 }
 
-/// Reads a secret from the file that a `…_FILE` variable names; one newline at its end is not
-/// part of it, since every editor writes one.
-fn read_secret(path: &Path) -> Result<String, String> {
+/// Reads a secret from the file that a `…_FILE` variable names. One trailing newline is removed,
+/// because most editors add one.
+fn read_secret(path: &Path) -> Result<String, SecretError> {
     use std::io::Read as _;
-    let cannot =
-        |reason: String| format!("cannot read the secret from {}: {reason}", path.display());
-    let file = std::fs::File::open(path).map_err(|error| cannot(error.to_string()))?;
+    let file = std::fs::File::open(path)?;
     let mut bytes = Vec::new();
-    file.take(SECRET_BYTES_MAX + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| cannot(error.to_string()))?;
+    file.take(SECRET_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).map_or(true, |bytes| bytes > SECRET_BYTES_MAX) {
-        return Err(cannot(format!("longer than {SECRET_BYTES_MAX} bytes")));
+        return Err(SecretError::TooLarge);
     }
-    let text = text_file::decode(&bytes).map_err(|problem| cannot(problem.to_string()))?;
+    let text = text_file::decode(&bytes)?;
     Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
 }

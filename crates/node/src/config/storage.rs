@@ -1,26 +1,24 @@
-//! `[storage]`: what a node keeps on its disk.
+//! `[storage]`: cache size, log compaction and disk limits.
 
 use super::reader::Reader;
 use super::value::Table;
 
-/// `[storage]`: what a node keeps on its disk.
+/// `[storage]`: cache size, log compaction and disk limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StorageConfig {
-    /// `block_cache`, 8MiB..1TiB: memory for blocks of the database files. Default 256MiB. Whole
-    /// tables and the contents of messages are read past it, so it stays far emptier than that on a
-    /// node with few sessions.
+    /// `block_cache`, 8MiB..1TiB: the size of the RocksDB block cache. Default 256MiB. Table scans
+    /// and message bodies bypass the cache, so it stays mostly empty on a node with few sessions.
     pub(crate) block_cache_bytes: u64,
-    /// `snapshot_after`, 10..1000000000: log entries of a shard after which its log is cut off
-    /// behind what its state holds; a node that lacks more than that catches up by snapshot.
-    /// Default 100000: minutes of full load, and a restart replays no more.
+    /// `snapshot_after`, 10..1000000000: the number of log entries after which a shard's log is
+    /// compacted up to its saved state. A node that lags further catches up from a snapshot.
+    /// Default 100000, which is minutes of full load and bounds the replay at a restart.
     pub(crate) snapshot_after: u64,
-    /// `min_free_disk`, bytes, 0..1048576GiB: with less than that free on the disk of
-    /// `node.data_dir`, clients publish nothing at QoS 1 or 2 and nothing retained through this
-    /// node, until a twentieth more is free. 0: no limit. Default 1GiB: what is under way, and
-    /// compaction, need room.
+    /// `min_free_disk`, 0..1048576GiB: with less free space on the disk of `node.data_dir`, this
+    /// node rejects QoS 1, QoS 2 and retained messages until free space is 5% above the limit. 0
+    /// disables the limit. Default 1GiB, which leaves space for in-flight writes and compaction.
     pub(crate) min_free_disk: u64,
-    /// `disk_max`, bytes, 0..1048576GiB: the same while this node's data take more than that, until
-    /// they take a twentieth less. Default 0: no limit.
+    /// `disk_max`, 0..1048576GiB: like `min_free_disk`, but applies once this node's data exceeds
+    /// the limit, until it is 5% below. Default 0 (unlimited).
     pub(crate) disk_max: u64,
 }
 

@@ -1,12 +1,12 @@
-//! Which key is meant by one that does not exist.
+//! Suggests a known key for a misspelled one.
 
 use std::collections::BTreeSet;
 
-/// Sections and keys that look alike enough to be meant (0 nothing alike, 1 the same).
-const ALIKE_MIN: f64 = 0.75;
+/// The minimum similarity for a suggestion, from 0 (unrelated) to 1 (identical).
+const SIMILARITY_MIN: f64 = 0.75;
 
-/// The known name that is most like `key`: in the same section, else the same key of another
-/// section, else a section.
+/// Returns the known name most similar to `key`. In order of preference, that is a similar key in
+/// the same section, the same key in another section, a similar section, or any similar key.
 pub(super) fn nearest(
     key: &str,
     known: &BTreeSet<String>,
@@ -17,21 +17,21 @@ pub(super) fn nearest(
         name.rsplit_once('.')
             .is_some_and(|(head, _)| head == section)
     });
-    let by_likeness = |name: &&String| {
+    let by_similarity = |name: &&String| {
         let tail = name
             .rsplit_once('.')
             .map_or(name.as_str(), |(_, tail)| tail);
-        likeness(last, tail)
+        similarity(last, tail)
     };
-    best(same_section, by_likeness)
+    best(same_section, by_similarity)
         .or_else(|| {
             known
                 .iter()
                 .find(|name| name.rsplit_once('.').is_some_and(|(_, tail)| tail == last))
                 .cloned()
         })
-        .or_else(|| best(groups.iter(), |name| likeness(key, name)))
-        .or_else(|| best(known.iter(), by_likeness))
+        .or_else(|| best(groups.iter(), |name| similarity(key, name)))
+        .or_else(|| best(known.iter(), by_similarity))
 }
 
 fn best<'k>(
@@ -40,12 +40,12 @@ fn best<'k>(
 ) -> Option<String> {
     names
         .map(|name| (score(&name), name))
-        .filter(|(score, _)| *score >= ALIKE_MIN)
+        .filter(|(score, _)| *score >= SIMILARITY_MIN)
         .max_by(|(a, _), (b, _)| a.total_cmp(b))
         .map(|(_, name)| name.clone())
 }
 
-fn likeness(written: &str, known: &str) -> f64 {
+fn similarity(written: &str, known: &str) -> f64 {
     strsim::jaro_winkler(&written.to_lowercase(), known)
         .max(strsim::normalized_damerau_levenshtein(written, known))
 }

@@ -1,16 +1,16 @@
-//! `[sys_topics]`: statistics as retained messages below `$SYS/`.
+//! `[sys_topics]`: statistics published as retained messages under `$SYS/`.
 
 use std::time::Duration;
 
 use super::reader::Reader;
 use super::value::Table;
 
-/// `[sys_topics]`: statistics as retained messages below `$SYS/`.
+/// `[sys_topics]`: statistics published as retained messages under `$SYS/`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SysTopicsConfig {
-    /// `enabled`. Default true: what monitors mosquitto shows something here too.
+    /// `enabled`. Default true, so that monitoring tools for Mosquitto work unchanged.
     pub(crate) enabled: bool,
-    /// `interval`, 1s..1h: how often what has changed is published. Default 10s, as mosquitto's.
+    /// `interval`, 1s..1h: how often changed values are published. Default 10s, as in Mosquitto.
     pub(crate) interval: Duration,
 }
 

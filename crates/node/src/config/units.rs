@@ -1,6 +1,7 @@
-//! Durations and sizes as an operator writes them: `"100ms"`, `"7d"`, `"1MiB"`.
+//! Parses and formats durations and sizes, such as `"100ms"`, `"7d"` and `"1MiB"`.
 //!
-//! One number and one unit, no spaces, no fractions: whatever is written is also what is printed.
+//! A value is one integer and one unit, without spaces or fractions, so that it can be printed
+//! exactly.
 
 use std::time::Duration;
 
@@ -21,22 +22,22 @@ const SIZE_UNITS: [(&str, u64); 4] = [
     ("B", 1),
 ];
 
-/// Splits `"100ms"` into its number and its unit. `None`: it does not start with digits, or the
-/// number does not fit.
+/// Splits `"100ms"` into its number and its unit. Returns `None` if the text does not start with a
+/// digit or the number overflows.
 fn number_and_unit(text: &str) -> Option<(u64, &str)> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at_checked(digits)?;
     Some((number.parse().ok()?, unit))
 }
 
-/// Reads a duration: a whole number and one of ms, s, m, h, d.
-pub(super) fn parse_duration(text: &str) -> Option<Duration> {
+/// Parses a duration: an integer followed by ms, s, m, h or d.
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     let (number, unit) = number_and_unit(text)?;
     let (_, unit_ms) = DURATION_UNITS.iter().find(|(name, _)| *name == unit)?;
     Some(Duration::from_millis(number.checked_mul(*unit_ms)?))
 }
 
-/// Reads a size: bytes, or a whole number and one of B, KiB, MiB, GiB.
+/// Parses a size: an integer, optionally followed by B, KiB, MiB or GiB.
 pub(super) fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = number_and_unit(text)?;
     if unit.is_empty() {
@@ -46,18 +47,18 @@ pub(super) fn parse_size(text: &str) -> Option<u64> {
     number.checked_mul(*unit_bytes)
 }
 
-/// Writes a duration in the largest unit that keeps it whole.
-pub(super) fn show_duration(duration: Duration) -> String {
+/// Formats a duration in the largest unit that represents it exactly.
+pub(crate) fn show_duration(duration: Duration) -> String {
     let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     show(ms, &DURATION_UNITS, "0s")
 }
 
-/// Writes a size in the largest unit that keeps it whole.
+/// Formats a size in the largest unit that represents it exactly.
 pub(super) fn show_size(bytes: u64) -> String {
     show(bytes, &SIZE_UNITS, "0")
 }
 
-/// Writes `amount` in the largest unit that divides it.
+/// Formats `amount` in the largest unit that divides it.
 fn show(amount: u64, units: &[(&str, u64)], zero: &str) -> String {
     if amount == 0 {
         return zero.to_owned();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_reads_back_as_the_same_value() {
+    fn formatted_values_round_trip() {
         for ms in [0, 1, 999, 1_000, 1_500, 60_000, 90_000, 604_800_000] {
             let duration = Duration::from_millis(ms);
             assert_eq!(parse_duration(&show_duration(duration)), Some(duration));

@@ -1,4 +1,4 @@
-//! Untyped configuration values that remember where they were written.
+//! Untyped configuration values, each with its origin.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,16 +9,16 @@ use toml_edit::{Document, Item};
 
 use super::error::Problem;
 
-/// Where a value was written, the answer to "which line do I change?".
+/// Where a value was set, so that an error can point the operator to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// Nobody wrote it: the built-in default.
+    /// The built-in default: the key is not set.
     Default,
     /// A line of the configuration file, counted from 1.
     File(Arc<Path>, usize),
     /// An environment variable, by name.
     Environment(String),
-    /// A flag of the command line, as written.
+    /// A command-line flag, as it was typed.
     Flag(String),
 }
 
@@ -36,17 +36,17 @@ impl fmt::Display for Origin {
 /// The keys of one table, in alphabetical order.
 pub(super) type Table = BTreeMap<String, Value>;
 
-/// One value and where it was written.
+/// A value and its origin.
 #[derive(Debug, Clone)]
 pub(super) struct Value {
     pub(super) kind: Kind,
     pub(super) origin: Origin,
 }
 
-/// What a value looks like before a key gives it a meaning.
+/// The TOML type and content of a value, before a key interprets it.
 #[derive(Debug, Clone)]
 pub(super) enum Kind {
-    /// From the environment or a flag: the key decides what it means.
+    /// Text from a variable or flag. The key determines its type.
     Untyped(String),
     String(String),
     Integer(i64),
@@ -58,7 +58,7 @@ pub(super) enum Kind {
 }
 
 impl Value {
-    /// The value on one line, as TOML writes it.
+    /// Formats the value as TOML on one line.
     pub(super) fn show(&self) -> String {
         match &self.kind {
             Kind::Untyped(text) | Kind::String(text) => quote(text),
@@ -80,13 +80,12 @@ impl Value {
         }
     }
 
-    /// What kind of value it is, for "expected …, got …".
+    /// Returns the name of the value's type, for "expected …, got …".
     pub(super) fn kind_name(&self) -> &'static str {
         match self.kind {
-            Kind::Untyped(_) => "a text",
-            Kind::String(_) => "a string",
+            Kind::Untyped(_) | Kind::String(_) => "a string",
             Kind::Integer(_) => "an integer",
-            Kind::Float(_) => "a fraction",
+            Kind::Float(_) => "a floating-point number",
             Kind::Boolean(_) => "a boolean",
             Kind::Datetime(_) => "a date",
             Kind::List(_) => "a list",
@@ -95,12 +94,12 @@ impl Value {
     }
 }
 
-/// Quotes a text as a TOML basic string.
+/// Quotes `text` as a TOML string.
 pub(super) fn quote(text: &str) -> String {
     toml_edit::Value::from(text).to_string()
 }
 
-/// Reads a whole file into a table whose values know their line.
+/// Parses a file into a table whose values carry their line numbers.
 pub(super) fn parse_file(path: &Path, text: &str) -> Result<Table, Problem> {
     let lines = Lines {
         path: Arc::from(path),
@@ -111,7 +110,7 @@ pub(super) fn parse_file(path: &Path, text: &str) -> Result<Table, Problem> {
         key: String::new(),
         value: None,
         message: format!(
-            "not valid TOML: {}",
+            "invalid TOML: {}",
             error.message().trim().replace('\n', ", ")
         ),
     })?;
@@ -121,7 +120,7 @@ pub(super) fn parse_file(path: &Path, text: &str) -> Result<Table, Problem> {
         .collect())
 }
 
-/// Reads one TOML value that was written in an environment variable or a flag, e.g. a list.
+/// Parses a single TOML value, such as a list, from a variable or flag.
 pub(super) fn parse_inline(text: &str, origin: &Origin) -> Option<Value> {
     let lines = Lines {
         path: Arc::from(PathBuf::new()),
@@ -133,7 +132,7 @@ pub(super) fn parse_inline(text: &str, origin: &Origin) -> Option<Value> {
     Some(value)
 }
 
-/// Gives a value and all in it the origin of the variable or flag that held it.
+/// Sets the origin of a value and of everything nested in it.
 fn relocate(value: &mut Value, origin: &Origin) {
     value.origin = origin.clone();
     match &mut value.kind {
@@ -148,7 +147,7 @@ fn relocate(value: &mut Value, origin: &Origin) {
     }
 }
 
-/// Turns byte offsets of a file into line numbers.
+/// Converts the byte offsets of a file to line numbers.
 struct Lines<'a> {
     path: Arc<Path>,
     text: &'a str,
@@ -219,15 +218,30 @@ impl Lines<'_> {
     }
 }
 
-/// Puts a value at a path such as `listener.0.bind`, over whatever a weaker source said.
+/// The reason why the key of a variable or flag does not address a value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PathError {
+    #[error("the key is empty")]
+    Empty,
+    #[error("{key} is a list: specify an index, such as {key}.0")]
+    MissingIndex { key: String },
+    #[error("invalid index {index:?}: {key} is a list, so specify a number, such as {key}.0")]
+    InvalidIndex { key: String, index: String },
+    #[error("list indices must be consecutive: the next is {key}.{len}")]
+    Gap { key: String, len: usize },
+    #[error("{key} is not a table")]
+    NotATable { key: String },
+}
+
+/// Sets the value at a path such as `listener.0.bind`, replacing any value of lower precedence.
 ///
-/// A number addresses a list: an existing place, or the one just behind the last.
+/// A number is a list index, which addresses an existing element or appends one.
 ///
 /// # Errors
-/// A sentence when the path runs through a value that is no table, or leaves a gap in a list.
-pub(super) fn put(table: &mut Table, path: &[&str], value: Value) -> Result<(), String> {
+/// [`PathError`] if the path passes through a scalar or would leave a gap in a list.
+pub(super) fn put(table: &mut Table, path: &[&str], value: Value) -> Result<(), PathError> {
     let Some((key, rest)) = path.split_first() else {
-        return Err("the key is empty".to_owned());
+        return Err(PathError::Empty);
     };
     if rest.is_empty() {
         table.insert((*key).to_owned(), value);
@@ -244,18 +258,21 @@ pub(super) fn put(table: &mut Table, path: &[&str], value: Value) -> Result<(), 
     put_below(child, key, rest, value)
 }
 
-/// Puts a value into a table or a list that already exists (or was just made) at `key`.
-fn put_below(parent: &mut Value, key: &str, path: &[&str], value: Value) -> Result<(), String> {
+/// Sets a value inside `parent`, the table or list at `key`.
+fn put_below(parent: &mut Value, key: &str, path: &[&str], value: Value) -> Result<(), PathError> {
     match &mut parent.kind {
         Kind::Table(table) => put(table, path, value),
         Kind::List(items) => {
             let Some((index_text, rest)) = path.split_first() else {
-                return Err(format!("{key} needs the number of a place in the list"));
+                return Err(PathError::MissingIndex {
+                    key: key.to_owned(),
+                });
             };
             let Ok(index) = index_text.parse::<usize>() else {
-                return Err(format!(
-                    "{key} is a list: {index_text} must be the number of a place in it"
-                ));
+                return Err(PathError::InvalidIndex {
+                    key: key.to_owned(),
+                    index: (*index_text).to_owned(),
+                });
             };
             let count = items.len();
             if index == count {
@@ -264,28 +281,32 @@ fn put_below(parent: &mut Value, key: &str, path: &[&str], value: Value) -> Resu
                     origin: value.origin.clone(),
                 });
             }
-            let Some(place) = items.get_mut(index) else {
-                return Err(format!(
-                    "{key} has {count} places: the next is {key}.{count}"
-                ));
+            let Some(item) = items.get_mut(index) else {
+                return Err(PathError::Gap {
+                    key: key.to_owned(),
+                    len: count,
+                });
             };
             if rest.is_empty() {
-                *place = value;
+                *item = value;
                 return Ok(());
             }
-            put_below(place, index_text, rest, value)
+            put_below(item, index_text, rest, value)
         }
         Kind::Untyped(_)
         | Kind::String(_)
         | Kind::Integer(_)
         | Kind::Float(_)
         | Kind::Boolean(_)
-        | Kind::Datetime(_) => Err(format!("{key} is no table")),
+        | Kind::Datetime(_) => Err(PathError::NotATable {
+            key: key.to_owned(),
+        }),
     }
 }
 
-/// Whether the next step of a path addresses a place in a list.
+/// Returns whether the first segment of a path is a list index.
 fn is_index(path: &[&str]) -> bool {
-    path.first()
-        .is_some_and(|step| !step.is_empty() && step.bytes().all(|byte| byte.is_ascii_digit()))
+    path.first().is_some_and(|segment| {
+        !segment.is_empty() && segment.bytes().all(|byte| byte.is_ascii_digit())
+    })
 }

@@ -1,0 +1,183 @@
+//! Tests of individual values in `[mqtt]`, `[limits]` and the smaller sections.
+
+use super::*;
+
+#[test]
+fn response_information_contains_the_client_id_if_it_is_a_valid_topic() {
+    let mqtt = config("[mqtt]\nresponse_information = \"answers/%c\"\n").mqtt;
+    let information = |client_id| mqtt.response_information_for(client_id);
+    assert_eq!(information("a").unwrap().as_str(), "answers/a");
+    assert_eq!(information("a/#"), None);
+    assert_eq!(Config::default().mqtt.response_information_for("a"), None);
+}
+
+#[test]
+fn memory_high_is_a_percentage_a_size_or_off() {
+    let high = |text: &str| {
+        config(&format!("[limits]\nmemory_high = {text}\n"))
+            .limits
+            .memory_high
+    };
+    assert_eq!(
+        Config::default().limits.memory_high,
+        MemoryHigh::Percent(80)
+    );
+    assert_eq!(high("\"7%\""), MemoryHigh::Percent(7));
+    assert_eq!(high("\"2GiB\""), MemoryHigh::Bytes(2 << 30));
+    assert_eq!(high("2048"), MemoryHigh::Bytes(2_048));
+    assert_eq!(
+        (high("0"), high("\"0\"")),
+        (MemoryHigh::Off, MemoryHigh::Off)
+    );
+    for bad in [
+        "\"0%\"", "\"101%\"", "\"%\"", "\"80 %\"", "true", "0.8", "-1",
+    ] {
+        let text = format!("[limits]\nmemory_high = {bad}\n");
+        assert_rejected(&text, "2: limits.memory_high", "\"1%\" to \"100%\"");
+    }
+}
+
+#[test]
+fn retained_expiry_is_set_per_topic_filter() {
+    let rules = |list: &str| {
+        let text = format!("[limits]\nretained_expiry = {list}\n");
+        config(&text).limits.retained_expiry
+    };
+    let rules = rules(r#"["plant/+/a b 2h", " # 30d"]"#);
+    let shown: Vec<(&str, u32)> = rules
+        .iter()
+        .map(|rule| (rule.filter.as_str(), rule.seconds))
+        .collect();
+    assert_eq!(shown, [("plant/+/a b", 7_200), ("#", 2_592_000)]);
+    for bad in ["#", "# 0s", "# 1y", "a/#/b 1d", "30d"] {
+        let text = format!("[limits]\nretained_expiry = [\"{bad}\"]\n");
+        assert_rejected(&text, "2: limits.retained_expiry", "plant/# 30d");
+    }
+}
+
+#[test]
+fn an_invalid_value_reports_what_is_allowed() {
+    assert_rejected(
+        "[mqtt]\nmax_packet_size = \"1MB\"\n",
+        "2: mqtt.max_packet_size",
+        "\"1MiB\"",
+    );
+    assert_rejected(
+        "[mqtt]\nmax_packet_size = -5\n",
+        "2: mqtt.max_packet_size = -5",
+        "from 1KiB to 256MiB",
+    );
+    assert_rejected(
+        "[mqtt]\nmax_qos = 3\n",
+        "2: mqtt.max_qos = 3: ",
+        "from 0 to 2",
+    );
+    assert_rejected(
+        "[mqtt]\nresponse_information = \"a/+\"\n",
+        "2: mqtt.response_information",
+        "without wildcards",
+    );
+    assert_rejected(
+        "[mqtt]\nkeep_alive_max = \"1500ms\"\n",
+        "2: mqtt.keep_alive_max",
+        "whole seconds",
+    );
+    assert_rejected(
+        "[limits]\nqueue_overflow = \"drop\"\n",
+        "2: limits.queue_overflow",
+        "\"drop_oldest\"",
+    );
+    assert_rejected(
+        "[auth]\nanonymous = \"yes\"\n",
+        "2: auth.anonymous",
+        "\"loopback\", true or false",
+    );
+    assert_rejected(
+        "[admin]\nbind = \"localhost:80\"\n",
+        "2: admin.bind = \"localhost:80\": ",
+        "IP:PORT",
+    );
+    assert_rejected(
+        "[log]\nlevel = \"loud\"\n",
+        "2: log.level = \"loud\": ",
+        "debug",
+    );
+    assert_rejected(
+        "[[listener]]\nkind = \"http\"\n",
+        "2: listener.0.kind",
+        "\"mqtt\"",
+    );
+    assert_rejected("mqtt = 3\n", "1: mqtt = 3: ", "expected a table ([mqtt])");
+    assert_rejected(
+        "[listener]\nbind = \"1.1.1.1:1\"\n",
+        "1: listener",
+        "([[listener]])",
+    );
+}
+
+#[test]
+fn external_services_require_http_urls() {
+    for (text, key) in [
+        ("[auth]\nhttp = { url = \"x\" }\n", "auth.http.url"),
+        ("[otlp]\nendpoint = \"x\"\n", "otlp.endpoint"),
+    ] {
+        assert_rejected(text, &format!("2: {key} = "), "http://");
+    }
+    let auth = config("[auth]\nhttp = { url = \"http://x\", cache = \"1m\" }\n").auth;
+    assert_eq!(auth.http.unwrap().cache, Duration::from_mins(1));
+    assert_eq!(config("[auth]\nhttp = { url = \"\" }\n").auth.http, None);
+    let environment = [("HOLDFAST_OTLP__SAMPLE", "1")];
+    let sample = load("", &environment, &[]).unwrap().config.otlp.sample;
+    assert!((sample - 1.0).abs() < f64::EPSILON);
+}
+
+#[test]
+fn round_robin_is_an_alias_of_turns() {
+    let file = |name: &str| {
+        format!(
+            "[mqtt]\nshared_strategy = \"{name}\"\nshared_strategy_by_group = [\"a {name}\", \"round_robin topic\"]\n"
+        )
+    };
+    let variables = [
+        ("HOLDFAST_MQTT__SHARED_STRATEGY", "round_robin"),
+        (
+            "HOLDFAST_MQTT__SHARED_STRATEGY_BY_GROUP",
+            "a round_robin,round_robin topic",
+        ),
+    ];
+    let flags = [
+        ("mqtt.shared_strategy", "round_robin"),
+        (
+            "mqtt.shared_strategy_by_group",
+            "a round_robin,round_robin topic",
+        ),
+    ];
+    for loaded in [
+        load(&file("turns"), &[], &[]),
+        load(&file("round_robin"), &[], &[]),
+        load(&file("publisher"), &variables, &[]),
+        load(&file("publisher"), &[], &flags),
+    ] {
+        let loaded = loaded.unwrap();
+        let replicated = loaded.config.mqtt.shared_strategies.to_string();
+        assert_eq!(replicated, "turns/a turns/round_robin topic");
+        let printed = as_json(&loaded.entries, Printed::Written);
+        assert_eq!(printed[0]["value"], "\"turns\"");
+        assert_eq!(printed[1]["value"], "[\"a turns\", \"round_robin topic\"]");
+    }
+}
+
+#[test]
+fn an_unknown_shared_strategy_is_rejected() {
+    for line in [
+        "shared_strategy = \"random\"",
+        "shared_strategy_by_group = [\"a random\"]",
+        "shared_strategy_by_group = [\"round_robin\"]",
+    ] {
+        assert_rejected(
+            &format!("[mqtt]\n{line}\n"),
+            "2: mqtt.shared_strategy",
+            "expected",
+        );
+    }
+}
