@@ -1,14 +1,14 @@
-//! The exporter that renders every metric of `metrics/table.rs`.
+//! The Prometheus exporter for the metrics in `metrics/table.rs`.
 //!
-//! Record with the `metrics` macros and the names below, and keep the handle where a message
-//! passes: `let sent = counter!(PUBLISH_SENT_TOTAL, "qos" => "1");` once, `sent.increment(1)` per
-//! message. The crate raft-store cannot see this module: it uses the same names as text, and
-//! the rows marked (raft-store) are its contract. No label ever holds a client id or a topic.
+//! Record values with the `metrics` macros and the names in `metrics/names.rs`. On the message
+//! path, keep the handle: call `let sent = counter!(PUBLISH_SENT_TOTAL, "qos" => "1");` once, and
+//! `sent.increment(1)` per message. `raft-store` cannot import this module, so it repeats the names
+//! marked (raft-store) as string literals. No label ever contains a client ID or a topic.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
 use crate::base::version;
 use crate::error::StartError;
@@ -26,8 +26,8 @@ pub(crate) use self::metric::MetricType;
 pub(crate) use self::names::*;
 pub(crate) use self::table::TABLE;
 
-/// How often recorded samples are folded into their histograms; bounds the memory they wait in.
-const UPKEEP_EVERY: Duration = Duration::from_secs(5);
+/// The interval at which samples are folded into their histograms, which bounds their memory.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Renders all metrics of this process as text.
 #[derive(Debug, Clone)]
@@ -35,22 +35,22 @@ pub(crate) struct Exporter {
     prometheus: PrometheusHandle,
 }
 
-static EXPORTER: OnceLock<Result<Exporter, String>> = OnceLock::new();
+static EXPORTER: OnceLock<Result<Exporter, Arc<BuildError>>> = OnceLock::new();
 
 impl Exporter {
-    /// Makes the `metrics` macros record from now on, for the whole process. A second call gives
-    /// the same exporter, so that tests may start several nodes in one process.
+    /// Installs the global recorder for the `metrics` macros. Later calls return the same exporter,
+    /// so that tests can start several nodes in one process.
     ///
     /// # Errors
-    /// [`StartError::Failed`] when something else records metrics already.
+    /// [`StartError::Failed`] if another recorder is already installed.
     pub(crate) fn install() -> Result<Self, StartError> {
-        let installed = EXPORTER.get_or_init(|| Self::new().map_err(|error| error.to_string()));
+        let installed = EXPORTER.get_or_init(|| Self::new().map_err(Arc::new));
         installed
             .clone()
-            .map_err(|reason| StartError::failed("cannot start the metrics", reason))
+            .map_err(|error| StartError::failed("cannot start the metrics exporter", error))
     }
 
-    fn new() -> Result<Self, metrics_exporter_prometheus::BuildError> {
+    fn new() -> Result<Self, BuildError> {
         let mut builder = PrometheusBuilder::new();
         for metric in TABLE {
             if let MetricType::Histogram(bounds) = metric.metric_type {
@@ -77,7 +77,7 @@ impl Exporter {
         Ok(Self { prometheus })
     }
 
-    /// The text that Prometheus scrapes. Reads `/proc`.
+    /// Renders the metrics in the Prometheus text format. Reads `/proc`.
     pub(crate) fn render(&self) -> String {
         let mut text = self.prometheus.render();
         text.push_str(&process::render());
@@ -88,7 +88,7 @@ impl Exporter {
     pub(crate) fn spawn_upkeep(&self) -> tokio::task::JoinHandle<()> {
         let prometheus = self.prometheus.clone();
         tokio::spawn(async move {
-            let mut interval = tokio::time::interval(UPKEEP_EVERY);
+            let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
             loop {
                 interval.tick().await;
                 prometheus.run_upkeep();
@@ -97,12 +97,12 @@ impl Exporter {
     }
 }
 
-/// Memory of this process that is in RAM. Reads `/proc`.
+/// Returns the resident memory of this process. Reads `/proc`.
 pub(crate) fn resident_bytes() -> Option<u64> {
     process::resident_bytes()
 }
 
-/// Records who this node is.
+/// Records the node and cluster names in [`NODE_INFO`].
 pub(crate) fn set_identity(node: &str, cluster: &str) {
     let labels = [("node", node.to_owned()), ("cluster", cluster.to_owned())];
     ::metrics::gauge!(NODE_INFO, &labels).set(1.0);
@@ -115,10 +115,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_metric_has_a_name_of_its_own_in_the_house_style_and_a_help() {
+    fn every_metric_has_a_unique_conventional_name_and_a_description() {
         let mut names = BTreeSet::new();
         for metric in TABLE {
-            assert!(names.insert(metric.name), "{} is there twice", metric.name);
+            assert!(names.insert(metric.name), "{} is listed twice", metric.name);
             assert!(metric.name.starts_with("holdfast_"), "{}", metric.name);
             let is_counter = metric.metric_type == MetricType::Counter;
             assert_eq!(
@@ -131,13 +131,16 @@ mod tests {
         }
     }
 
-    /// The crate raft-store writes names as text, since it cannot see this table.
+    /// `raft-store` uses string literals for metric names, because it cannot import the table.
     #[test]
     fn every_name_that_raft_store_records_is_in_the_table() {
         let mut recorded = 0;
         let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../raft-store/src");
-        for entry in std::fs::read_dir(sources).unwrap() {
-            let path = entry.unwrap().path();
+        let mut paths = vec![std::path::PathBuf::from(sources)];
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = std::fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.unwrap().path()));
+            }
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             for piece in text.split("\"holdfast_").skip(1) {
                 let name = format!("holdfast_{}", piece.split('"').next().unwrap());

@@ -1,12 +1,12 @@
-//! Why a client is not admitted, why its connection ends, and why a message is lost.
+//! The reasons why a connection is rejected, a connection is closed, or a message is dropped.
 //!
-//! One table for each: metrics and logs take the label from it, packets the reason code and the
-//! Reason String. docs/operations/metrics.md lists the labels, and the compiler finds a cause that
-//! nothing names.
+//! Each enum has one table, which gives the label for metrics and logs, and the reason code and
+//! Reason String for packets. docs/operations/metrics.md lists the labels, and the compiler reports
+//! unused causes.
 
 use codec::ReasonCode;
 
-/// Why a client is not admitted. Values of `reason` in `CONNECTIONS_REJECTED_TOTAL`.
+/// Why a connection is rejected. Values of `reason` in `CONNECTIONS_REJECTED_TOTAL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RejectCause {
     Acl,
@@ -43,15 +43,15 @@ pub(crate) enum RejectCause {
     WebSocket,
 }
 
-/// What is said of a cause.
+/// How a cause is reported.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row {
-    /// As metrics and logs name it.
+    /// The value in metrics and logs.
     pub(crate) label: &'static str,
-    /// What the packet says that tells the client, unless a broken rule has a code of its own.
+    /// The reason code sent to the client, unless a protocol violation has a more specific one.
     pub(crate) reason_code: ReasonCode,
-    /// The Reason String, for the person who reads the client's log; "": nothing beyond the code,
-    /// or nobody is told.
+    /// The human-readable Reason String. Empty if the reason code is sufficient or no packet is
+    /// sent.
     pub(crate) text: &'static str,
 }
 
@@ -64,93 +64,93 @@ const fn row(label: &'static str, reason_code: ReasonCode, text: &'static str) -
 }
 
 impl RejectCause {
-    /// Its row in the table.
+    /// Returns the label, reason code and Reason String.
     #[expect(clippy::too_many_lines, reason = "one row per cause")]
     pub(crate) const fn row(self) -> Row {
         match self {
             Self::Acl => row(
                 "acl",
                 ReasonCode::NotAuthorized,
-                "the rules do not let this client publish what its will says",
+                "the ACL rules do not allow publishing to the will topic",
             ),
             Self::Anonymous => row(
                 "anonymous",
                 ReasonCode::NotAuthorized,
-                "this listener takes no client without credentials",
+                "anonymous connections are not allowed on this listener",
             ),
             Self::Authentication => row(
                 "authentication",
                 ReasonCode::NotAuthorized,
-                "user name or password is wrong",
+                "invalid username or password",
             ),
             Self::AuthenticationMethod => row(
                 "authentication_method",
                 ReasonCode::BadAuthenticationMethod,
-                "the authentication method is not known here",
+                "the authentication method is not supported",
             ),
             Self::AuthenticationService => row(
                 "authentication_service",
                 ReasonCode::ServerUnavailable,
-                "the service that knows the users does not answer, try again later",
+                "the authentication service is unavailable; try again later",
             ),
             Self::Banned => row(
                 "banned",
                 ReasonCode::Banned,
-                "the client, its user name or its network is banned",
+                "the client ID, username or network address is banned",
             ),
             Self::BuffersFull => row("buffers_full", ReasonCode::ServerBusy, ""),
             Self::Certificate => row(
                 "certificate",
                 ReasonCode::NotAuthorized,
-                "the client certificate names nobody",
+                "the client certificate contains no usable identity",
             ),
             Self::ClientId => row(
                 "client_id",
                 ReasonCode::ClientIdentifierNotValid,
-                "the client identifier is not valid",
+                "invalid client ID",
             ),
             Self::ConnectRate => row(
                 "connect_rate",
                 ReasonCode::ConnectionRateExceeded,
-                "too many connections a second, try again later",
+                "connection rate limit exceeded; try again later",
             ),
             Self::ConnectTimeout => row("connect_timeout", ReasonCode::UnspecifiedError, ""),
             Self::Drain => row(
                 "drain",
                 ReasonCode::ServerUnavailable,
-                "this node stops, connect again",
+                "this node is draining; reconnect to another node",
             ),
             Self::Internal => row("internal", ReasonCode::ServerUnavailable, ""),
             Self::LoginFailures => row(
                 "login_failures",
                 ReasonCode::ConnectionRateExceeded,
-                "too many failed logins, try again in a minute",
+                "too many failed logins; try again in a minute",
             ),
             Self::LoginQueue => row(
                 "login_queue",
                 ReasonCode::ServerBusy,
-                "too many logins at once, try again later",
+                "too many concurrent logins; try again later",
             ),
             Self::MaxConnections => row("max_connections", ReasonCode::ServerBusy, ""),
             Self::MaxQos => row(
                 "max_qos",
                 ReasonCode::QosNotSupported,
-                "the QoS of the will is above the Maximum QoS of this server",
+                "the will QoS exceeds the server's Maximum QoS",
             ),
             Self::MaximumPacketSize => row(
                 "maximum_packet_size",
                 ReasonCode::PacketTooLarge,
-                "the answer is larger than the Maximum Packet Size of the client",
+                "the response exceeds the client's Maximum Packet Size",
             ),
             Self::MemoryHigh => row(
                 "memory_high",
                 ReasonCode::ServerBusy,
-                "this node is short of memory, try again later",
+                "this node is low on memory; try again later",
             ),
             Self::NoLease => row(
                 "no_lease",
                 ReasonCode::ServerUnavailable,
-                "this node cannot reach a majority of its cluster, try another one",
+                "this node cannot reach a majority of the cluster; try another node",
             ),
             Self::Owner => row(
                 "owner",
@@ -160,56 +160,52 @@ impl RejectCause {
             Self::Password => row(
                 "password",
                 ReasonCode::BadUserNameOrPassword,
-                "user name or password is wrong",
+                "invalid username or password",
             ),
             Self::PayloadFormat => row(
                 "payload_format",
                 ReasonCode::PayloadFormatInvalid,
-                "the Payload Format Indicator says UTF-8, and the payload is not",
+                "the Payload Format Indicator specifies UTF-8, but the payload is not valid UTF-8",
             ),
             Self::Protocol => row("protocol", ReasonCode::ProtocolError, ""),
             Self::ProxyProtocol => row("proxy_protocol", ReasonCode::ProtocolError, ""),
             Self::Retain => row(
                 "retain",
                 ReasonCode::RetainNotSupported,
-                "the will is retained, and retained messages are off",
+                "the will has the retain flag set, but retained messages are disabled",
             ),
             Self::SessionsMax => row(
                 "sessions_max",
                 ReasonCode::QuotaExceeded,
-                "there are as many sessions as there may be",
+                "the maximum number of sessions has been reached",
             ),
             Self::Takeover => row(
                 "takeover",
                 ReasonCode::ServerUnavailable,
-                "another connection uses this client identifier",
+                "another connection is using this client ID",
             ),
             Self::Tls => row("tls", ReasonCode::ProtocolError, ""),
-            Self::Token => row(
-                "token",
-                ReasonCode::BadUserNameOrPassword,
-                "the token is not valid",
-            ),
+            Self::Token => row("token", ReasonCode::BadUserNameOrPassword, "invalid token"),
             Self::Topic => row(
                 "topic",
                 ReasonCode::TopicNameInvalid,
-                "the topic of the will is longer or has more levels than allowed",
+                "the will topic exceeds the maximum length or number of levels",
             ),
             Self::WebSocket => row("websocket", ReasonCode::ProtocolError, ""),
         }
     }
 }
 
-/// Why the connection of an admitted client ends. Values of `reason` in `CONNECTIONS_CLOSED_TOTAL`.
+/// Why an established connection is closed. Values of `reason` in `CONNECTIONS_CLOSED_TOTAL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CloseCause {
     Acl,
-    /// The client failed to authenticate again.
+    /// The client failed to re-authenticate.
     Authentication,
-    /// AUTH does not fit into the client's Maximum Packet Size.
+    /// AUTH exceeds the client's Maximum Packet Size.
     AuthenticationPacket,
     Banned,
-    /// The client left, with or without DISCONNECT.
+    /// The client closed the connection, with or without DISCONNECT.
     Client,
     CredentialsRevoked,
     Disk,
@@ -228,52 +224,52 @@ pub(crate) enum CloseCause {
 }
 
 impl CloseCause {
-    /// Its row in the table.
+    /// Returns the label, reason code and Reason String.
     #[expect(clippy::too_many_lines, reason = "one row per cause")]
     pub(crate) const fn row(self) -> Row {
         match self {
             Self::Acl => row(
                 "acl",
                 ReasonCode::NotAuthorized,
-                "the rules do not let this client publish what its will says",
+                "the ACL rules do not allow publishing to the will topic",
             ),
             Self::Authentication => row(
                 "authentication",
                 ReasonCode::NotAuthorized,
-                "user name or password is wrong",
+                "invalid username or password",
             ),
             Self::AuthenticationPacket => row(
                 "authentication",
                 ReasonCode::PacketTooLarge,
-                "AUTH is larger than the Maximum Packet Size of the client",
+                "the AUTH packet exceeds the client's Maximum Packet Size",
             ),
             Self::Banned => row(
                 "banned",
-                // 0x8A is a code of CONNACK alone (5.0 section 3.14.2.1).
+                // 0x8A (Banned) is valid only in CONNACK (5.0 section 3.14.2.1).
                 ReasonCode::AdministrativeAction,
-                "the client, its user name or its network is banned",
+                "the client ID, username or network address is banned",
             ),
             Self::Client => row("client", ReasonCode::Success, ""),
             Self::CredentialsRevoked => row(
                 "credentials_revoked",
                 ReasonCode::NotAuthorized,
-                "what this client has shown is not taken any more",
+                "the client's credentials are no longer valid",
             ),
             Self::Disk => row(
                 "disk",
                 ReasonCode::QuotaExceeded,
-                "the disk of this node is full",
+                "this node is low on disk space",
             ),
             Self::Drain => row(
                 "drain",
                 ReasonCode::ServerShuttingDown,
-                "this node stops, connect again",
+                "this node is draining; reconnect to another node",
             ),
             Self::Internal => row("internal", ReasonCode::ImplementationSpecificError, ""),
             Self::KeepAlive => row(
                 "keepalive",
                 ReasonCode::KeepAliveTimeout,
-                "no packet within one and a half times the keep alive",
+                "no packet received within 1.5 times the Keep Alive interval",
             ),
             Self::Kicked => row(
                 "kicked",
@@ -283,17 +279,17 @@ impl CloseCause {
             Self::NodeDown => row(
                 "node_down",
                 ReasonCode::UseAnotherServer,
-                "this node cannot reach a majority of its cluster, try another one",
+                "this node cannot reach a majority of the cluster; try another node",
             ),
             Self::NoQuorum => row(
                 "no_quorum",
                 ReasonCode::UseAnotherServer,
-                "this node cannot reach a majority of its cluster, try another one",
+                "this node cannot reach a majority of the cluster; try another node",
             ),
             Self::Overload => row(
                 "overload",
                 ReasonCode::QuotaExceeded,
-                "more waited for this client than may wait",
+                "too many messages are queued for this client",
             ),
             Self::Owner => row(
                 "owner",
@@ -304,60 +300,56 @@ impl CloseCause {
             Self::Takeover => row(
                 "takeover",
                 ReasonCode::SessionTakenOver,
-                "another connection uses this client identifier",
+                "another connection is using this client ID",
             ),
             Self::TokenExpired => row(
                 "token_expired",
                 ReasonCode::MaximumConnectTime,
-                "the token has expired, connect with a new one",
+                "the token has expired; reconnect with a new token",
             ),
         }
     }
 }
 
-/// Why a message does not reach somebody. Values of `reason` in `MESSAGES_DROPPED_TOTAL`.
+/// Why a message is dropped. Values of `reason` in `MESSAGES_DROPPED_TOTAL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LossCause {
-    /// The rules deny it to the publisher or to the subscriber.
+    /// The ACL rules deny access to the publisher or the subscriber.
     Acl,
-    /// `limits.buffers_max_bytes` is used up.
+    /// `limits.buffers_max_bytes` has been reached.
     BuffersFull,
     Disk,
     Expired,
-    /// No member of the shared subscription is left.
+    /// The shared subscription has no members left.
     NoMember,
-    /// At QoS 0, and the subscriber's session has no connection.
+    /// The message has QoS 0, and the subscriber is offline.
     Offline,
     PayloadFormat,
     PeerQueueFull,
     QueueFull,
     RetainedFull,
     SessionEnded,
-    /// Above the subscriber's Maximum Packet Size.
+    /// The message exceeds the subscriber's Maximum Packet Size.
     TooLarge,
-    /// Longer or with more levels than allowed.
+    /// The topic exceeds the maximum length or number of levels.
     Topic,
     UserProperties,
 }
 
 impl LossCause {
-    /// Its row in the table.
+    /// Returns the label, reason code and Reason String.
     pub(crate) const fn row(self) -> Row {
         match self {
-            Self::Acl => row(
-                "acl",
-                ReasonCode::NotAuthorized,
-                "the rules do not allow it",
-            ),
+            Self::Acl => row("acl", ReasonCode::NotAuthorized, "denied by the ACL rules"),
             Self::BuffersFull => row(
                 "buffers_full",
                 ReasonCode::QuotaExceeded,
-                "the memory for buffers of a node is used up",
+                "a node has reached its buffer memory limit",
             ),
             Self::Disk => row(
                 "disk",
                 ReasonCode::QuotaExceeded,
-                "the disk of this node is full",
+                "this node is low on disk space",
             ),
             Self::Expired => row("expired", ReasonCode::Success, ""),
             Self::NoMember => row("no_member", ReasonCode::NoMatchingSubscribers, ""),
@@ -365,30 +357,30 @@ impl LossCause {
             Self::PayloadFormat => row(
                 "payload_format",
                 ReasonCode::PayloadFormatInvalid,
-                "the Payload Format Indicator says UTF-8, and the payload is not",
+                "the Payload Format Indicator specifies UTF-8, but the payload is not valid UTF-8",
             ),
             Self::PeerQueueFull => row("peer_queue_full", ReasonCode::Success, ""),
             Self::QueueFull => row(
                 "queue_full",
                 ReasonCode::QuotaExceeded,
-                "the queue of a subscriber is full",
+                "a subscriber's queue is full",
             ),
             Self::RetainedFull => row(
                 "retained_full",
                 ReasonCode::QuotaExceeded,
-                "the store of retained messages is full",
+                "the retained message limit has been reached",
             ),
             Self::SessionEnded => row("session_ended", ReasonCode::Success, ""),
             Self::TooLarge => row("too_large", ReasonCode::Success, ""),
             Self::Topic => row(
                 "topic",
                 ReasonCode::TopicNameInvalid,
-                "the topic is longer or has more levels than allowed",
+                "the topic exceeds the maximum length or number of levels",
             ),
             Self::UserProperties => row(
                 "user_properties",
                 ReasonCode::QuotaExceeded,
-                "the message has more User Properties than are kept",
+                "the message has too many User Properties",
             ),
         }
     }

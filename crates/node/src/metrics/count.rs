@@ -1,4 +1,4 @@
-//! Counts what happens to connections and messages, under the names of `metrics`.
+//! Functions that record connection and message events in the metrics.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -42,14 +42,14 @@ fn label(qos: Qos) -> &'static str {
     }
 }
 
-/// A client was admitted.
+/// Counts an admitted connection.
 pub(crate) fn connection_opened(listener: &Arc<str>) {
     SUMS.connections_opened.add(1);
     counter!(CONNECTIONS_OPENED_TOTAL, "listener" => Arc::clone(listener)).increment(1);
     gauge!(CONNECTIONS, "listener" => Arc::clone(listener)).increment(1.0);
 }
 
-/// An admitted client's connection ended.
+/// Counts the close of an admitted connection.
 pub(crate) fn connection_closed(listener: &Arc<str>, cause: CloseCause) {
     let labels = [
         ("listener", Arc::clone(listener).into()),
@@ -63,7 +63,7 @@ pub(crate) fn connection_closed(listener: &Arc<str>, cause: CloseCause) {
     gauge!(CONNECTIONS, "listener" => Arc::clone(listener)).decrement(1.0);
 }
 
-/// A client was not admitted.
+/// Counts a rejected connection.
 pub(crate) fn connection_rejected(listener: &Arc<str>, cause: RejectCause) {
     let labels = [
         ("listener", Arc::clone(listener).into()),
@@ -72,18 +72,18 @@ pub(crate) fn connection_rejected(listener: &Arc<str>, cause: RejectCause) {
     counter!(CONNECTIONS_REJECTED_TOTAL, &labels).increment(1);
 }
 
-/// What became of a login.
+/// The result of an authentication attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoginResult {
-    /// The client is who it says.
+    /// The client is authenticated.
     Accepted,
-    /// It is not, or left.
+    /// Authentication failed, or the client disconnected.
     Refused,
-    /// Nobody looked: there were too many failures.
+    /// The credentials were not checked, because of too many earlier failures.
     Throttled,
 }
 
-/// A client has shown who it is, or failed to.
+/// Counts an authentication attempt.
 pub(crate) fn login(result: LoginResult) {
     let result = match result {
         LoginResult::Accepted => "accepted",
@@ -93,20 +93,20 @@ pub(crate) fn login(result: LoginResult) {
     counter!(AUTH_ATTEMPTS_TOTAL, "result" => result).increment(1);
 }
 
-/// What is checked against the rules.
+/// The action that is checked against the ACL rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AclAction {
     /// The topic of a PUBLISH.
     Publish,
-    /// A filter of SUBSCRIBE.
+    /// A topic filter in SUBSCRIBE.
     Subscribe,
-    /// The will of CONNECT.
+    /// The will topic in CONNECT.
     Will,
-    /// A message to a client of which something is held back.
+    /// A delivery to a client that may not receive everything it subscribed to.
     Receive,
 }
 
-/// Something was checked against the rules. Returns whether it is allowed.
+/// Counts an ACL check, and returns `is_allowed`.
 pub(crate) fn acl_check(action: AclAction, is_allowed: bool) -> bool {
     static CHECKS: OnceLock<[[Counter; 2]; 4]> = OnceLock::new();
     let [publish, subscribe, will, receive] = CHECKS.get_or_init(|| {
@@ -126,7 +126,7 @@ pub(crate) fn acl_check(action: AclAction, is_allowed: bool) -> bool {
     is_allowed
 }
 
-/// A client broke a rule.
+/// Counts a protocol violation by a client.
 pub(crate) fn violation(reason_code: ReasonCode) {
     let found = VIOLATION_REASONS
         .iter()
@@ -135,7 +135,7 @@ pub(crate) fn violation(reason_code: ReasonCode) {
     counter!(PROTOCOL_VIOLATIONS_TOTAL, "reason" => reason).increment(1);
 }
 
-/// What one connection has counted since it last told.
+/// The counts of one connection that have not yet been added to the metrics.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     received: [u64; 3],
@@ -144,52 +144,52 @@ pub(crate) struct Tally {
     bytes_received: u64,
     bytes_sent: u64,
     delivered: [u64; 3],
-    /// By QoS: when the first of the messages sent came of which that is known.
+    /// For each QoS, the arrival time of the first sent message whose arrival time is known.
     timed: [Option<Instant>; 3],
 }
 
 impl Tally {
-    /// A PUBLISH came in.
+    /// Counts a received PUBLISH.
     pub(crate) fn received(&mut self, qos: Qos) {
         add_one(&mut self.received, qos);
     }
 
-    /// A PUBLISH went out.
+    /// Counts a sent PUBLISH.
     pub(crate) fn sent(&mut self, qos: Qos) {
         add_one(&mut self.sent, qos);
     }
 
-    /// A message that came at that time went out. The first of each QoS is measured: to look at the
-    /// clock for each would cost more than to send it.
+    /// Samples the latency of a sent message that arrived at `since`. Only the first of each QoS is
+    /// measured, because reading the clock costs more than sending a message.
     pub(crate) fn timed(&mut self, qos: Qos, since: Instant) {
         if let Some(first) = self.timed.get_mut(usize::from(qos.as_u8())) {
             first.get_or_insert(since);
         }
     }
 
-    /// Adds bytes that came from the client.
+    /// Counts bytes received from the client.
     pub(crate) fn bytes_received(&mut self, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         self.bytes_received = self.bytes_received.saturating_add(bytes);
     }
 
-    /// Adds bytes that went to the client.
+    /// Counts bytes sent to the client.
     pub(crate) fn bytes_sent(&mut self, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         self.bytes_sent = self.bytes_sent.saturating_add(bytes);
     }
 
-    /// A packet came in.
+    /// Counts a received packet.
     pub(crate) fn packet_received(&mut self, packet_type: PacketType) {
         self.packets_received.add(packet_type);
     }
 
-    /// A client has a message.
+    /// Counts a completed delivery.
     pub(crate) fn delivered(&mut self, qos: Qos) {
         add_one(&mut self.delivered, qos);
     }
 
-    /// Tells the metrics, and begins anew; `packets_sent` besides PUBLISH went out.
+    /// Adds the counts to the metrics and resets them. `packets_sent` excludes PUBLISH.
     pub(crate) fn tell(&mut self, packets_sent: &mut PacketCounts) {
         let publishes = |counts: &[u64; 3]| counts.iter().sum::<u64>();
         let published = publishes(&self.sent);
@@ -213,8 +213,8 @@ impl Tally {
         static SENT: PerQos = PerQos(OnceLock::new());
         static DELIVERED: PerQos = PerQos(OnceLock::new());
         let [at_most_once, _, _] = self.sent;
-        let [at_once, _, _] = &mut self.delivered;
-        *at_once = at_most_once;
+        let [delivered_qos0, _, _] = &mut self.delivered;
+        *delivered_qos0 = at_most_once;
         DELIVERED.add(
             MESSAGES_DELIVERED_TOTAL,
             std::mem::take(&mut self.delivered),
@@ -231,23 +231,23 @@ fn add(counter: &OnceLock<Counter>, name: &'static str, count: u64) {
     }
 }
 
-/// Packets by type, since somebody last asked.
+/// Packet counts by type since the last flush.
 #[derive(Debug, Default)]
 pub(crate) struct PacketCounts([u16; PACKET_TYPES.len()]);
 
 impl PacketCounts {
-    /// One more. A pass of a connection handles far fewer than fit.
+    /// Counts a packet. One pass of a connection handles far fewer than `u16::MAX`.
     pub(crate) fn add(&mut self, packet_type: PacketType) {
-        let place = PACKET_TYPES
+        let index = PACKET_TYPES
             .iter()
             .position(|(known, _)| *known == packet_type);
-        if let Some(count) = place.and_then(|place| self.0.get_mut(place)) {
+        if let Some(count) = index.and_then(|index| self.0.get_mut(index)) {
             *count = count.saturating_add(1);
         }
     }
 }
 
-/// Types with their label.
+/// Each packet type with its label.
 const PACKET_TYPES: [(PacketType, &str); 15] = [
     (PacketType::Publish, "publish"),
     (PacketType::Puback, "puback"),
@@ -271,11 +271,11 @@ fn type_label(packet_type: PacketType) -> &'static str {
     found.map_or("other", |(_, label)| label)
 }
 
-/// One counter per type of packet, looked up once.
+/// One counter per packet type, looked up once.
 struct PerType(OnceLock<[Counter; PACKET_TYPES.len()]>);
 
 impl PerType {
-    /// Adds the counts, and `publishes` more; returns how many packets that is.
+    /// Adds `counts` and `publishes` additional PUBLISH packets, and returns the total.
     fn add(&self, name: &'static str, counts: &mut PacketCounts, publishes: u64) -> u64 {
         let counters = self
             .0
@@ -294,7 +294,7 @@ impl PerType {
     }
 }
 
-/// A packet that says why went out.
+/// Counts a reason code sent to a client.
 pub(crate) fn reason_code_sent(packet: PacketType, code: ReasonCode) {
     let labels = [
         ("packet", SharedString::from(type_label(packet))),
@@ -303,7 +303,7 @@ pub(crate) fn reason_code_sent(packet: PacketType, code: ReasonCode) {
     counter!(REASON_CODES_SENT_TOTAL, &labels).increment(1);
 }
 
-/// A CONNECT was accepted, so long after the connection was.
+/// Records an accepted CONNECT. `after` is the time since the socket was accepted.
 pub(crate) fn connected(after: Duration, outcome: SessionOutcome) {
     histogram!(CONNECT_DURATION_SECONDS).record(after);
     if outcome.is_resumed {
@@ -316,31 +316,31 @@ pub(crate) fn connected(after: Duration, outcome: SessionOutcome) {
     }
 }
 
-/// What a CONNECT did to the client's session.
+/// The effect of a CONNECT on the client's session.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionOutcome {
-    /// The session existed and goes on.
+    /// An existing session was resumed.
     pub(crate) is_resumed: bool,
-    /// There was one, and it ended.
+    /// An existing session was discarded.
     pub(crate) is_discarded: bool,
 }
 
-/// A session's time without a connection was over.
+/// Counts a session that expired.
 pub(crate) fn session_expired() {
     counter!(SESSIONS_EXPIRED_TOTAL).increment(1);
 }
 
-/// A heartbeat was answered.
+/// Records the round-trip time of a heartbeat.
 pub(crate) fn peer_rtt(peer: u16, rtt: Duration) {
     gauge!(PEER_RTT_SECONDS, "peer" => peer.to_string()).set(rtt.as_secs_f64());
 }
 
-/// Bytes of messages for a peer.
+/// Returns the counter for message bytes sent to a peer.
 pub(crate) fn peer_sent_bytes(peer: u16) -> Counter {
     counter!(PEER_SENT_BYTES_TOTAL, "peer" => peer.to_string())
 }
 
-/// A message at QoS 0 found the queue to a peer full.
+/// Counts a QoS 0 message that was dropped because the queue to a peer was full.
 pub(crate) fn dropped_for_peer(peer: u16) {
     dropped(LossCause::PeerQueueFull);
     counter!(PEER_DROPPED_MESSAGES_TOTAL, "peer" => peer.to_string()).increment(1);
@@ -373,18 +373,18 @@ impl PerQos {
     }
 }
 
-/// An in-flight message was sent again on a new connection.
+/// Counts an in-flight message that was resent on a new connection.
 pub(crate) fn redelivered() {
     counter!(MESSAGES_REDELIVERED_TOTAL).increment(1);
 }
 
-/// A message was lost to a documented limit.
+/// Counts a message that was dropped because of a documented limit.
 pub(crate) fn dropped(cause: LossCause) {
     SUMS.messages_dropped.add(1);
     counter!(MESSAGES_DROPPED_TOTAL, "reason" => cause.row().label).increment(1);
 }
 
-/// A session lost a message to a documented limit.
+/// Counts a message that a session dropped because of a documented limit.
 pub(crate) fn dropped_by_session(cause: DropCause) {
     dropped(match cause {
         DropCause::QueueFullNewest | DropCause::QueueFullOldest => LossCause::QueueFull,
@@ -395,103 +395,103 @@ pub(crate) fn dropped_by_session(cause: DropCause) {
     });
 }
 
-/// An acknowledgement waits for a slow subscriber.
+/// Counts an acknowledgment that was delayed for a slow subscriber.
 pub(crate) fn delayed() {
     counter!(PUBLISH_DELAYED_TOTAL).increment(1);
 }
 
-/// A subscriber took hardly anything while acknowledgements waited for it.
+/// Counts a subscriber that stalled while acknowledgments were delayed for it.
 pub(crate) fn stuck() {
     counter!(SUBSCRIBERS_STUCK_TOTAL).increment(1);
 }
 
-/// What is on its way to and from clients.
+/// Records the bytes buffered for and from clients.
 pub(crate) fn buffers(bytes: usize) {
-    // Exact up to 2^53, which no memory reaches.
+    // Exact up to 2^53 bytes.
     let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
     gauge!(BUFFERS_BYTES).set(bytes as f64);
 }
 
-/// A client sent more than it may, and is not read for a while.
+/// Counts a pause in reading from a client that exceeded a rate limit.
 pub(crate) fn throttled(reason: &'static str) {
     counter!(CLIENTS_THROTTLED_TOTAL, "reason" => reason).increment(1);
 }
 
-/// The memory beyond which no new connection is taken; `None`: no such limit.
+/// Records the memory limit for new connections. `None` means unlimited.
 pub(crate) fn memory_limit(bytes: Option<u64>) {
-    // Exact up to 2^53, which no memory reaches.
+    // Exact up to 2^53 bytes.
     gauge!(MEMORY_LIMIT_BYTES).set(bytes.unwrap_or(0) as f64);
 }
 
-/// Whether new connections are refused for want of something.
+/// Records whether new connections are rejected because `resource` is exhausted.
 pub(crate) fn overload(resource: &'static str, is_short: bool) {
     gauge!(OVERLOAD_STATE, "resource" => resource).set(if is_short { 1.0 } else { 0.0 });
 }
 
-/// Until when the certificate of a listener is good, in seconds since 1970.
+/// Records when a listener's certificate expires, as a Unix timestamp in seconds.
 #[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
 pub(crate) fn certificate_expiry(listener: &str, seconds: i64) {
     gauge!(TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, "listener" => listener.to_owned())
         .set(seconds as f64);
 }
 
-/// Files of a certificate have changed.
-pub(crate) fn tls_reload(taken_over: bool) {
-    let result = if taken_over { "reloaded" } else { "failed" };
+/// Counts an attempt to reload changed certificate files.
+pub(crate) fn tls_reload(is_reloaded: bool) {
+    let result = if is_reloaded { "reloaded" } else { "failed" };
     counter!(TLS_RELOADS_TOTAL, "result" => result).increment(1);
 }
 
-/// Room on the disk, in bytes, and how much must stay free.
+/// Records the free disk space and its required minimum, in bytes.
 #[expect(clippy::cast_precision_loss, reason = "gauges; exact below 2^53")]
 pub(crate) fn disk(free: u64, least: u64) {
     gauge!(STORAGE_FREE_BYTES).set(free as f64);
     gauge!(STORAGE_FREE_LIMIT_BYTES).set(least as f64);
 }
 
-/// Bytes on the disk, by what they are for.
+/// Records the disk usage of one kind of data.
 #[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
 pub(crate) fn storage_size(kind: &'static str, bytes: u64) {
     gauge!(STORAGE_SIZE_BYTES, "kind" => kind).set(bytes as f64);
 }
 
-/// The configuration was read again.
+/// Records the time of a successful configuration load.
 pub(crate) fn config_reloaded() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     gauge!(CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS).set(now.unwrap_or_default().as_secs_f64());
 }
 
-/// Whether the node is drained.
+/// Records whether the node is draining or drained.
 pub(crate) fn draining(is_draining: bool) {
     gauge!(DRAINING).set(if is_draining { 1.0 } else { 0.0 });
 }
 
-/// Why a node takes no part in its cluster.
+/// The reason why a node does not participate in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Idle {
-    /// Its log is empty, and not all of its peers answer.
+    /// Its log is empty, and not all of its peers respond.
     Waits,
-    /// A cluster names it, or names others, and its log is empty.
+    /// It must not join with its data, such as an empty log when the cluster already exists.
     StaysOut,
 }
 
-/// Whether this node takes no part in its cluster.
+/// Records whether this node is idle, and why.
 pub(crate) fn idle(idle: Option<Idle>) {
     for (known, reason) in [(Idle::Waits, "waits"), (Idle::StaysOut, "stays_out")] {
         gauge!(NODE_IDLE, "reason" => reason).set(if idle == Some(known) { 1.0 } else { 0.0 });
     }
 }
 
-/// Whether a shard would lose its majority without this node.
+/// Records whether a shard would lose its majority without this node.
 pub(crate) fn quorum_critical(is_critical: bool) {
     gauge!(QUORUM_CRITICAL).set(if is_critical { 1.0 } else { 0.0 });
 }
 
-/// Whether a peer answers heartbeats.
+/// Records whether a peer responds to heartbeats.
 pub(crate) fn peer_up(peer: u16, up: bool) {
     gauge!(PEER_UP, "peer" => peer.to_string()).set(if up { 1.0 } else { 0.0 });
 }
 
-/// Whether this node leads a shard.
+/// Records whether this node is the leader of a shard.
 pub(crate) fn raft_role(shard: ShardId, leads: bool) {
     let gauge =
         |role: &'static str| gauge!(RAFT_ROLE, "shard" => shard.to_string(), "role" => role);

@@ -1,33 +1,33 @@
-//! What a row of the table says.
+//! The definition of a metric: its name, type and description.
 
 /// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum MetricType {
-    /// Only grows; its name ends in `_total`.
+    /// A value that only increases. Its name ends in `_total`.
     Counter,
-    /// Goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
-    /// Counts values by upper bound; its unit is the last word of its name.
+    /// A distribution with these bucket bounds. The last word of its name is the unit.
     Histogram(&'static [f64]),
 }
 
 /// One row of the table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Metric {
-    /// Full name, as `/metrics` shows it.
+    /// The full name, as shown in `/metrics`.
     pub(crate) name: &'static str,
-    /// Counter, gauge or histogram, the last with its bounds.
+    /// Counter, gauge, or histogram with its bucket bounds.
     pub(crate) metric_type: MetricType,
-    /// What it tells, for people.
+    /// The description in the `# HELP` line.
     pub(crate) help: &'static str,
 }
 
-/// From 50 µs, half an fsync of a fast disk, to 10 s, a disk that is failing.
+/// Latency buckets from 50 µs (half an fsync on a fast disk) to 10 s (a failing disk).
 pub(super) const SECONDS: &[f64] = &[
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
     1.0, 2.5, 5.0, 10.0,
 ];
-/// From 1, nothing was batched, to more than a batch should hold.
+/// Batch size buckets from 1 (no batching) to more than a batch should hold.
 pub(super) const ENTRIES: &[f64] = &[
     1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1_024.0,
 ];

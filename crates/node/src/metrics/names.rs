@@ -1,21 +1,21 @@
-//! The names of all metrics, with their labels, and the values that labels have.
+//! The names and labels of all metrics. `tests/tidy` reads the labels from these doc comments.
 
-/// Connections open now. Label `listener`.
+/// Open client connections. Label `listener`.
 pub(crate) const CONNECTIONS: &str = "holdfast_connections";
 /// Connections accepted. Label `listener`.
 pub(crate) const CONNECTIONS_OPENED_TOTAL: &str = "holdfast_connections_opened_total";
-/// Connections ended. Labels `listener`, `reason` (one of `CloseCause`).
+/// Connections closed. Labels `listener`, `reason` (one of `CloseCause`).
 pub(crate) const CONNECTIONS_CLOSED_TOTAL: &str = "holdfast_connections_closed_total";
-/// Connections that were not admitted. Labels `listener`, `reason`.
+/// Connections rejected. Labels `listener`, `reason`.
 pub(crate) const CONNECTIONS_REJECTED_TOTAL: &str = "holdfast_connections_rejected_total";
-/// Logins that are over. Label `result`: `accepted`, `refused`, `throttled`.
+/// Completed authentication attempts. Label `result`: `accepted`, `refused`, `throttled`.
 pub(crate) const AUTH_ATTEMPTS_TOTAL: &str = "holdfast_auth_attempts_total";
 /// Checks against `[[acl]]`. Labels `action` (`publish`, `subscribe`, `will`, `receive`), `result`
 /// (`allow`, `deny`).
 pub(crate) const ACL_CHECKS_TOTAL: &str = "holdfast_acl_checks_total";
-/// Rules that clients broke. Label `reason` (one of [`VIOLATION_REASONS`]).
+/// Protocol violations by clients. Label `reason` (one of [`VIOLATION_REASONS`]).
 pub(crate) const PROTOCOL_VIOLATIONS_TOTAL: &str = "holdfast_protocol_violations_total";
-/// In-flight messages sent again on a new connection.
+/// In-flight messages resent on a new connection.
 pub(crate) const MESSAGES_REDELIVERED_TOTAL: &str = "holdfast_messages_redelivered_total";
 /// PUBLISH packets from clients. Label `qos`.
 pub(crate) const PUBLISH_RECEIVED_TOTAL: &str = "holdfast_publish_received_total";
@@ -23,70 +23,70 @@ pub(crate) const PUBLISH_RECEIVED_TOTAL: &str = "holdfast_publish_received_total
 pub(crate) const PUBLISH_SENT_TOTAL: &str = "holdfast_publish_sent_total";
 /// Messages not delivered. Label `reason` (one of `LossCause`).
 pub(crate) const MESSAGES_DROPPED_TOTAL: &str = "holdfast_messages_dropped_total";
-/// Acknowledgements that waited for a slow subscriber.
+/// Acknowledgments delayed for a slow subscriber.
 pub(crate) const PUBLISH_DELAYED_TOTAL: &str = "holdfast_publish_delayed_total";
-/// Subscribers for which nobody waits any more.
+/// Stalled subscribers for which acknowledgments are no longer delayed.
 pub(crate) const SUBSCRIBERS_STUCK_TOTAL: &str = "holdfast_subscribers_stuck_total";
-/// What is on its way to and from clients, in bytes.
+/// Bytes buffered for and from clients.
 pub(crate) const BUFFERS_BYTES: &str = "holdfast_buffers_bytes";
-/// Pauses in reading from a client that sent more than it may. Label `reason`.
+/// Pauses in reading from a client that exceeded a rate limit. Label `reason`.
 pub(crate) const CLIENTS_THROTTLED_TOTAL: &str = "holdfast_clients_throttled_total";
-/// Memory of this process from which on new connections are refused; 0: no limit.
+/// Resident memory above which new connections are rejected, or 0 if unlimited.
 pub(crate) const MEMORY_LIMIT_BYTES: &str = "holdfast_memory_limit_bytes";
-/// 1 while new connections are refused for want of something. Label `resource`.
+/// 1 while new connections are rejected because a resource is exhausted. Label `resource`.
 pub(crate) const OVERLOAD_STATE: &str = "holdfast_overload_state";
-/// When the configuration was last read, in seconds since 1970.
+/// Unix timestamp of the last successful configuration load.
 pub(crate) const CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS: &str =
     "holdfast_config_last_reload_success_timestamp_seconds";
 /// 1 while this node is drained.
 pub(crate) const DRAINING: &str = "holdfast_draining";
-/// 1 while this node takes no part in its cluster. Label `reason`: `waits`, `stays_out`.
+/// 1 while this node does not participate in its cluster. Label `reason`: `waits`, `stays_out`.
 pub(crate) const NODE_IDLE: &str = "holdfast_node_idle";
-/// Peers that respond with another history than this node's.
+/// Peers whose cluster history differs from this node's.
 pub(crate) const HISTORY_CONFLICTS: &str = "holdfast_history_conflicts";
-/// Directions in which one running member cannot call another.
+/// Directed links on which one running member cannot reach another.
 pub(crate) const BROKEN_LINKS: &str = "holdfast_broken_links";
 /// 1 while a shard would lose its majority without this node.
 pub(crate) const QUORUM_CRITICAL: &str = "holdfast_quorum_critical";
-/// Bytes that are free on the disk of the data folder.
+/// Free bytes on the disk of the data directory.
 pub(crate) const STORAGE_FREE_BYTES: &str = "holdfast_storage_free_bytes";
-/// `storage.min_free_disk`: bytes that should stay free on the disk.
+/// The configured `storage.min_free_disk`, in bytes.
 pub(crate) const STORAGE_FREE_LIMIT_BYTES: &str = "holdfast_storage_free_limit_bytes";
-/// 1 while a peer answers. Label `peer`.
+/// 1 while a peer responds to heartbeats. Label `peer`.
 pub(crate) const PEER_UP: &str = "holdfast_peer_up";
-/// Connections and calls of peers that were refused (raft-store). Label `reason`: `tls`, `secret`,
-/// `timeout`, `cluster`, `node`, `history`.
+/// Rejected peer connections and RPCs (raft-store). Label `reason`: `tls`, `secret`, `timeout`,
+/// `cluster`, `node`, `history`.
 pub(crate) const PEER_REFUSED_TOTAL: &str = "holdfast_peer_refused_total";
-/// 1 while a bridge is open on this node. Labels `bridge`, `direction`.
+/// 1 while a bridge is connected on this node. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_UP: &str = "holdfast_bridge_up";
-/// Messages that a bridge has carried. Labels `bridge`, `direction`.
+/// Messages forwarded by a bridge. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_MESSAGES_TOTAL: &str = "holdfast_bridge_messages_total";
-/// Until when a listener's certificate is good. Label `listener`.
+/// Unix timestamp at which a listener's certificate expires. Label `listener`.
 pub(crate) const TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS: &str =
     "holdfast_tls_certificate_expiry_timestamp_seconds";
-/// Changed files of certificates. Label `result`: `reloaded`, `failed`.
+/// Reloads of changed certificate files. Label `result`: `reloaded`, `failed`.
 pub(crate) const TLS_RELOADS_TOTAL: &str = "holdfast_tls_reloads_total";
 /// Batches proposed (raft-store). Label `result`.
 pub(crate) const RAFT_PROPOSALS_TOTAL: &str = "holdfast_raft_proposals_total";
 /// Entries per log write (raft-store).
 pub(crate) const RAFT_APPEND_BATCH_ENTRIES: &str = "holdfast_raft_append_batch_entries";
-/// Time of each fsync of the log (raft-store).
+/// Duration of each fsync of the log (raft-store).
 pub(crate) const STORAGE_FSYNC_DURATION_SECONDS: &str = "holdfast_storage_fsync_duration_seconds";
-/// fsyncs of the log that returned (raft-store).
+/// Completed fsyncs of the log (raft-store).
 pub(crate) const STORAGE_FSYNCS_TOTAL: &str = "holdfast_storage_fsyncs_total";
-/// Writes and fsyncs that failed (raft-store): each stops what it was for.
+/// Failed writes and fsyncs (raft-store). Each one stops the component that issued it.
 pub(crate) const STORAGE_FAILURES_TOTAL: &str = "holdfast_storage_failures_total";
 /// Last applied log index (raft-store). Label `shard`.
 pub(crate) const RAFT_APPLIED_INDEX: &str = "holdfast_raft_applied_index";
-/// Last committed log index known here (raft-store). Label `shard`.
+/// Last log index that this node knows to be committed (raft-store). Label `shard`.
 pub(crate) const RAFT_COMMIT_INDEX: &str = "holdfast_raft_commit_index";
-/// Changes of leader seen (raft-store). Label `shard`.
+/// Leader changes observed (raft-store). Label `shard`.
 pub(crate) const RAFT_LEADER_CHANGES_TOTAL: &str = "holdfast_raft_leader_changes_total";
 /// Current term (raft-store). Label `shard`.
 pub(crate) const RAFT_TERM: &str = "holdfast_raft_term";
-/// 1 for the role that this node's replica has, else 0 (raft-store). Labels `shard`, `role`.
+/// 1 for the role of this node's replica, otherwise 0 (raft-store). Labels `shard`, `role`.
 pub(crate) const RAFT_ROLE: &str = "holdfast_raft_role";
-/// 1 while a leader is known here (raft-store). Label `shard`.
+/// 1 while this node knows the leader (raft-store). Label `shard`.
 pub(crate) const RAFT_HAS_LEADER: &str = "holdfast_raft_has_leader";
 /// Entries of a shard's log that this node keeps (raft-store). Label `shard`.
 pub(crate) const RAFT_LOG_ENTRIES: &str = "holdfast_raft_log_entries";
@@ -100,24 +100,24 @@ pub(crate) const STORAGE_SIZE_BYTES: &str = "holdfast_storage_size_bytes";
 pub(crate) const BUILD_INFO: &str = "holdfast_build_info";
 /// Always 1. Labels `node`, `cluster`.
 pub(crate) const NODE_INFO: &str = "holdfast_node_info";
-/// From accept to CONNACK.
+/// Time from accepting a connection to CONNACK.
 pub(crate) const CONNECT_DURATION_SECONDS: &str = "holdfast_connect_duration_seconds";
 /// Sessions of the shards that this node leads. Label `state`: `connected`, `disconnected`.
 pub(crate) const SESSIONS: &str = "holdfast_sessions";
-/// Sessions that began with a connection here.
+/// Sessions created by a connection to this node.
 pub(crate) const SESSIONS_CREATED_TOTAL: &str = "holdfast_sessions_created_total";
-/// Sessions that went on with a connection here.
+/// Sessions resumed by a connection to this node.
 pub(crate) const SESSIONS_RESUMED_TOTAL: &str = "holdfast_sessions_resumed_total";
-/// Connections here that another one took the place of.
+/// Connections to this node that were closed by a session takeover.
 pub(crate) const SESSIONS_TAKEN_OVER_TOTAL: &str = "holdfast_sessions_taken_over_total";
-/// Sessions whose time without a connection was over.
+/// Sessions whose expiry interval elapsed.
 pub(crate) const SESSIONS_EXPIRED_TOTAL: &str = "holdfast_sessions_expired_total";
-/// Sessions that a Clean Start here ended.
+/// Sessions discarded by a Clean Start on this node.
 pub(crate) const SESSIONS_DISCARDED_TOTAL: &str = "holdfast_sessions_discarded_total";
-/// Subscriptions of the shards that this node leads, and of transient sessions here. Label `kind`:
+/// Subscriptions in the shards that this node leads and in its transient sessions. Label `kind`:
 /// `exact`, `wildcard`, `shared`.
 pub(crate) const SUBSCRIPTIONS: &str = "holdfast_subscriptions";
-/// Members of shared subscriptions, counted as above.
+/// Members of shared subscriptions, with the same scope as [`SUBSCRIPTIONS`].
 pub(crate) const SHARED_GROUP_MEMBERS: &str = "holdfast_shared_group_members";
 /// Packets from admitted clients. Label `type`.
 pub(crate) const PACKETS_RECEIVED_TOTAL: &str = "holdfast_packets_received_total";
@@ -129,15 +129,15 @@ pub(crate) const BYTES_RECEIVED_TOTAL: &str = "holdfast_bytes_received_total";
 pub(crate) const BYTES_SENT_TOTAL: &str = "holdfast_bytes_sent_total";
 /// Reason codes of CONNACK and DISCONNECT, and errors in other packets. Labels `packet`, `code`.
 pub(crate) const REASON_CODES_SENT_TOTAL: &str = "holdfast_reason_codes_sent_total";
-/// Messages that a client has. Label `qos`.
+/// Messages delivered to clients. Label `qos`.
 pub(crate) const MESSAGES_DELIVERED_TOTAL: &str = "holdfast_messages_delivered_total";
-/// From PUBLISH to its PUBACK or PUBREC. Label `qos`.
+/// Time from a PUBLISH to its PUBACK or PUBREC. Label `qos`.
 pub(crate) const PUBLISH_ACK_DURATION_SECONDS: &str = "holdfast_publish_ack_duration_seconds";
-/// From PUBLISH to the PUBLISH for a subscriber. Label `qos`, the subscriber's.
+/// Time from receiving a PUBLISH to sending it to a subscriber. Label `qos`, of the delivery.
 pub(crate) const DELIVERY_DURATION_SECONDS: &str = "holdfast_delivery_duration_seconds";
 /// Unacknowledged messages. Label `direction`: `in`, `out`.
 pub(crate) const INFLIGHT_MESSAGES: &str = "holdfast_inflight_messages";
-/// Messages behind the windows of sessions of the shards that this node leads.
+/// Messages queued, but not yet in flight, in the shards that this node leads.
 pub(crate) const QUEUED_MESSAGES: &str = "holdfast_queued_messages";
 /// Bytes of the messages in the queues of sessions.
 pub(crate) const QUEUED_BYTES: &str = "holdfast_queued_bytes";
@@ -148,46 +148,46 @@ pub(crate) const RETAINED_BYTES: &str = "holdfast_retained_bytes";
 /// QoS 2 handshakes of the shards that this node leads. Label `state`: `awaiting_pubrel`,
 /// `awaiting_pubcomp`.
 pub(crate) const QOS2_PENDING: &str = "holdfast_qos2_pending";
-/// Time of the last heartbeat that a peer answered. Label `peer`.
+/// Round-trip time of the last heartbeat to a peer. Label `peer`.
 pub(crate) const PEER_RTT_SECONDS: &str = "holdfast_peer_rtt_seconds";
-/// Bytes of live messages for a peer. Label `peer`.
+/// Bytes of live-plane messages sent to a peer. Label `peer`.
 pub(crate) const PEER_SENT_BYTES_TOTAL: &str = "holdfast_peer_sent_bytes_total";
-/// Messages at QoS 0 for which the queue to a peer had no room. Label `peer`.
+/// QoS 0 messages dropped because the queue to a peer was full. Label `peer`.
 pub(crate) const PEER_DROPPED_MESSAGES_TOTAL: &str = "holdfast_peer_dropped_messages_total";
-/// Members. Label `state`: `voter`, `learner`.
+/// Cluster members. Label `state`: `voter`, `learner`.
 pub(crate) const CLUSTER_MEMBERS: &str = "holdfast_cluster_members";
-/// Newest batch format that every member is known to read, the lowest of all shards.
+/// Newest batch format that every member is known to support, as the minimum over all shards.
 pub(crate) const CLUSTER_VERSION: &str = "holdfast_cluster_version";
-/// Nodes that came back with an empty disk and were let in again, by shard 0's leader.
+/// Nodes readmitted with an empty disk, counted by the leader of shard 0.
 pub(crate) const MEMBER_REPLACEMENTS_TOTAL: &str = "holdfast_member_replacements_total";
-/// Copies of shards that were compared, on the leader. Label `result`: `same`, `different`, `missed`.
+/// Shard replicas compared, counted by the leader. Label `result`: `same`, `different`, `missed`.
 pub(crate) const REPLICA_CHECKS_TOTAL: &str = "holdfast_replica_checks_total";
-/// When a backup through this node last succeeded, in seconds since 1970.
+/// Unix timestamp of the last successful backup through this node.
 pub(crate) const BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS: &str =
     "holdfast_backup_last_success_timestamp_seconds";
-/// Steps towards the members that a shard should have (raft-store). Labels `step`, `result`.
+/// Raft membership change steps (raft-store). Labels `step`, `result`.
 pub(crate) const MEMBERSHIP_STEPS_TOTAL: &str = "holdfast_membership_steps_total";
 /// Log index up to which the state is on disk (raft-store). Label `shard`.
 pub(crate) const RAFT_SNAPSHOT_INDEX: &str = "holdfast_raft_snapshot_index";
-/// Entries that a follower lacks, on the leader (raft-store). Labels `shard`, `peer`.
+/// Entries by which a follower lags, on the leader (raft-store). Labels `shard`, `peer`.
 pub(crate) const RAFT_FOLLOWER_LAG_ENTRIES: &str = "holdfast_raft_follower_lag_entries";
-/// Elections that this node began (raft-store). Label `shard`.
+/// Elections started by this node (raft-store). Label `shard`.
 pub(crate) const RAFT_ELECTIONS_TOTAL: &str = "holdfast_raft_elections_total";
-/// From a batch at the leader to its answer (raft-store).
+/// Time from a batch reaching the leader to its response (raft-store).
 pub(crate) const RAFT_PROPOSAL_DURATION_SECONDS: &str = "holdfast_raft_proposal_duration_seconds";
-/// Time of snapshots (raft-store). Label `op`: `build`, `install`.
+/// Duration of snapshot operations (raft-store). Label `op`: `build`, `install`.
 pub(crate) const RAFT_SNAPSHOT_DURATION_SECONDS: &str = "holdfast_raft_snapshot_duration_seconds";
-/// Time of writes of the state (raft-store).
+/// Duration of writes to the state database (raft-store).
 pub(crate) const STORAGE_WRITE_DURATION_SECONDS: &str = "holdfast_storage_write_duration_seconds";
-/// Bytes that RocksDB has to merge (raft-store). Label `database`.
+/// Bytes that RocksDB has yet to compact (raft-store). Label `database`.
 pub(crate) const ROCKSDB_PENDING_COMPACTION_BYTES: &str =
     "holdfast_rocksdb_pending_compaction_bytes";
 /// 1 while RocksDB slows or stops writes (raft-store). Labels `database`, `state`: `delayed`,
 /// `stopped`.
 pub(crate) const ROCKSDB_WRITE_STALL: &str = "holdfast_rocksdb_write_stall";
 
-/// Values of `reason` in [`PROTOCOL_VIOLATIONS_TOTAL`], each with the reason code that it stands
-/// for; "other" for the rest.
+/// Values of `reason` in [`PROTOCOL_VIOLATIONS_TOTAL`], each with its reason code. Any other code
+/// is counted as "other".
 pub(crate) const VIOLATION_REASONS: [(u8, &str); 15] = [
     (0x81, "malformed_packet"),
     (0x82, "protocol_error"),

@@ -1,5 +1,5 @@
-//! The process's own metrics, under the names that every Prometheus client library uses, read at
-//! each scrape: seconds of CPU are a fraction, which the recorder's counters cannot hold.
+//! The standard `process_*` metrics of Prometheus client libraries. They are read at each scrape
+//! and rendered here, because the recorder's counters cannot hold fractional CPU seconds.
 
 use std::fmt::Write as _;
 use std::sync::OnceLock;
@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Renders what can be read; what cannot is left out.
+/// Renders the process metrics, omitting any that cannot be read.
 pub(super) fn render() -> String {
     let mut text = String::new();
     let mut add = |name: &str, metric_type: &str, help: &str, value: Option<f64>| {
@@ -24,37 +24,37 @@ pub(super) fn render() -> String {
     add(
         "process_cpu_seconds_total",
         "counter",
-        "CPU time of this process, user and system, in seconds.",
+        "Total user and system CPU time, in seconds.",
         cpu_seconds(),
     );
     add(
         "process_resident_memory_bytes",
         "gauge",
-        "Memory of this process that is in RAM.",
+        "Resident memory size, in bytes.",
         status_bytes("VmRSS:"),
     );
     add(
         "process_virtual_memory_bytes",
         "gauge",
-        "Address space of this process.",
+        "Virtual memory size, in bytes.",
         status_bytes("VmSize:"),
     );
     add(
         "process_open_fds",
         "gauge",
-        "File descriptors open now.",
+        "Number of open file descriptors.",
         open_fds(),
     );
     add(
         "process_max_fds",
         "gauge",
-        "File descriptors that may be open.",
+        "Maximum number of open file descriptors.",
         max_fds(),
     );
     add(
         "process_start_time_seconds",
         "gauge",
-        "When this process started, in seconds since 1970.",
+        "Start time of the process, as a Unix timestamp in seconds.",
         start_time(),
     );
     text
@@ -67,12 +67,12 @@ fn cpu_seconds() -> Option<f64> {
     Some(f64::from(seconds) + f64::from(nanoseconds) / 1e9)
 }
 
-/// Memory of this process that is in RAM.
+/// Returns the resident memory of this process.
 pub(super) fn resident_bytes() -> Option<u64> {
     status_kib("VmRSS:")?.checked_mul(1_024)
 }
 
-/// A line of `/proc/self/status`, which counts in kB.
+/// Returns a field of `/proc/self/status`, in KiB.
 fn status_kib(field: &str) -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(field))?;
@@ -80,7 +80,7 @@ fn status_kib(field: &str) -> Option<u64> {
 }
 
 fn status_bytes(field: &str) -> Option<f64> {
-    // Exact up to 2^53, which no memory reaches.
+    // Exact up to 2^53 bytes.
     status_kib(field).map(|kib| kib as f64 * 1_024.0)
 }
 
@@ -94,14 +94,16 @@ fn max_fds() -> Option<f64> {
     u32::try_from(limit).ok().map(f64::from)
 }
 
-/// Taken at the first scrape from the age of `/proc/self`, which is as old as the process.
+/// Returns the start time of the process as a Unix timestamp. It is computed once, at the first
+/// scrape.
 fn start_time() -> Option<f64> {
     static START: OnceLock<Option<f64>> = OnceLock::new();
     *START.get_or_init(|| {
         let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
         let uptime: f64 = uptime.split(' ').next()?.parse().ok()?;
-        // Field 22, behind the name in parentheses, in hundredths of a second since the boot: the
-        // unit is fixed by the kernel's interface on every architecture that we build for.
+        // Field 22 is the start time in hundredths of a second since boot. The kernel ABI fixes
+        // this unit on every supported architecture. Skip the name in parentheses, which may
+        // contain spaces.
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         let (_, fields) = stat.rsplit_once(')')?;
         let ticks: f64 = fields.split_whitespace().nth(19)?.parse().ok()?;

@@ -1,8 +1,8 @@
-//! The sums behind some of the metrics, since the process started: what `$SYS/` is made of.
+//! Running totals since the process started, which are published under `$SYS/`.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// A sum that only grows, written by many tasks.
+/// A counter that many tasks increment concurrently.
 #[derive(Debug)]
 pub(crate) struct Sum(AtomicU64);
 
@@ -11,9 +11,9 @@ impl Sum {
         Self(AtomicU64::new(0))
     }
 
-    pub(crate) fn add(&self, more: u64) {
-        if more > 0 {
-            self.0.fetch_add(more, Ordering::Relaxed);
+    pub(crate) fn add(&self, count: u64) {
+        if count > 0 {
+            self.0.fetch_add(count, Ordering::Relaxed);
         }
     }
 
@@ -22,26 +22,26 @@ impl Sum {
     }
 }
 
-/// The sums of this process, which is one node.
+/// The totals of this node.
 #[derive(Debug)]
 pub(crate) struct Sums {
     /// Connections that were admitted.
     pub(crate) connections_opened: Sum,
-    /// Of these, those that have ended.
+    /// Admitted connections that have closed.
     pub(crate) connections_closed: Sum,
     /// Packets received from clients.
     pub(crate) packets_received: Sum,
     /// Packets sent to clients.
     pub(crate) packets_sent: Sum,
-    /// PUBLISHes received from clients.
+    /// PUBLISH packets received from clients.
     pub(crate) publishes_received: Sum,
-    /// PUBLISHes sent to clients.
+    /// PUBLISH packets sent to clients.
     pub(crate) publishes_sent: Sum,
-    /// Messages lost to a documented limit.
+    /// Messages dropped because of a documented limit.
     pub(crate) messages_dropped: Sum,
-    /// From clients that were admitted.
+    /// Bytes received from admitted clients.
     pub(crate) bytes_received: Sum,
-    /// To clients that were admitted.
+    /// Bytes sent to admitted clients.
     pub(crate) bytes_sent: Sum,
 }
 
@@ -58,20 +58,20 @@ pub(crate) static SUMS: Sums = Sums {
     bytes_sent: Sum::new(),
 };
 
-/// PUBLISHes of all connections of this process that are not acknowledged yet.
-static UNDER_WAY: AtomicUsize = AtomicUsize::new(0);
+/// Received PUBLISH packets that are not yet acknowledged, across all connections.
+static PUBLISHES_IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts the PUBLISHes that clients of this process have under way.
+/// Returns the number of received PUBLISH packets that are not yet acknowledged.
 pub(crate) fn under_way() -> usize {
-    UNDER_WAY.load(Ordering::Relaxed)
+    PUBLISHES_IN_FLIGHT.load(Ordering::Relaxed)
 }
 
-/// One more PUBLISH is under way.
+/// Adds a PUBLISH to the in-flight count.
 pub(crate) fn publish_begun() {
-    UNDER_WAY.fetch_add(1, Ordering::Relaxed);
+    PUBLISHES_IN_FLIGHT.fetch_add(1, Ordering::Relaxed);
 }
 
-/// So many PUBLISHes are acknowledged, or their connection has ended.
+/// Removes packets that were acknowledged, or whose connection closed, from the in-flight count.
 pub(crate) fn publishes_over(count: usize) {
-    UNDER_WAY.fetch_sub(count, Ordering::Relaxed);
+    PUBLISHES_IN_FLIGHT.fetch_sub(count, Ordering::Relaxed);
 }

@@ -1,16 +1,16 @@
-//! Every metric: name, type, unit and help in one table.
+//! The name, type and description of every metric.
 
 use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 #[allow(clippy::wildcard_imports, reason = "every name is in the table")]
 use super::names::*;
 
-/// Every metric of this version; those of the process are in `metrics/process.rs`.
+/// All metrics except the process metrics, which are in `metrics/process.rs`.
 pub(crate) const TABLE: [Metric; 88] = [
-    gauge(CONNECTIONS, "Client connections open now."),
+    gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
         CONNECTIONS_CLOSED_TOTAL,
-        "Client connections ended, by reason.",
+        "Client connections closed, by reason.",
     ),
     counter(
         PUBLISH_RECEIVED_TOTAL,
@@ -22,84 +22,87 @@ pub(crate) const TABLE: [Metric; 88] = [
     ),
     counter(
         MESSAGES_DROPPED_TOTAL,
-        "Messages not delivered to a subscriber, by reason.",
+        "Messages dropped instead of being delivered, by reason.",
     ),
     counter(
         PUBLISH_DELAYED_TOTAL,
-        "Acknowledgements of QoS 1 and 2 that waited because a subscriber was slow.",
+        "QoS 1 and 2 acknowledgments that were delayed because of a slow subscriber.",
     ),
     counter(
         SUBSCRIBERS_STUCK_TOTAL,
-        "Times a slow subscriber took hardly anything for a second, so that publishers no longer waited for it.",
+        "Times a slow subscriber made almost no progress for one second, after which publishers were no longer delayed for it.",
     ),
     gauge(
         BUFFERS_BYTES,
-        "Memory for what is on its way to and from clients, as limits.buffers_max_bytes bounds it.",
+        "Bytes buffered for and from clients, limited by limits.buffers_max_bytes.",
     ),
     counter(
         CLIENTS_THROTTLED_TOTAL,
-        "Pauses in reading from a client that sent more than limits.publish_rate or limits.byte_rate, by reason.",
+        "Times reading from a client was paused because it exceeded limits.publish_rate or limits.byte_rate, by reason.",
     ),
     gauge(
         MEMORY_LIMIT_BYTES,
-        "Resident memory from which on new connections are refused, as limits.memory_high says; 0: no limit.",
+        "Resident memory above which new connections are rejected (limits.memory_high), in bytes; 0 if unlimited.",
     ),
     gauge(
         OVERLOAD_STATE,
-        "1 while new connections are refused because the resource is short, else 0.",
+        "1 if new connections are rejected because the resource is exhausted, otherwise 0.",
     ),
     gauge(
         CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS,
-        "When the configuration was last read without a mistake, in seconds since 1970.",
+        "Time of the last successful configuration load, as a Unix timestamp in seconds.",
     ),
     gauge(
         DRAINING,
-        "1 while this node is drained or about to stop, else 0.",
+        "1 if this node is drained or shutting down, otherwise 0.",
     ),
     gauge(
         NODE_IDLE,
-        "1 while this node takes no part in its cluster because it waits for its peers or must not use its data folder, else 0.",
+        "1 if this node is not participating in the cluster because it is waiting for its peers or cannot use its data directory, otherwise 0.",
     ),
     gauge(
         QUORUM_CRITICAL,
-        "1 while a shard would lose its majority without this node, else 0; always 0 on a single node.",
+        "1 if a shard would lose its majority without this node, otherwise 0. Always 0 on a single node.",
     ),
     gauge(
         STORAGE_FREE_BYTES,
-        "Bytes that are free on the disk of the data folder.",
+        "Free space on the disk of the data directory, in bytes.",
     ),
     gauge(
         STORAGE_FREE_LIMIT_BYTES,
-        "Free bytes below which clients publish nothing at QoS 1 or 2 here.",
+        "Free space below which this node rejects QoS 1, QoS 2 and retained messages (storage.min_free_disk), in bytes.",
     ),
     gauge(
         HISTORY_CONFLICTS,
-        "Peers that respond with another history of the cluster than this node's.",
+        "Peers whose cluster history differs from this node's.",
     ),
     gauge(
         BROKEN_LINKS,
-        "Directions in which one running member cannot call another, as this node knows them.",
+        "Links on which one running member cannot reach another, as seen by this node. Each direction counts separately.",
     ),
-    gauge(PEER_UP, "1 while the peer answers heartbeats, else 0."),
+    gauge(
+        PEER_UP,
+        "1 if the peer responds to heartbeats, otherwise 0.",
+    ),
     counter(
         PEER_REFUSED_TOTAL,
-        "Connections and calls between nodes that were refused, by reason: another certificate, secret, cluster, node or history, or no handshake in time.",
+        "Connections and RPCs between nodes that were rejected, by reason: a mismatched certificate, secret, cluster, node or history, or a handshake timeout.",
     ),
     gauge(
         TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS,
-        "Until when the certificate in use is good, in seconds since 1970; the listener cluster is the cluster port.",
+        "Expiry time of the certificate in use, as a Unix timestamp in seconds. The listener named cluster is the cluster port.",
     ),
     gauge(
         BRIDGE_UP,
-        "1 while the bridge is open on this node, else 0; one node has it.",
+        "1 if the bridge is connected on this node, otherwise 0. Each bridge runs on one node at a time.",
     ),
     counter(
         BRIDGE_MESSAGES_TOTAL,
-        "Messages that the bridge has carried and the other side has acknowledged.",
+        "Messages forwarded by the bridge and acknowledged by the receiving broker.",
     ),
     counter(
         TLS_RELOADS_TOTAL,
-        "Changed files of certificates, by result: taken over, or failed so that the old one stays.",
+        "Reloads of changed certificate files, by result. After a failure, the previous certificate stays in use.",
     ),
     counter(
         RAFT_PROPOSALS_TOTAL,
@@ -108,44 +111,38 @@ pub(crate) const TABLE: [Metric; 88] = [
     histogram(
         RAFT_APPEND_BATCH_ENTRIES,
         ENTRIES,
-        "Raft log entries of all shards that one log write holds.",
+        "Raft log entries per log write, across all shards.",
     ),
     histogram(
         STORAGE_FSYNC_DURATION_SECONDS,
         SECONDS,
-        "Time of each fsync of the Raft log, in seconds.",
+        "Duration of each fsync of the Raft log, in seconds.",
     ),
     counter(
         CONNECTIONS_REJECTED_TOTAL,
-        "Connections refused before they were admitted.",
+        "Client connections rejected, by reason.",
     ),
     counter(
         AUTH_ATTEMPTS_TOTAL,
-        "Clients that have shown who they are, or failed to.",
+        "Client authentication attempts, by result.",
     ),
-    counter(
-        ACL_CHECKS_TOTAL,
-        "What clients asked for and was checked against the rules, by action and result.",
-    ),
+    counter(ACL_CHECKS_TOTAL, "ACL checks, by action and result."),
     counter(
         PROTOCOL_VIOLATIONS_TOTAL,
-        "Rules of the protocol that clients broke, by reason; each ended its connection.",
+        "MQTT protocol violations by clients, by reason. Each one closes the connection.",
     ),
     counter(
         MESSAGES_REDELIVERED_TOTAL,
-        "In-flight messages sent again because their client came back on a new connection.",
+        "In-flight messages resent after a client reconnected.",
     ),
-    counter(
-        STORAGE_FSYNCS_TOTAL,
-        "Fsyncs of the Raft log that returned.",
-    ),
+    counter(STORAGE_FSYNCS_TOTAL, "Completed fsyncs of the Raft log."),
     counter(
         STORAGE_FAILURES_TOTAL,
-        "Writes and fsyncs that failed; a failed fsync is never retried.",
+        "Failed writes and fsyncs. A failed fsync is never retried.",
     ),
     gauge(
         RAFT_ROLE,
-        "1 for the role of this node's replica of the shard, 0 for the others.",
+        "1 for the current role of this node's replica of the shard, 0 for the other roles.",
     ),
     gauge(
         RAFT_APPLIED_INDEX,
@@ -153,66 +150,69 @@ pub(crate) const TABLE: [Metric; 88] = [
     ),
     gauge(
         RAFT_COMMIT_INDEX,
-        "Index of the last Raft log entry that this node knows as committed.",
+        "Index of the last Raft log entry that this node knows to be committed.",
     ),
     counter(
         RAFT_LEADER_CHANGES_TOTAL,
-        "Changes of a shard's leader seen by this node.",
+        "Leader changes of the shard observed by this node.",
     ),
     gauge(RAFT_TERM, "Current Raft term."),
     gauge(
         RAFT_HAS_LEADER,
-        "1 while this node knows a leader of the shard, else 0.",
+        "1 if this node knows the leader of the shard, otherwise 0.",
     ),
     gauge(
         RAFT_LOG_ENTRIES,
-        "Raft log entries of the shard that this node keeps.",
+        "Raft log entries of the shard stored on this node.",
     ),
     counter(
         RAFT_SNAPSHOTS_TOTAL,
-        "Snapshots of a shard's state built, sent, received and installed, by event.",
+        "Shard snapshots built, sent, received and installed, by event.",
     ),
     counter(
         RAFT_SNAPSHOT_BYTES_TOTAL,
-        "Bytes of snapshots sent to and received from other nodes.",
+        "Snapshot bytes sent to and received from other nodes.",
     ),
     gauge(
         STORAGE_SIZE_BYTES,
-        "Bytes on disk: files of the Raft log database, of the state database, and the write-ahead log of the former.",
+        "Disk usage in bytes, by kind: the Raft log database (log), the state database (state), and the write-ahead log of the Raft log database (wal).",
     ),
     histogram(
         CONNECT_DURATION_SECONDS,
         SECONDS,
-        "Time from accepting a connection to its CONNACK, in seconds.",
+        "Time from accepting a connection to sending CONNACK, in seconds.",
     ),
     gauge(
         SESSIONS,
-        "Sessions of the shards that this node leads; the sum over the nodes is that of the cluster.",
+        "Sessions in the shards that this node leads. Sum over all nodes for the cluster total.",
     ),
-    counter(SESSIONS_CREATED_TOTAL, "CONNECTs that began a new session."),
+    counter(
+        SESSIONS_CREATED_TOTAL,
+        "Connections that created a new session.",
+    ),
     counter(
         SESSIONS_RESUMED_TOTAL,
-        "CONNECTs that went on with a session.",
+        "Connections that resumed an existing session.",
     ),
     counter(
         SESSIONS_TAKEN_OVER_TOTAL,
-        "Connections that ended because their client connected again.",
+        "Connections closed because another connection used the same client ID.",
     ),
     counter(
         SESSIONS_EXPIRED_TOTAL,
-        "Sessions that ended because their expiry interval had passed, in shards that this node leads.",
+        "Sessions that expired in the shards that this node leads.",
     ),
     counter(
         SESSIONS_DISCARDED_TOTAL,
-        "Sessions that ended because their client asked for a clean start.",
+        "Sessions discarded because the client requested a clean start.",
     ),
     gauge(
         SUBSCRIPTIONS,
-        "Subscriptions of sessions in the shards that this node leads and of transient sessions here; the sum over the nodes is that of the cluster.",
+        "Subscriptions in the shards that this node leads and in its transient sessions. Sum over all nodes for the cluster total.",
     ),
     gauge(
         SHARED_GROUP_MEMBERS,
-        "Members of all shared subscriptions in the shards that this node leads and of transient sessions here.",
+        "Members of shared subscriptions in the shards that this node leads and in its transient sessions.",
     ),
     counter(
         PACKETS_RECEIVED_TOTAL,
@@ -226,33 +226,33 @@ pub(crate) const TABLE: [Metric; 88] = [
     counter(BYTES_SENT_TOTAL, "Bytes sent to clients after CONNECT."),
     counter(
         REASON_CODES_SENT_TOTAL,
-        "Reason codes sent: all in CONNACK and DISCONNECT, errors (0x80 and above) in other packets.",
+        "Reason codes sent to clients: every code in CONNACK and DISCONNECT, and error codes (0x80 and above) in other packets.",
     ),
     counter(
         MESSAGES_DELIVERED_TOTAL,
-        "Messages delivered: sent at QoS 0, acknowledged by PUBACK or PUBCOMP at QoS 1 and 2.",
+        "Messages delivered to clients: sent at QoS 0, or acknowledged with PUBACK at QoS 1 or PUBCOMP at QoS 2.",
     ),
     histogram(
         PUBLISH_ACK_DURATION_SECONDS,
         SECONDS,
-        "Time from a PUBLISH at QoS 1 or 2 to its PUBACK or PUBREC, thus with the quorum's fsync, in seconds.",
+        "Time from receiving a QoS 1 or 2 PUBLISH to sending its PUBACK or PUBREC, including the fsync on a quorum, in seconds.",
     ),
     histogram(
         DELIVERY_DURATION_SECONDS,
         SECONDS,
-        "Time from a PUBLISH of a client of this node to writing it to a connected subscriber of this node, by the subscriber's QoS, in seconds. One sample per write and QoS, of the first message in it. Not measured: messages of other nodes, whose clocks differ; those that waited for the subscriber's window, or were handed on by an outbox; shared subscriptions.",
+        "Time from receiving a PUBLISH to writing it to a connected subscriber on the same node, by the subscriber's QoS, in seconds. Samples the first message of each QoS in each write. Excludes messages from other nodes (whose clocks differ), messages that waited for the subscriber's in-flight window or passed through an outbox, and shared subscriptions.",
     ),
     gauge(
         INFLIGHT_MESSAGES,
-        "Unacknowledged messages at QoS 1 and 2: from clients of this node (in), to sessions of the shards that it leads (out).",
+        "Unacknowledged QoS 1 and 2 messages, by direction: from clients of this node (in), or to sessions in the shards that it leads (out).",
     ),
     gauge(
         QUEUED_MESSAGES,
-        "Messages that wait for sessions of the shards that this node leads.",
+        "Messages queued for sessions in the shards that this node leads.",
     ),
     gauge(
         QUEUED_BYTES,
-        "Bytes of the messages that wait for sessions of the shards that this node leads.",
+        "Size of the messages queued for sessions in the shards that this node leads, in bytes.",
     ),
     gauge(
         RETAINED_MESSAGES,
@@ -260,83 +260,89 @@ pub(crate) const TABLE: [Metric; 88] = [
     ),
     gauge(
         RETAINED_BYTES,
-        "Bytes of the retained messages in the shards that this node leads.",
+        "Size of the retained messages in the shards that this node leads, in bytes.",
     ),
     gauge(
         QOS2_PENDING,
-        "QoS 2 handshakes under way in sessions of the shards that this node leads.",
+        "QoS 2 handshakes in progress for sessions in the shards that this node leads.",
     ),
     gauge(
         PEER_RTT_SECONDS,
-        "Round trip of the last heartbeat that the peer answered, in seconds.",
+        "Round-trip time of the last successful heartbeat to the peer, in seconds.",
     ),
     counter(
         PEER_SENT_BYTES_TOTAL,
-        "Bytes of messages handed to the peer on the live plane.",
+        "Message bytes forwarded directly to the peer (the live plane), without going through Raft.",
     ),
     counter(
         PEER_DROPPED_MESSAGES_TOTAL,
-        "Messages at QoS 0 dropped because the queue to the peer was full.",
+        "QoS 0 messages dropped because the queue to the peer was full.",
     ),
     gauge(
         CLUSTER_MEMBERS,
-        "Members of the cluster as this node knows it, by state: voter, learner (it joins), leaving.",
+        "Cluster members as seen by this node, by state: voter, learner (joining) or leaving.",
     ),
     gauge(
         CLUSTER_VERSION,
-        "Newest format of the log that every member has shown to read; once it has risen, older binaries cannot come back.",
+        "Cluster version: the newest log format that every member is known to support. After it increases, nodes cannot be rolled back to an older release.",
     ),
     counter(
         MEMBER_REPLACEMENTS_TOTAL,
-        "Nodes that came back with an empty disk and were let in again, counted by the leader of shard 0.",
+        "Nodes that restarted with an empty disk and were readmitted, counted by the leader of shard 0.",
     ),
     counter(
         REPLICA_CHECKS_TOTAL,
-        "Copies of shards that were compared with those of the other nodes, counted by the shard's leader, by result: same, different, missed.",
+        "Shard replicas compared with those of the other nodes, counted by the shard's leader, by result: same, different or missed.",
     ),
     gauge(
         BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS,
-        "When a backup through this node last succeeded, in seconds since 1970; absent if none has since the node started.",
+        "Time of the last successful backup through this node, as a Unix timestamp in seconds. Absent if there has been none since the node started.",
     ),
     counter(
         MEMBERSHIP_STEPS_TOTAL,
-        "Steps by which the leaders of the shards give a node's new log the place of a lost one, by step and result.",
+        "Raft membership changes made by shard leaders, such as when replacing a node's lost replica, by step and result.",
     ),
     gauge(
         RAFT_SNAPSHOT_INDEX,
-        "Index of the last Raft log entry that a snapshot of this node covers.",
+        "Index of the last Raft log entry covered by a snapshot on this node.",
     ),
     gauge(
         RAFT_FOLLOWER_LAG_ENTRIES,
-        "Raft log entries that the follower lacks, as its leader knows; only on the leader, 0 elsewhere.",
+        "Raft log entries by which the follower lags behind the leader. Reported by the leader; 0 on other nodes.",
     ),
-    counter(RAFT_ELECTIONS_TOTAL, "Elections that this node stood in."),
+    counter(
+        RAFT_ELECTIONS_TOTAL,
+        "Elections in which this node was a candidate.",
+    ),
     histogram(
         RAFT_PROPOSAL_DURATION_SECONDS,
         SECONDS,
-        "Time from a batch of commands at its leader to commit and apply, in seconds.",
+        "Time from a command batch reaching the leader until it is committed and applied, in seconds.",
     ),
     histogram(
         RAFT_SNAPSHOT_DURATION_SECONDS,
         SECONDS,
-        "Time to make a shard's state durable (build), or to take over a received one (install), in seconds.",
+        "Time to persist a shard's state (build) or to install a received snapshot (install), in seconds.",
     ),
     histogram(
         STORAGE_WRITE_DURATION_SECONDS,
         SECONDS,
-        "Time of each write of changed state to its database, in seconds; nothing waits for it.",
+        "Duration of each background write to the state database, in seconds. No request waits for these writes.",
     ),
     gauge(
         ROCKSDB_PENDING_COMPACTION_BYTES,
-        "Bytes that RocksDB estimates it has to rewrite, by database.",
+        "Estimated bytes that RocksDB has yet to compact, by database.",
     ),
     gauge(
         ROCKSDB_WRITE_STALL,
-        "1 while RocksDB delays or stops writes to the database, else 0.",
+        "1 if RocksDB is delaying or stopping writes to the database, otherwise 0.",
     ),
-    gauge(BUILD_INFO, "Always 1; the labels say what was built."),
+    gauge(
+        BUILD_INFO,
+        "Build information in the labels. The value is always 1.",
+    ),
     gauge(
         NODE_INFO,
-        "Always 1; the labels say which node of which cluster this is.",
+        "Node and cluster names in the labels. The value is always 1.",
     ),
 ];

@@ -1,16 +1,16 @@
-//! What bridges carry.
+//! Records the metrics of bridges.
 
 use metrics::{counter, gauge};
 
 use crate::metrics::names::{BRIDGE_MESSAGES_TOTAL, BRIDGE_UP};
 
-/// A bridge is open on this node, or not.
+/// Records whether a bridge is connected on this node.
 pub(crate) fn bridge_is_up(bridge: &str, direction: &'static str, is_up: bool) {
     let up = gauge!(BRIDGE_UP, "bridge" => bridge.to_owned(), "direction" => direction);
     up.set(f64::from(u8::from(is_up)));
 }
 
-/// A bridge has carried messages.
+/// Counts messages that a bridge has forwarded.
 pub(crate) fn bridge_passed(bridge: &str, direction: &'static str, messages: u64) {
     counter!(BRIDGE_MESSAGES_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
         .increment(messages);

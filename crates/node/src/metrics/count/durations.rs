@@ -1,5 +1,4 @@
-//! How long messages take: from one socket of this node to another, measured by this node's clock
-//! alone.
+//! Records message latencies between two sockets of this node, using only this node's clock.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use tokio::time::Instant;
 use super::label;
 use crate::metrics::{DELIVERY_DURATION_SECONDS, PUBLISH_ACK_DURATION_SECONDS};
 
-/// A PUBLISH was acknowledged, so long after it came.
+/// Records the time from receiving a PUBLISH to acknowledging it.
 pub(crate) fn acknowledged(qos: Qos, after: Duration) {
     static DURATIONS: OnceLock<[Histogram; 3]> = OnceLock::new();
     let durations = DURATIONS.get_or_init(|| per_qos(PUBLISH_ACK_DURATION_SECONDS));
@@ -20,7 +19,8 @@ pub(crate) fn acknowledged(qos: Qos, after: Duration) {
     }
 }
 
-/// Messages came at these times, and are about to be written to their subscriber.
+/// Records the latency of messages that are about to be written to a subscriber, and clears their
+/// arrival times in `timed`.
 pub(super) fn deliveries(timed: &mut [Option<Instant>; 3]) {
     static DURATIONS: OnceLock<[Histogram; 3]> = OnceLock::new();
     if timed.iter().all(Option::is_none) {
@@ -35,7 +35,7 @@ pub(super) fn deliveries(timed: &mut [Option<Instant>; 3]) {
     }
 }
 
-/// One histogram per QoS.
+/// Returns one histogram per QoS.
 fn per_qos(name: &'static str) -> [Histogram; 3] {
     [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce]
         .map(|qos| histogram!(name, "qos" => label(qos)))
