@@ -1,17 +1,17 @@
-//! Compiles the contracts between nodes, and puts into the binary what must be the same however it
-//! is built: the allocator's settings, the revision and the compiler.
+//! Compiles the peer protocol definitions, and embeds the allocator settings, the Git revision and
+//! the compiler version, so that the binary has them however it is built.
 
 use std::env::var;
 use std::path::Path;
 use std::process::Command;
 
-const CONTRACTS: [&str; 2] = ["peers.proto", "query.proto"];
+const PROTO_FILES: [&str; 2] = ["peers.proto", "query.proto"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    for contract in CONTRACTS {
-        println!("cargo:rerun-if-changed=../../proto/{contract}");
+    for file in PROTO_FILES {
+        println!("cargo:rerun-if-changed=../../proto/{file}");
     }
-    let descriptors = protox::compile(CONTRACTS, ["../../proto"])?;
+    let descriptors = protox::compile(PROTO_FILES, ["../../proto"])?;
     tonic_prost_build::configure()
         .bytes(".")
         .compile_fds(descriptors)?;
@@ -26,23 +26,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     if let Some(revision) = var("HOLDFAST_REVISION").ok().or_else(revision) {
         println!("cargo:rustc-env=HOLDFAST_REVISION={revision}");
     }
-    if let Some(rustc) = printed(&var("RUSTC")?, &["--version"]) {
+    if let Some(rustc) = stdout_of(&var("RUSTC")?, &["--version"]) {
         println!("cargo:rustc-env=HOLDFAST_RUSTC={rustc}");
     }
     Ok(())
 }
 
-/// The commit that is checked out; `None` for sources without a repository of their own.
+/// Returns the checked-out commit, or `None` if the sources have no Git repository of their own.
 fn revision() -> Option<String> {
-    let git = |arguments: &[&str]| printed("git", &[&["--git-dir=../../.git"], arguments].concat());
-    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
-    if Path::new(&moves).exists() {
-        println!("cargo:rerun-if-changed={moves}");
+    let git =
+        |arguments: &[&str]| stdout_of("git", &[&["--git-dir=../../.git"], arguments].concat());
+    let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    if Path::new(&reflog).exists() {
+        println!("cargo:rerun-if-changed={reflog}");
     }
     git(&["rev-parse", "--short=7", "HEAD"])
 }
 
-fn printed(program: &str, arguments: &[&str]) -> Option<String> {
+fn stdout_of(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| text.trim().to_owned())

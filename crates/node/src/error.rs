@@ -1,5 +1,5 @@
-//! Why a node did not start or stopped early, with the exit code that tells a supervisor whether
-//! trying again can help.
+//! Errors that prevent a node from starting or stop it early. The exit code shows a supervisor
+//! whether a restart can help.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -9,123 +9,124 @@ use raft_store::StoreError;
 use crate::base::data_dir::DataDirError;
 use crate::config::{ConfigError, Entry};
 
-/// Exit code of a failure that may pass: a full disk, a child that died.
+/// Exit code for a failure that may be temporary, such as a full disk or a dead child process.
 const FAILED: u8 = 1;
-/// Exit code of a usage or configuration error: starting again changes nothing.
+/// Exit code for a usage or configuration error, which a restart does not fix.
 const USAGE: u8 = 2;
-/// Exit code of a command whose node does not answer.
+/// Exit code of a command that cannot reach its node.
 const UNREACHABLE: u8 = 3;
-/// Exit code of a command that a node without quorum cannot carry out.
+/// Exit code of a command that failed because the node has no quorum.
 const NO_QUORUM: u8 = 4;
 
-/// Why a file of credentials is not taken.
+/// The reason why a credentials file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialsError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{key}: cannot read {}: {source}", .path.display())]
     Unreadable {
-        /// The key that names it.
+        /// The configuration key that names the file.
         key: &'static str,
         /// Path of the file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A line is not what it must be.
+    /// A line of the file is invalid.
     #[error("{key}: {}:{line}: {problem}", .path.display())]
     Line {
-        /// The key that names the file.
+        /// The configuration key that names the file.
         key: &'static str,
         /// Path of the file.
         path: PathBuf,
-        /// Number of the line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong, and what is expected.
+        /// The problem, and what is expected instead.
         problem: &'static str,
     },
-    /// The file as a whole is not what it must be.
+    /// The file as a whole is invalid.
     #[error("{key}: {}: {problem}", .path.display())]
     Content {
-        /// The key that names the file.
+        /// The configuration key that names the file.
         key: &'static str,
         /// Path of the file.
         path: PathBuf,
-        /// What is wrong, and what is expected.
+        /// The problem, and what is expected instead.
         problem: String,
     },
 }
 
-/// Why the process ends with an exit code other than 0.
+/// An error that makes the process exit with a non-zero code.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// What is in the data folder is damaged, or not this node's.
+    /// The data directory is corrupt or belongs to another node.
     #[error("{0}")]
     InvalidDataDir(String),
-    /// The cluster has another number of shards than this new folder was made for.
+    /// The cluster's shard count differs from the one that this new data directory was created
+    /// with.
     #[error("the cluster has cluster.shards = {0}")]
     OtherShards(u16),
-    /// A file of credentials is wrong.
+    /// A credentials file is invalid.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// A socket cannot be bound: change the address, or stop what uses it.
-    #[error("{}{key} = \"{address}\": cannot listen there: {source}", prefix(.place))]
+    /// A socket cannot be bound. Change the address, or stop the process that uses it.
+    #[error("{}{key} = \"{address}\": cannot listen on this address: {source}", prefix(.place))]
     Bind {
-        /// Where the address was written, once known.
+        /// Where the address was configured, if known.
         place: Option<String>,
-        /// The key that names the address, e.g. `listener.0.bind`.
+        /// The key that names the address, such as `listener.0.bind`.
         key: String,
         /// The address to listen on.
         address: String,
-        /// What the operating system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A file that the configuration names is not there or of no use.
+    /// A file named in the configuration is missing or invalid.
     #[error("{}{key} = {path:?}: {problem}", prefix(.place))]
     File {
-        /// Where its path was written, once known.
+        /// Where the path was configured, if known.
         place: Option<String>,
-        /// The key that names it, e.g. `listener.0.cert`.
+        /// The key that names the file, such as `listener.0.cert`.
         key: String,
         /// Path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the file cannot be used.
         problem: String,
     },
-    /// A node cannot be reached: is it running, and is this its admin port?
-    #[error("{url}: cannot be reached: {source}")]
+    /// A node cannot be reached. Check that it is running and that the URL is its admin port.
+    #[error("cannot reach {url}: {source}")]
     Unreachable {
-        /// The URL that was asked.
+        /// The URL of the request.
         url: String,
-        /// Why there was no answer.
+        /// Why the request failed.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// A node answered, but a majority of the nodes does not answer it.
+    /// A node responded, but it cannot reach a majority of the cluster.
     #[error("{0}")]
     NoQuorum(String),
-    /// A node refused what it was asked, or what was looked for is not as it should be.
+    /// A node rejected the request, or a check failed.
     #[error("{0}")]
     Refused(String),
-    /// A command cannot be carried out as it was given.
+    /// A command cannot be executed as specified.
     #[error("{0}")]
     Usage(String),
-    /// Anything else: see the message.
+    /// An operation failed for another reason.
     #[error("{what}: {source}")]
     Failed {
-        /// What was being done, in the operator's words.
+        /// The operation that failed, in terms that an operator knows.
         what: String,
-        /// The error behind the failure.
+        /// The underlying cause of the failure.
         source: Box<dyn Error + Send + Sync>,
     },
 }
 
 impl StartError {
-    /// A failure while doing `what`.
+    /// Creates the error for a failure of the operation `what`.
     pub(crate) fn failed(
         what: impl Into<String>,
         source: impl Into<Box<dyn Error + Send + Sync>>,
@@ -136,7 +137,7 @@ impl StartError {
         }
     }
 
-    /// A failure of the log or the state.
+    /// Converts a failure of the Raft log or the state database.
     pub(crate) fn storage(error: StoreError) -> Self {
         match error.concerns_data_dir() {
             true => Self::InvalidDataDir(error.to_string()),
@@ -144,13 +145,13 @@ impl StartError {
         }
     }
 
-    /// Whether the node must not use its data folder as it is: starting again changes nothing, and
-    /// the others go on without it.
+    /// Returns whether the data directory is unusable as it is. A restart does not help, and the
+    /// cluster continues without this node.
     pub(crate) fn concerns_data_dir(&self) -> bool {
         matches!(self, Self::InvalidDataDir(_))
     }
 
-    /// A socket that cannot be bound.
+    /// Creates the error for a socket that cannot be bound.
     pub(crate) fn bind(
         key: impl Into<String>,
         address: impl ToString,
@@ -164,7 +165,7 @@ impl StartError {
         }
     }
 
-    /// A file that is not there or of no use.
+    /// Creates the error for a missing or invalid file.
     pub(crate) fn file(key: impl Into<String>, path: &Path, problem: impl ToString) -> Self {
         Self::File {
             place: None,
@@ -174,7 +175,7 @@ impl StartError {
         }
     }
 
-    /// Adds the file and line, the variable or the flag where the culprit was written.
+    /// Adds the origin of the offending key: a file and line, a variable or a flag.
     #[must_use]
     pub(crate) fn located(self, entries: &[Entry]) -> Self {
         match self {
@@ -184,7 +185,7 @@ impl StartError {
                 source,
                 ..
             } => {
-                let place = place_of(&key, entries);
+                let place = origin_of(&key, entries);
                 Self::Bind {
                     place,
                     key,
@@ -195,7 +196,7 @@ impl StartError {
             Self::File {
                 key, path, problem, ..
             } => {
-                let place = place_of(&key, entries);
+                let place = origin_of(&key, entries);
                 Self::File {
                     place,
                     key,
@@ -216,7 +217,9 @@ impl StartError {
         }
     }
 
-    /// 2: correct the command line, the configuration or the folder first. 1: it may pass.
+    /// Returns the exit code: 1 if the failure may be temporary, 2 if the command line,
+    /// configuration or data directory must be corrected first, 3 if the node is unreachable, and 4
+    /// if it has no quorum.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Config(_)
@@ -235,12 +238,12 @@ impl StartError {
     }
 }
 
-fn place_of(key: &str, entries: &[Entry]) -> Option<String> {
+fn origin_of(key: &str, entries: &[Entry]) -> Option<String> {
     let entry = entries.iter().find(|entry| entry.full_key() == key)?;
     Some(entry.origin.to_string())
 }
 
-/// `PLACE: ` when the place is known.
+/// Returns `LOCATION: `, or an empty string if the location is unknown.
 fn prefix(place: &Option<String>) -> String {
     place
         .as_ref()

@@ -1,7 +1,7 @@
 //! The broker process: listeners, connections, the publish path, health and metrics.
 //!
-//! [`run`] is one node from configuration to clean stop; everything else is its parts and what an
-//! operator touches.
+//! [`run`] takes one node from its configuration to a clean shutdown. The other modules are its
+//! components and the operator tools.
 
 mod access;
 mod admin;
@@ -44,19 +44,19 @@ use crate::metrics::count::Idle;
 use crate::reload::cluster_secret::ClusterSecret;
 use crate::reload::{CredentialFiles, Reloader, Reread};
 use crate::server::{Prepared, Server};
-use crate::signals::{Asked, Hangup, StopSignals};
+use crate::signals::{Hangup, SignalAction, StopSignals};
 use crate::transport::TlsStore;
 
 pub use crate::cli::main;
 
-/// How long a supervisor waits for a node that asks its peers whether it may take part.
-const READY_WITHIN: Duration = Duration::from_secs(5);
+/// How long a node waits to join its cluster before it reports readiness to systemd anyway.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs one node until SIGTERM or SIGINT stops it. At SIGHUP it reads its configuration with
+/// Runs a node until it receives SIGTERM or SIGINT. On SIGHUP, it reloads the configuration with
 /// `reread`.
 ///
 /// # Errors
-/// [`StartError`]: why it did not start, or what ended it.
+/// [`StartError`] if the node fails to start or stops unexpectedly.
 pub(crate) async fn run(
     Loaded {
         mut config,
@@ -77,7 +77,8 @@ pub(crate) async fn run(
     {
         config.cluster.shards = shards;
     }
-    // A single node with a wrong folder ends: nobody else would say what is wrong with it.
+    // A single node exits if its data directory is invalid. A cluster member stays up, idle, to
+    // report the problem.
     let has_peers = !config.cluster.peers.is_empty();
     let data_dir = match DataDir::open(&config.node.data_dir, &identity_of(&config)) {
         Err(error) if !has_peers || !error.is_about_content() => return Err(error.into()),
@@ -92,7 +93,7 @@ pub(crate) async fn run(
     let admin = Admin::bind(&config.admin, tls.admin()).await?;
     let admin = admin.serve(Arc::clone(&health), exporter, entries.clone(), stop.clone());
     let started = match &data_dir {
-        Ok(data_dir) => start(data_dir, (config, tls), Arc::clone(&health), &mut signals).await,
+        Ok(data_dir) => start(data_dir, config, tls, Arc::clone(&health), &mut signals).await,
         Err(error) => Err(StartError::InvalidDataDir(error.to_string())),
     };
     match started {
@@ -101,17 +102,17 @@ pub(crate) async fn run(
             let reloader = Arc::new(Reloader::new(broker, reread, entries, credentials));
             serve(server, &admin, reloader, &mut signals).await?;
         }
-        Ok(None) => tell_systemd(NotifyState::Stopping),
+        Ok(None) => notify_systemd(NotifyState::Stopping),
         Err(error) if has_peers && error.concerns_data_dir() => {
             stay_idle(&health, &error.to_string(), &mut signals).await;
-            tell_systemd(NotifyState::Stopping);
+            notify_systemd(NotifyState::Stopping);
         }
         Err(error) => return Err(error),
     }
     stop_admin(admin, &stop).await
 }
 
-/// Whose folder `node.data_dir` is to be.
+/// Returns the identity that `node.data_dir` must have.
 pub(crate) fn identity_of(config: &Config) -> Identity {
     Identity {
         cluster: config.cluster.name.clone(),
@@ -120,26 +121,27 @@ pub(crate) fn identity_of(config: &Config) -> Identity {
     }
 }
 
-/// Starts a node as soon as it may take part in its cluster, with as many shards as that has;
-/// `None`: it was asked to stop before.
+/// Starts a node as soon as it may join its cluster, adopting the cluster's shard count. Returns
+/// `None` if a stop signal arrives first.
 async fn start(
     data_dir: &DataDir,
-    configured: (Config, Arc<TlsStore>),
+    config: Config,
+    tls: Arc<TlsStore>,
     health: Arc<Health>,
     signals: &mut StopSignals,
 ) -> Result<Option<Server>, StartError> {
-    let secret_file = FileWatch::new(configured.0.cluster.secret_file.iter().cloned().collect());
-    let mut prepared = Prepared::new(configured, health).await?;
+    let secret_file = FileWatch::new(config.cluster.secret_file.iter().cloned().collect());
+    let mut prepared = Prepared::new(config, tls, health).await?;
     let (config, security) = prepared.peer_security();
     if let Some(secret) = ClusterSecret::new(config, security) {
         tokio::spawn(secret.watch(secret_file));
     }
     loop {
-        match pass_entrance(&mut prepared, signals).await {
+        match wait_to_join(&mut prepared, signals).await {
             Ok(true) => return Server::start(prepared).await.map(Some),
             Ok(false) => return Ok(None),
             Err(StartError::OtherShards(shards)) => {
-                tracing::info!(shards, "the cluster has another number of shards");
+                tracing::info!(shards, "adopting the shard count of the cluster");
                 prepared = prepared.with_shards(shards, data_dir).await?;
             }
             Err(error) => return Err(error),
@@ -147,33 +149,33 @@ async fn start(
     }
 }
 
-/// False: the node was asked to stop before it may take part.
-async fn pass_entrance(
+/// Waits until the node may join its cluster. Returns false if a stop signal arrives first.
+async fn wait_to_join(
     prepared: &mut Prepared,
     signals: &mut StopSignals,
 ) -> Result<bool, StartError> {
-    let mut passing = pin!(prepared.pass_entrance());
+    let mut joining = pin!(prepared.wait_to_join());
     let in_time = tokio::select! {
-        passed = timeout(READY_WITHIN, &mut passing) => passed,
+        result = timeout(READY_TIMEOUT, &mut joining) => result,
         () = signals.any() => return Ok(false),
     };
-    if let Ok(passed) = in_time {
-        return passed.map(|()| true);
+    if let Ok(result) = in_time {
+        return result.map(|()| true);
     }
-    // It may wait for long: whoever started it is not to wait, nor to start it again.
-    tell_systemd(NotifyState::Ready);
+    // The wait may be long. Report readiness so that systemd neither blocks nor restarts the node.
+    notify_systemd(NotifyState::Ready);
     tokio::select! {
-        passed = passing => passed.map(|()| true),
+        result = joining => result.map(|()| true),
         () = signals.any() => Ok(false),
     }
 }
 
-/// A node that must not use its data folder says so until it is asked to stop. It would not help to
-/// start it again.
+/// Keeps a node with an unusable data directory idle, and logs the reason periodically until a stop
+/// signal arrives. Exiting would only cause a restart loop.
 async fn stay_idle(health: &Health, reason: &str, signals: &mut StopSignals) {
     health.fail(Check::Membership, reason);
     health.started();
-    tell_systemd(NotifyState::Ready);
+    notify_systemd(NotifyState::Ready);
     loop {
         join::report(Idle::StaysOut, reason);
         if timeout(REMIND_EVERY, signals.any()).await.is_ok() {
@@ -182,7 +184,7 @@ async fn stay_idle(health: &Health, reason: &str, signals: &mut StopSignals) {
     }
 }
 
-/// Lets a started node serve until it is asked to stop, and stops it.
+/// Serves until a stop signal arrives, then stops the node.
 async fn serve(
     server: Server,
     admin: &admin::Serving,
@@ -191,28 +193,28 @@ async fn serve(
 ) -> Result<(), StartError> {
     metrics::count::config_reloaded();
     admin.attach(server.broker())?;
-    admin.on_config_reload(by_request(&reloader, Reloader::reload));
-    admin.on_tls_reload(by_request(&reloader, Reloader::reload_tls));
-    // Whoever waits for it may ask about the cluster at once.
+    admin.on_config_reload(reload_handler(&reloader, Reloader::reload));
+    admin.on_tls_reload(reload_handler(&reloader, Reloader::reload_tls));
+    // A caller that waits for startup may query the cluster immediately, so attach first.
     server.broker().health.started();
-    tell_systemd(NotifyState::Ready);
+    notify_systemd(NotifyState::Ready);
     let mut watch_credentials = pin!(Arc::clone(&reloader).watch_credentials());
     loop {
         tokio::select! {
             () = &mut watch_credentials => {}
-            asked = signals.next() => match asked {
-                Asked::Stop => break,
-                Asked::Reload => tokio::task::block_in_place(|| {
-                    // A mistake is logged, and everything stays as it was.
+            action = signals.next() => match action {
+                SignalAction::Stop => break,
+                SignalAction::Reload => tokio::task::block_in_place(|| {
+                    // `reload` logs its own errors, and keeps the previous configuration.
                     if reloader.reload().is_ok() && let Err(error) = admin.reload_tokens() {
-                        tracing::error!(%error, "the tokens of the admin port stay as they were");
+                        tracing::error!(%error, "cannot reload the admin tokens; keeping the previous ones");
                     }
                 }),
             },
             failure = server.failed() => return Err(failure),
         }
     }
-    tell_systemd(NotifyState::Stopping);
+    notify_systemd(NotifyState::Stopping);
     server.stop(signals.any()).await
 }
 
@@ -221,11 +223,11 @@ async fn stop_admin(admin: admin::Serving, stop: &CancellationToken) -> Result<(
     admin
         .task
         .await
-        .map_err(|error| StartError::failed("the admin port stopped", error))
+        .map_err(|error| StartError::failed("the admin server failed", error))
 }
 
-/// What a request to read something again does.
-fn by_request<T: serde::Serialize + 'static, E: std::fmt::Display + 'static>(
+/// Wraps a reload method as a handler for the admin API.
+fn reload_handler<T: serde::Serialize + 'static, E: std::fmt::Display + 'static>(
     reloader: &Arc<Reloader>,
     reload: fn(&Reloader) -> Result<T, E>,
 ) -> admin::Reload {
@@ -236,9 +238,9 @@ fn by_request<T: serde::Serialize + 'static, E: std::fmt::Display + 'static>(
     })
 }
 
-/// With `Type=notify`; without systemd it does nothing.
-fn tell_systemd(state: NotifyState<'_>) {
+/// Notifies systemd of a state change (`Type=notify`). Does nothing without systemd.
+fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(false, &[state]) {
-        tracing::warn!(%error, "systemd is not told");
+        tracing::warn!(%error, "failed to notify systemd");
     }
 }

@@ -25,11 +25,11 @@ use crate::transport::{Accepted, Gate, Refusal};
 
 use socket::Socket;
 
-/// Pause after the system refused a socket (out of file descriptors).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Before a listener whose address is taken is tried again.
-const BIND_PAUSE: Duration = Duration::from_secs(1);
-/// The address of a client on a Unix socket, which has none: it is on this host.
+/// The delay after `accept` fails, typically because the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The delay between attempts to bind an address that is in use.
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The address reported for a client on a Unix domain socket, which is local and has none.
 const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// A listener whose address is bound.
@@ -43,7 +43,7 @@ impl Listener {
     /// Binds the address of a listener.
     ///
     /// # Errors
-    /// The address is taken or not of this host; the file is there and is no socket of a dead node.
+    /// The address is in use or not local, or the path exists and is not a stale socket.
     pub(crate) async fn bind(key: String, config: ListenerConfig) -> Result<Self, StartError> {
         let socket = Socket::bind(&config.bind)
             .await
@@ -53,12 +53,12 @@ impl Listener {
         Ok(Self { socket, config })
     }
 
-    /// How to open it again.
-    pub(crate) fn again(&self) -> Reopening {
-        Reopening(self.config.clone())
+    /// Returns a handle that can reopen this listener after it is closed.
+    pub(crate) fn closed(&self) -> ClosedListener {
+        ClosedListener(self.config.clone())
     }
 
-    /// Accepts until `stop`; each connection is a task of `connections`.
+    /// Accepts connections until `stop` is canceled. Each runs as a task in `connections`.
     pub(crate) async fn run(
         self,
         broker: Arc<Broker>,
@@ -74,8 +74,8 @@ impl Listener {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(listener = self.config.name, %error, "cannot accept");
-                    sleep(ACCEPT_PAUSE).await;
+                    tracing::warn!(listener = self.config.name, %error, "cannot accept a connection");
+                    sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             };
@@ -100,55 +100,56 @@ impl Listener {
     }
 }
 
-/// A listener that is closed for a while.
+/// A listener that is temporarily closed.
 #[derive(Debug)]
-pub(crate) struct Reopening(ListenerConfig);
+pub(crate) struct ClosedListener(ListenerConfig);
 
-impl Reopening {
+impl ClosedListener {
     /// Binds the address of the listener again.
     ///
     /// # Errors
-    /// The address is taken by now.
+    /// The address is now in use by another process.
     pub(crate) async fn bind(&self) -> Result<Listener, StartError> {
         let name = format!("the address of listener {}", self.0.name);
         Listener::bind(name, self.0.clone()).await
     }
 }
 
-/// Accepts clients on one listener, except while the node is drained.
+/// Accepts clients on one listener, and closes it while the node is drained.
 pub(crate) async fn listen(broker: Arc<Broker>, mut listener: Listener, connections: TaskTracker) {
     loop {
-        let again = listener.again();
+        let closed = listener.closed();
         let accepting = broker.drain.accepting();
         listener
             .run(Arc::clone(&broker), connections.clone(), accepting)
             .await;
         broker.drain.served_again().await;
         listener = loop {
-            match again.bind().await {
+            match closed.bind().await {
                 Ok(listener) => break listener,
                 Err(error) => {
                     let reason = error.to_string();
-                    tracing::error!(reason, "a listener cannot be opened again");
+                    tracing::error!(reason, "cannot reopen the listener");
                     broker.health.fail(Check::Listeners, &reason);
                 }
             }
-            sleep(BIND_PAUSE).await;
+            sleep(BIND_RETRY_DELAY).await;
         };
         broker.health.pass(Check::Listeners);
     }
 }
 
-/// Serves one client to its end.
+/// Serves one client until its connection closes.
 async fn serve(broker: Arc<Broker>, gate: &Gate, socket: Accepted, origin: Origin) {
-    // In a box of its own: what login needs would stay as long as the connection does.
+    // Boxed, so that the state of the login is freed instead of living as long as the connection.
     let connection = Box::pin(open(broker, gate, socket, origin)).await;
     if let Some(connection) = connection {
         connection.serve().await;
     }
 }
 
-/// From the first byte to CONNACK; `None`: the client was refused or has left.
+/// Handles a connection from its first byte to CONNACK. Returns `None` if the client was rejected
+/// or disconnected.
 async fn open(
     broker: Arc<Broker>,
     gate: &Gate,
@@ -169,7 +170,7 @@ async fn open(
             None
         }
         Err(_elapsed) => {
-            tracing::debug!(address = %origin.address, "no handshake in time");
+            tracing::debug!(address = %origin.address, "handshake timed out");
             count::connection_rejected(&origin.listener, RejectCause::ConnectTimeout);
             None
         }
@@ -183,15 +184,15 @@ fn refuse(origin: &Origin, refusal: Refusal) {
     if error.kind() == std::io::ErrorKind::InvalidData {
         tracing::info!(listener = %listener, %address, reason, %error, "connection refused");
     } else {
-        // It went away: a port scanner, or a balancer that looks whether the port is open.
-        tracing::debug!(listener = %listener, %address, reason, %error, "connection ended early");
+        // The client disconnected, as port scanners and load balancer health checks do.
+        tracing::debug!(listener = %listener, %address, reason, %error, "connection closed during the handshake");
     }
     count::connection_rejected(listener, cause);
 }
 
-/// Acknowledgements are small and must not wait for more.
+/// Disables Nagle's algorithm, which would delay small packets such as acknowledgments.
 fn set_nodelay(stream: &TcpStream, address: SocketAddr) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%address, %error, "TCP_NODELAY");
+        tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
     }
 }

@@ -1,14 +1,14 @@
-//! How many files the process may have open: each connection is one.
+//! Raises the open file limit. Each connection uses one file descriptor.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
 
-/// Files of a node besides its clients: those of RocksDB, and connections of nodes and operators.
-const BESIDES_CLIENTS: u64 = 1_024;
+/// The file descriptors reserved for RocksDB and for peer and admin connections.
+const RESERVED_FILES: u64 = 1_024;
 
-/// Raises the limit as far as the system lets this process, and warns if that is less than the
-/// listeners may need: beyond it nobody is accepted, instead of being closed and counted.
+/// Raises the soft limit to the hard limit, and warns if the listeners may need more. At the limit,
+/// `accept` fails, so connections wait instead of being rejected and counted.
 pub(crate) fn raise_limit(config: &Config) {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
@@ -17,28 +17,28 @@ pub(crate) fn raise_limit(config: &Config) {
             maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!(%error, current, maximum, "the limit of open files cannot be raised");
+            tracing::warn!(%error, current, maximum, "cannot raise the open file limit");
         }
     }
     let limit = getrlimit(Resource::Nofile).current;
-    tracing::info!(limit, before = current, "open files, at most");
+    tracing::info!(limit, before = current, "open file limit");
     let wanted = wanted(config);
     if limit.is_some_and(|limit| limit < wanted) {
         tracing::warn!(
             limit,
             wanted,
-            "the listeners' max_connections need more open files than there may be: raise the limit (LimitNOFILE, ulimit -Hn), or lower max_connections"
+            "the open file limit is too low for max_connections; raise the limit (LimitNOFILE, ulimit -Hn) or lower max_connections"
         );
     }
 }
 
-/// Files that are open when every listener has as many connections as it may.
+/// Returns the number of file descriptors needed when every listener is at `max_connections`.
 fn wanted(config: &Config) -> u64 {
     let listeners = config.listeners.iter();
     let connections: u64 = listeners
         .map(|listener| u64::from(listener.max_connections))
         .sum();
-    connections.saturating_add(BESIDES_CLIENTS)
+    connections.saturating_add(RESERVED_FILES)
 }
 
 #[cfg(test)]

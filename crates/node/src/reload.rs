@@ -1,12 +1,13 @@
-//! The configuration, read again while the node runs: at SIGHUP, and by `POST /config/reload`.
-//! Credential files are also reloaded when they change, under the configuration in force.
+//! Reloads the configuration of a running node, on SIGHUP or `POST /config/reload`. Credential
+//! files are also reloaded when they change, using the current configuration.
 //!
 //! Invariants:
-//! - All or nothing: with anything wrong, everything stays as it was.
-//! - What cannot change while the node runs is named, at every reload, until it is restarted.
+//! - A reload is atomic: after any error, the previous configuration stays in effect.
+//! - A changed key that needs a restart is reported on every reload until the node restarts.
 
 pub(crate) mod cluster_secret;
 
+use std::error::Error;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -21,17 +22,17 @@ use crate::config::{AuthConfig, Config, Entry, Loaded};
 use crate::error::StartError;
 use crate::metrics::count;
 
-/// Reads all sources of the configuration once more.
+/// Loads the configuration again from all its sources.
 pub(crate) type Reread = Box<dyn Fn() -> Result<Loaded, StartError> + Send + Sync>;
 
-/// Sections whose keys can change, and single keys.
+/// The sections and individual keys that can change without a restart.
 const RELOADABLE: [&str; 4] = ["auth", "acl", "limits", "log.level"];
 
-/// What reads it again.
+/// Reloads the configuration, credentials and certificates of a running node.
 pub(crate) struct Reloader {
     broker: Arc<Broker>,
     reread: Reread,
-    /// What is in force.
+    /// The values currently in effect.
     entries: Mutex<Vec<Entry>>,
     credentials: Mutex<CredentialFiles>,
 }
@@ -39,7 +40,7 @@ pub(crate) struct Reloader {
 /// The files that are reloaded when they change. The admin port, the TLS store and
 /// [`cluster_secret`] watch their own.
 pub(crate) struct CredentialFiles {
-    /// The `[auth]` section in force.
+    /// The current `[auth]` section.
     auth: AuthConfig,
     auth_files: FileWatch,
 }
@@ -54,26 +55,41 @@ impl CredentialFiles {
     }
 }
 
-/// What a reload did.
+/// The result of a configuration reload.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Reloaded {
-    /// Keys whose new values are in force.
+    /// Keys whose new values are in effect.
     changed: Vec<String>,
-    /// Keys whose new values are not.
+    /// Keys whose new values take effect only after a restart.
     needs_restart: Vec<String>,
 }
 
-/// What a look at the certificates found.
+/// The result of a certificate reload.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct TlsReloaded {
     /// Listeners with a new certificate.
     changed: Vec<String>,
-    /// Listeners whose files are as they were.
+    /// Listeners whose files have not changed.
     unchanged: Vec<String>,
 }
 
+/// The listeners whose new certificates cannot be loaded, each with the reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.describe())]
+pub(crate) struct TlsReloadError {
+    failures: Vec<(String, Box<dyn Error + Send + Sync>)>,
+}
+
+impl TlsReloadError {
+    fn describe(&self) -> String {
+        let failures = self.failures.iter();
+        let failures = failures.map(|(listener, error)| format!("{listener}: {error}"));
+        failures.collect::<Vec<_>>().join("; ")
+    }
+}
+
 impl Reloader {
-    /// `entries`: what the node was started with.
+    /// Creates a reloader. `entries` are the values that the node started with.
     pub(crate) fn new(
         broker: Arc<Broker>,
         reread: Reread,
@@ -113,15 +129,15 @@ impl Reloader {
         }
     }
 
-    /// Reads everything again, files of credentials and certificates included. Reads from the disk.
+    /// Reloads the configuration, credential files and certificates. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Something is wrong: everything stays as it was.
+    /// [`StartError`] if the configuration or a credential file is invalid. Nothing is changed.
     pub(crate) fn reload(&self) -> Result<Reloaded, StartError> {
         let mut entries = self.entries.lock();
         let outcome = (self.reread)().and_then(|loaded| {
-            self.take_over(&loaded)?;
-            // A certificate that is not good leaves the old one in use, and is logged by itself.
+            self.apply(&loaded)?;
+            // An invalid certificate is logged separately, and the previous one stays in use.
             drop(self.reload_tls());
             Ok(compare(&mut entries, loaded.entries))
         });
@@ -132,42 +148,42 @@ impl Reloader {
                 tracing::info!(changed, "configuration reloaded");
                 if !reloaded.needs_restart.is_empty() {
                     let keys = reloaded.needs_restart.join(", ");
-                    tracing::warn!(keys, "these keys changed and need a restart");
+                    tracing::warn!(keys, "changed keys require a restart to take effect");
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "not reloaded: everything stays as it was");
+                tracing::error!(%error, "cannot reload the configuration; keeping the previous one");
             }
         }
         outcome
     }
 
-    /// Looks at the certificates of all listeners and of the cluster port. Reads from the disk.
+    /// Reloads the certificates of all listeners and of the cluster port. Blocks on disk I/O.
     ///
     /// # Errors
-    /// A sentence for each whose new files are not good: the old certificate stays in use.
-    pub(crate) fn reload_tls(&self) -> Result<TlsReloaded, String> {
+    /// [`TlsReloadError`] if any new files are invalid. Those listeners keep their certificates.
+    pub(crate) fn reload_tls(&self) -> Result<TlsReloaded, TlsReloadError> {
         let mut reloaded = TlsReloaded::default();
-        let mut problems = Vec::new();
-        for looked in self.broker.tls.reload() {
-            match looked.result {
-                Ok(true) => reloaded.changed.push(looked.listener),
-                Ok(false) => reloaded.unchanged.push(looked.listener),
-                Err(problem) => problems.push(format!("{}: {problem}", looked.listener)),
+        let mut failures = Vec::new();
+        for outcome in self.broker.tls.reload() {
+            match outcome.result {
+                Ok(true) => reloaded.changed.push(outcome.listener),
+                Ok(false) => reloaded.unchanged.push(outcome.listener),
+                Err(error) => failures.push((outcome.listener, error.into())),
             }
         }
-        if problems.is_empty() {
+        if failures.is_empty() {
             Ok(reloaded)
         } else {
-            Err(problems.join("; "))
+            Err(TlsReloadError { failures })
         }
     }
 
-    fn take_over(&self, loaded: &Loaded) -> Result<(), StartError> {
+    fn apply(&self, loaded: &Loaded) -> Result<(), StartError> {
         let config = &loaded.config;
         let mut files = self.credentials.lock();
         let auth_files = FileWatch::new(config.auth.files());
-        // First what can fail.
+        // Run the fallible steps first, so that a failure changes nothing.
         let security = self.broker.shards.dialer().security();
         let secret = ClusterSecret::new(&self.broker.config, security);
         let new_secret = secret.as_ref().map(ClusterSecret::read).transpose()?;
@@ -178,39 +194,39 @@ impl Reloader {
         }
         self.broker.set_limits(&config.limits);
         if let Err(reason) = logging::set_level(&config.log.level) {
-            tracing::debug!(reason, "the log level stays");
+            tracing::debug!(%reason, "cannot change the log level");
         }
         Ok(())
     }
 }
 
-/// What differs; `in_force` takes over what can change.
-fn compare(in_force: &mut Vec<Entry>, new: Vec<Entry>) -> Reloaded {
+/// Reports the keys that differ, and applies the reloadable ones to `current`.
+fn compare(current: &mut Vec<Entry>, new: Vec<Entry>) -> Reloaded {
     let mut reloaded = Reloaded::default();
-    let mut taken = Vec::with_capacity(new.len());
-    let gone = in_force.iter().filter(|old| find(&new, old).is_none());
-    let gone: Vec<Entry> = gone.cloned().collect();
+    let mut effective = Vec::with_capacity(new.len());
+    let removed = current.iter().filter(|old| find(&new, old).is_none());
+    let removed: Vec<Entry> = removed.cloned().collect();
     for entry in new {
-        let old = find(in_force, &entry);
+        let old = find(current, &entry);
         if old.is_some_and(|old| old.value == entry.value) {
-            taken.push(entry);
+            effective.push(entry);
         } else if is_reloadable(&entry) {
             reloaded.changed.push(entry.full_key());
-            taken.push(entry);
+            effective.push(entry);
         } else {
             reloaded.needs_restart.push(entry.full_key());
-            taken.extend(old.cloned());
+            effective.extend(old.cloned());
         }
     }
-    for entry in gone {
+    for entry in removed {
         if is_reloadable(&entry) {
             reloaded.changed.push(entry.full_key());
         } else {
             reloaded.needs_restart.push(entry.full_key());
-            taken.push(entry);
+            effective.push(entry);
         }
     }
-    *in_force = taken;
+    *current = effective;
     reloaded
 }
 
@@ -242,8 +258,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_change_is_named_until_it_is_as_it_was() {
-        let mut in_force = vec![
+    fn a_key_that_needs_a_restart_is_reported_on_every_reload() {
+        let mut current = vec![
             entry("limits", "connect_rate", "1"),
             entry("node", "name", "\"a\""),
             entry("acl.0", "who", "\"all\""),
@@ -255,13 +271,13 @@ mod tests {
                 entry("node", "name", "\"b\""),
             ]
         };
-        let reloaded = compare(&mut in_force, new());
+        let reloaded = compare(&mut current, new());
         assert_eq!(reloaded.changed, ["limits.connect_rate", "acl.0.who"]);
         assert_eq!(reloaded.needs_restart, ["node.name", "listener.1.bind"]);
-        let again = compare(&mut in_force, new());
+        let again = compare(&mut current, new());
         assert_eq!(again.changed, [""; 0]);
         assert_eq!(again.needs_restart, ["node.name", "listener.1.bind"]);
-        assert_eq!(in_force[0].value, "2");
-        assert_eq!(in_force[1].value, "\"a\"");
+        assert_eq!(current[0].value, "2");
+        assert_eq!(current[1].value, "\"a\"");
     }
 }

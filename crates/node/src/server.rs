@@ -1,5 +1,4 @@
-//! One node from configuration to clean stop: what is started, in which order, and stopped in
-//! reverse.
+//! The lifecycle of a node: starts its components in order, and stops them in reverse.
 
 mod members;
 mod readiness;
@@ -19,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 
-use self::members::{first_members, members_of, warn_of_advertise};
+use self::members::{initial_members, members_of, warn_if_advertise_differs};
 pub(crate) use self::store::configured_store;
 use self::store::open_store;
 use crate::access::AccessPolicy;
@@ -68,12 +67,13 @@ use crate::metrics::history;
 use crate::trace;
 use crate::transport::{TlsStore, trust};
 
-/// A collector of spans that takes longer gets no more of that batch.
-const SPANS_TAKEN_WITHIN: Duration = Duration::from_secs(10);
-/// How often readiness is looked at.
-const HEALTH_PERIOD: Duration = Duration::from_millis(100);
+/// The timeout for sending a batch of spans to the collector. After it, the batch is dropped.
+const SPAN_EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval between readiness checks.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node that has its ports and its data, and takes no part in its cluster yet.
+/// A node that has bound its ports and opened its data directory, but has not yet joined its
+/// cluster.
 pub(crate) struct Prepared {
     config: Config,
     health: Arc<Health>,
@@ -81,28 +81,30 @@ pub(crate) struct Prepared {
     access: AccessPolicy,
     security: PeerSecurity,
     cluster_socket: Option<Arc<TcpListener>>,
-    /// None while clients are to go elsewhere.
+    /// Empty while the ports are closed so that clients connect to other nodes.
     listeners: Vec<Listener>,
     members: BTreeMap<NodeId, String>,
     store: Store,
 }
 
 impl Prepared {
-    /// Binds all ports and opens the data folder.
+    /// Binds all ports and opens the data directory.
     ///
     /// # Errors
-    /// [`StartError`]: a port or the data folder cannot be had.
+    /// [`StartError`] if a credentials file is invalid, a port cannot be bound or the data
+    /// directory cannot be opened.
     pub(crate) async fn new(
-        (config, tls): (Config, Arc<TlsStore>),
+        config: Config,
+        tls: Arc<TlsStore>,
         health: Arc<Health>,
     ) -> Result<Self, StartError> {
-        // Before the node waits for its peers, so that an invalid file fails the start.
+        // Load this before waiting for peers, so that an invalid file fails the start.
         let access = AccessPolicy::load(&config.auth, &config.acl)?;
         let security = peer_security(&config, &tls)?;
         let cluster_socket = bind_cluster(&config).await?.map(Arc::new);
         let listeners = bind_listeners(&config).await?;
         let members = members_of(&config);
-        warn_of_advertise(&config);
+        warn_if_advertise_differs(&config);
         Ok(Self {
             store: open_store(&config, &members, &security).await?,
             config,
@@ -116,15 +118,15 @@ impl Prepared {
         })
     }
 
-    /// The configuration, and how the node authenticates its peers.
+    /// Returns the configuration and the peer authentication method.
     pub(crate) fn peer_security(&self) -> (&Config, &PeerSecurity) {
         (&self.config, &self.security)
     }
 
-    /// Gives the node a new data folder, for another number of shards; its ports stay open.
+    /// Recreates the data directory with a different shard count. The ports stay open.
     ///
     /// # Errors
-    /// [`StartError`]: the data folder cannot be written.
+    /// [`StartError`] if the data directory cannot be written.
     pub(crate) async fn with_shards(
         self,
         shards: u16,
@@ -145,11 +147,11 @@ impl Prepared {
         })
     }
 
-    /// Returns when the node may take part in its cluster. Cancel-safe.
+    /// Waits until the node may join its cluster. Cancel-safe.
     ///
     /// # Errors
-    /// [`StartError`]: the log cannot be read or written, or a port is taken by now.
-    pub(crate) async fn pass_entrance(&mut self) -> Result<(), StartError> {
+    /// [`StartError`] if the log cannot be read or written, or a port cannot be bound again.
+    pub(crate) async fn wait_to_join(&mut self) -> Result<(), StartError> {
         let Some(socket) = &self.cluster_socket else {
             let founded = || {
                 if self.store.has_voted()? {
@@ -175,7 +177,7 @@ impl Prepared {
     }
 }
 
-/// A node that serves: what must be stopped when it ends.
+/// A running node and the tasks that must be stopped with it.
 #[derive(Debug)]
 pub(crate) struct Server {
     broker: Arc<Broker>,
@@ -183,10 +185,10 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts a node that may take part; it begins to serve when the cluster lets it.
+    /// Starts a node that may join its cluster. It serves clients once the cluster allows it to.
     ///
     /// # Errors
-    /// [`StartError`]: the data folder cannot be read, or an address in the configuration is none.
+    /// [`StartError`] if the data directory cannot be read or a configured address is invalid.
     pub(crate) async fn start(prepared: Prepared) -> Result<Self, StartError> {
         let Prepared {
             config,
@@ -210,16 +212,11 @@ impl Server {
         let shards = Shards::start_in(store, on_applied).await;
         let shards = shards.map_err(StartError::storage)?;
         dispatch.set_shards(&shards);
-        dispatch.set_members(first_members(&shards, members).await);
+        dispatch.set_members(initial_members(&shards, members).await);
         let connections = TaskTracker::new();
         let drain = Drain::new(config.shutdown.clone(), connections.clone());
-        let broker = broker(
-            (config, drain, tls),
-            node,
-            shards,
-            dispatch,
-            (health, Upgrade::new(is_founder)),
-        )?;
+        let upgrade = Upgrade::new(is_founder);
+        let broker = broker(config, shards, dispatch, health, tls, drain, upgrade);
         let mut server = Self {
             broker,
             tasks: JoinSet::new(),
@@ -245,7 +242,7 @@ impl Server {
             if let Some(source) = clock::source_that_pauses() {
                 tracing::info!(
                     source,
-                    "the clock of this virtual machine stands still while its host has paused it: drain the node before a pause"
+                    "the clock of this virtual machine stops while the machine is paused; drain the node before pausing it"
                 );
             }
             let server = raft_store::server_builder()
@@ -265,7 +262,7 @@ impl Server {
                 .serve_with_incoming(raft_store::incoming(socket, dialer.security().clone()));
             self.tasks.spawn(async move {
                 if let Err(error) = server.await {
-                    tracing::error!(%error, "the cluster port stopped");
+                    tracing::error!(%error, "cluster server failed");
                 }
             });
             self.tasks
@@ -292,9 +289,11 @@ impl Server {
         if !broker.config.otlp.endpoint.is_empty() {
             let (otlp, node) = (broker.config.otlp.clone(), broker.config.node.name.clone());
             let trusted = ("SSL_CERT_FILE", None);
-            match trust::http_agent(&otlp.endpoint, trusted, SPANS_TAKEN_WITHIN) {
+            match trust::http_agent(&otlp.endpoint, trusted, SPAN_EXPORT_TIMEOUT) {
                 Ok(agent) => drop(self.tasks.spawn(trace::export(agent, otlp, node))),
-                Err(error) => tracing::error!(%error, "no spans are exported"),
+                Err(error) => {
+                    tracing::error!(%error, "cannot start the OTLP exporter; spans will not be exported")
+                }
             }
         }
         for bridge in &broker.config.bridges {
@@ -323,36 +322,37 @@ impl Server {
         self.tasks.spawn(outbox::watch_bound(Arc::clone(broker)));
     }
 
-    /// The parts of the node, for whoever answers about it.
+    /// Returns the shared state of the node.
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
-    /// What ends the node although nobody asked it to stop.
+    /// Waits for a fatal error that forces the node to stop.
     pub(crate) async fn failed(&self) -> StartError {
-        let mut tick = ticks::every(HEALTH_PERIOD);
+        let mut tick = ticks::every(HEALTH_CHECK_INTERVAL);
         loop {
             tick.tick().await;
             if let Some(reason) = self.broker.must_end.get() {
                 return StartError::Usage(reason.clone());
             }
             if let Some(failure) = self.broker.shards.storage_health().failure {
-                return StartError::failed("the storage failed", failure);
+                return StartError::failed("storage failure", failure);
             }
         }
     }
 
-    /// Stops: no new clients, leaderships handed over, the open connections closed with a reason,
-    /// the state flushed. `hurry`: whoever is left is closed at once.
+    /// Stops the node: stops accepting clients, transfers leadership, closes connections with a
+    /// reason code, and flushes the state. If `force` completes first, the remaining connections
+    /// are closed immediately.
     ///
     /// # Errors
-    /// [`StartError`]: the state could not be made durable.
-    pub(crate) async fn stop(mut self, hurry: impl Future<Output = ()>) -> Result<(), StartError> {
+    /// [`StartError`] if the state cannot be flushed to disk.
+    pub(crate) async fn stop(mut self, force: impl Future<Output = ()>) -> Result<(), StartError> {
         let limit = self.broker.config.shutdown.drain_timeout;
         tokio::select! {
             () = self.broker.drain(limit) => {}
-            () = hurry => {
-                tracing::warn!("asked to stop again: the remaining clients are closed at once");
+            () = force => {
+                tracing::warn!("second stop signal received; closing the remaining connections immediately");
                 self.broker.close_clients().await;
             }
         }
@@ -371,12 +371,15 @@ impl Server {
 }
 
 fn broker(
-    (config, drain, tls): (Config, Drain, Arc<TlsStore>),
-    node: NodeId,
+    config: Config,
     shards: Arc<Shards>,
     dispatch: Arc<Dispatch>,
-    (health, upgrade): (Arc<Health>, Upgrade),
-) -> Result<Arc<Broker>, StartError> {
+    health: Arc<Health>,
+    tls: Arc<TlsStore>,
+    drain: Drain,
+    upgrade: Upgrade,
+) -> Arc<Broker> {
+    let node = NodeId(config.node.id);
     let forwarder = Forwarder::new(Arc::clone(&shards));
     let visibility = Visibility::new(shards.dialer());
     let cluster = &config.cluster;
@@ -391,7 +394,7 @@ fn broker(
     }
     let overload = Overload::new(&config.limits);
     let limits = watch::Sender::new(Arc::new(config.limits.clone()));
-    Ok(Arc::new(Broker {
+    Arc::new(Broker {
         config,
         started: clock::now(),
         node,
@@ -418,18 +421,18 @@ fn broker(
         disk: Disk::default(),
         upgrade,
         must_end: OnceLock::new(),
-    }))
+    })
 }
 
-/// Peer authentication, as `[cluster]` asks for it.
+/// Returns the peer authentication method that `[cluster]` configures.
 ///
 /// # Errors
-/// The secret cannot be read, or is too short.
+/// [`StartError`] if the secret cannot be read or is too short.
 pub(crate) fn peer_security(config: &Config, tls: &TlsStore) -> Result<PeerSecurity, StartError> {
     let secret_file = config.cluster.secret_file.as_ref();
     if let Some(tls) = tls.cluster() {
         if secret_file.is_some() {
-            tracing::warn!("cluster.secret_file is not looked at: cluster.tls is set");
+            tracing::warn!("ignoring cluster.secret_file because cluster.tls is set");
         }
         return Ok(PeerSecurity::Tls(tls));
     }
@@ -444,14 +447,14 @@ pub(crate) fn peer_security(config: &Config, tls: &TlsStore) -> Result<PeerSecur
 
 async fn bind_listeners(config: &Config) -> Result<Vec<Listener>, StartError> {
     let mut listeners = Vec::new();
-    for (place, listener) in config.listeners.iter().enumerate() {
-        let key = format!("listener.{place}.bind");
+    for (index, listener) in config.listeners.iter().enumerate() {
+        let key = format!("listener.{index}.bind");
         listeners.push(Listener::bind(key, listener.clone()).await?);
     }
     Ok(listeners)
 }
 
-/// A single node has no cluster port: nobody is to talk to it there.
+/// Binds the cluster port. A single node has no peers, and does not open it.
 async fn bind_cluster(config: &Config) -> Result<Option<TcpListener>, StartError> {
     if config.cluster.is_single_node() {
         return Ok(None);

@@ -1,30 +1,31 @@
-//! The signals that ask a process to stop.
+//! Handles the signals that stop a process or reload its configuration.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::StartError;
 
-/// What SIGHUP means to a process.
+/// How a process handles SIGHUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hangup {
-    /// The terminal was closed: stop. For what people run in the foreground to try it.
+    /// Stop, because the terminal was closed. Used by commands that run in the foreground.
     Stops,
-    /// Read the configuration once more, and go on.
+    /// Reload the configuration and continue.
     Reloads,
 }
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// To stop the process.
+pub(crate) enum SignalAction {
+    /// Shut down the process.
     Stop,
-    /// To read the configuration once more.
+    /// Reload the configuration and continue.
     Reload,
 }
 
-/// SIGINT (Ctrl-C) and SIGTERM (a supervisor), and what SIGHUP means.
+/// Handlers for SIGINT (Ctrl-C), SIGTERM and SIGHUP.
 ///
-/// Install it before anything that must be stopped in order: until then these signals just kill.
+/// Install them before starting anything that needs an orderly shutdown. Until then, these signals
+/// terminate the process immediately.
 #[derive(Debug)]
 pub(crate) struct StopSignals {
     interrupt: Signal,
@@ -34,35 +35,36 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Takes the signals over for the rest of the process's incarnation.
+    /// Installs the handlers for the rest of the process's lifetime. Requires a tokio runtime.
     ///
     /// # Errors
-    /// [`StartError::Failed`] when the operating system refuses. Needs a tokio runtime.
+    /// [`StartError::Failed`] if the operating system rejects a handler.
     pub(crate) fn install(on_hangup: Hangup) -> Result<Self, StartError> {
-        let take = |kind| {
-            signal(kind).map_err(|error| StartError::failed("cannot listen for signals", error))
+        let register = |kind| {
+            signal(kind)
+                .map_err(|error| StartError::failed("cannot install signal handlers", error))
         };
         Ok(Self {
-            interrupt: take(SignalKind::interrupt())?,
-            terminate: take(SignalKind::terminate())?,
-            hangup: take(SignalKind::hangup())?,
+            interrupt: register(SignalKind::interrupt())?,
+            terminate: register(SignalKind::terminate())?,
+            hangup: register(SignalKind::hangup())?,
             on_hangup,
         })
     }
 
-    /// Waits for a signal to stop; each call takes one. Cancel-safe.
+    /// Waits for the next stop signal, and ignores reload signals. Cancel-safe.
     pub(crate) async fn any(&mut self) {
-        while self.next().await == Asked::Reload {}
+        while self.next().await == SignalAction::Reload {}
     }
 
     /// Waits for the next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Asked {
+    pub(crate) async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.interrupt.recv() => Asked::Stop,
-            _ = self.terminate.recv() => Asked::Stop,
+            _ = self.interrupt.recv() => SignalAction::Stop,
+            _ = self.terminate.recv() => SignalAction::Stop,
             _ = self.hangup.recv() => match self.on_hangup {
-                Hangup::Stops => Asked::Stop,
-                Hangup::Reloads => Asked::Reload,
+                Hangup::Stops => SignalAction::Stop,
+                Hangup::Reloads => SignalAction::Reload,
             },
         }
     }

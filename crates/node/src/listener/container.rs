@@ -1,22 +1,23 @@
-//! Says so when the node runs in a container in which nobody can reach it.
+//! Warns when the node runs in a container and no client outside it can connect.
 
 use std::path::Path;
 
 use crate::config::Config;
 
-/// What container engines leave in the containers that they run.
-const MARKS: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
+/// Files that container engines create in their containers.
+const MARKER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 
-/// To be called once, at the start.
+/// Logs a warning if the node runs in a container and listens only on loopback. Call it once, at
+/// startup.
 pub(crate) fn warn_if_unreachable(config: &Config) {
-    let is_container = MARKS.iter().any(|mark| Path::new(mark).exists())
+    let is_container = MARKER_FILES.iter().any(|marker| Path::new(marker).exists())
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     if let Some(hint) = hint(config).filter(|_| is_container) {
         tracing::warn!("{hint}");
     }
 }
 
-/// What to change, if every listener takes only connections from inside the container.
+/// Returns the warning with its fix, if every listener is bound to a loopback address.
 fn hint(config: &Config) -> Option<String> {
     let listeners = &config.listeners;
     let first = listeners.first()?;
@@ -24,8 +25,9 @@ fn hint(config: &Config) -> Option<String> {
     let is_local = listeners.iter().all(|listener| listener.bind.is_loopback());
     is_local.then(|| {
         format!(
-            "no client outside this container can connect: listener {:?} listens on {}. Set listener.0.bind = \
-             \"0.0.0.0:{port}\" (or HOLDFAST_LISTENER__0__BIND=0.0.0.0:{port}), and say in [auth] who is let in",
+            "no client outside this container can connect: listener {:?} is bound to {}; set \
+             listener.0.bind = \"0.0.0.0:{port}\" (or HOLDFAST_LISTENER__0__BIND=0.0.0.0:{port}) \
+             and configure authentication in [auth]",
             first.name, first.bind
         )
     })
@@ -37,7 +39,7 @@ mod tests {
     use crate::config::Bind;
 
     #[test]
-    fn a_container_that_listens_on_loopback_is_told_what_to_set() {
+    fn the_hint_for_a_loopback_listener_names_the_fix() {
         let mut config = Config::default();
         let text = hint(&config).unwrap();
         let variable = "HOLDFAST_LISTENER__0__BIND=0.0.0.0:1883";

@@ -1,4 +1,4 @@
-//! Listening sockets: TCP ports, and files that are Unix domain sockets.
+//! Listening sockets: TCP ports and Unix domain sockets.
 
 use std::fs;
 use std::io;
@@ -16,13 +16,13 @@ use crate::transport::Accepted;
 /// The owner and its group may connect.
 const SOCKET_MODE: u32 = 0o660;
 
-/// A client that was silent for so long is asked whether it is there: no sooner, as that wakes a
-/// phone.
-const SILENCE_MAX: Duration = Duration::from_secs(300);
-/// Between two such questions.
-const PROBE_EVERY: Duration = Duration::from_secs(15);
-/// After so many without an answer it is gone.
-const PROBES_MAX: u32 = 4;
+/// The idle time before the first TCP keepalive probe. It is long because probes wake mobile
+/// devices.
+const KEEPALIVE_DELAY: Duration = Duration::from_secs(300);
+/// The interval between TCP keepalive probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// The number of unacknowledged probes after which the connection is closed.
+const KEEPALIVE_PROBES_MAX: u32 = 4;
 
 /// A socket that accepts clients.
 #[derive(Debug)]
@@ -34,14 +34,14 @@ pub(super) enum Socket {
     },
 }
 
-/// The file of a socket; removed with this value.
+/// The file of a Unix domain socket. It is removed on drop.
 #[derive(Debug)]
 pub(super) struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
-            tracing::debug!(path = %self.0.display(), %error, "socket not removed");
+            tracing::debug!(path = %self.0.display(), %error, "cannot remove the socket file");
         }
     }
 }
@@ -50,13 +50,13 @@ impl Socket {
     /// Binds a TCP port or a Unix domain socket.
     ///
     /// # Errors
-    /// What the operating system said; `AddrInUse` also for a file that is not a socket.
+    /// The operating system's error, or `AddrInUse` if the path exists and is not a stale socket.
     pub(super) async fn bind(bind: &Bind) -> io::Result<Self> {
         match bind {
             Bind::Ip(address) => {
                 let listener = TcpListener::bind(address).await?;
-                if let Err(error) = notice_silence(&listener) {
-                    tracing::warn!(%address, %error, "clients that vanish are noticed late: no TCP keep-alive");
+                if let Err(error) = enable_keepalive(&listener) {
+                    tracing::warn!(%address, %error, "cannot enable TCP keepalive; dead connections will be detected late");
                 }
                 Ok(Self::Tcp(listener))
             }
@@ -73,7 +73,7 @@ impl Socket {
         }
     }
 
-    /// Where it listens, with the port that the system chose.
+    /// Returns the bound address, including the port that the operating system selected.
     pub(super) fn address(&self, bind: &Bind) -> Bind {
         match self {
             Self::Tcp(listener) => listener
@@ -83,10 +83,10 @@ impl Socket {
         }
     }
 
-    /// The next client and its address, if it has one. Cancel-safe.
+    /// Accepts the next connection, and returns it with the client's address, if any. Cancel-safe.
     ///
     /// # Errors
-    /// What the operating system said.
+    /// The operating system's error from `accept`.
     pub(super) async fn accept(&self) -> io::Result<(Accepted, Option<SocketAddr>)> {
         match self {
             Self::Tcp(listener) => {
@@ -101,34 +101,35 @@ impl Socket {
     }
 }
 
-/// Accepted sockets inherit this. A client that is gone without a word, by a cut cable or an
-/// address that changed, is noticed although it has no Keep Alive of its own; one that sends a
-/// packet now and then is never probed.
-fn notice_silence(listener: &TcpListener) -> io::Result<()> {
+/// Enables TCP keepalive, which accepted sockets inherit. It detects a client that disappears
+/// without closing the connection, such as after a cable fault or an address change, even if the
+/// client has no MQTT Keep Alive. A client that sends packets regularly is never probed.
+fn enable_keepalive(listener: &TcpListener) -> io::Result<()> {
     sockopt::set_socket_keepalive(listener, true)?;
-    sockopt::set_tcp_keepidle(listener, SILENCE_MAX)?;
-    sockopt::set_tcp_keepintvl(listener, PROBE_EVERY)?;
-    sockopt::set_tcp_keepcnt(listener, PROBES_MAX)?;
-    // The same for what was sent to it: by default the system tries for a quarter of an hour.
-    let unanswered_max = SILENCE_MAX + PROBES_MAX * PROBE_EVERY;
-    let unanswered_max_ms = u32::try_from(unanswered_max.as_millis()).unwrap_or(u32::MAX);
-    sockopt::set_tcp_user_timeout(listener, unanswered_max_ms)?;
+    sockopt::set_tcp_keepidle(listener, KEEPALIVE_DELAY)?;
+    sockopt::set_tcp_keepintvl(listener, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(listener, KEEPALIVE_PROBES_MAX)?;
+    // Apply the same limit to unacknowledged data, which the kernel retries for 15 minutes by
+    // default.
+    let user_timeout = KEEPALIVE_DELAY + KEEPALIVE_PROBES_MAX * KEEPALIVE_INTERVAL;
+    let user_timeout_ms = u32::try_from(user_timeout.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(listener, user_timeout_ms)?;
     Ok(())
 }
 
-/// Removes a socket that a killed node left behind: nobody listens there any more.
+/// Removes a socket file that a killed node left behind, if no process listens on it.
 async fn remove_stale(path: &Path) -> io::Result<()> {
-    let taken = |why: &str| io::Error::new(io::ErrorKind::AddrInUse, why.to_owned());
+    let in_use = |reason: &str| io::Error::new(io::ErrorKind::AddrInUse, reason.to_owned());
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(file) if !file.file_type().is_socket() => {
-            Err(taken("a file that is no socket is there"))
+            Err(in_use("the path exists and is not a socket"))
         }
         Ok(_) => match UnixStream::connect(path).await {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path),
             Err(error) => Err(error),
-            Ok(_) => Err(taken("another process listens there")),
+            Ok(_) => Err(in_use("another process is listening on this socket")),
         },
     }
 }

@@ -1,7 +1,7 @@
 //! Reloads `cluster.secret_file` when it changes.
 //!
-//! The watch starts before the node contacts its peers: a node that waits for them with the wrong
-//! secret can only join once it has read the right one.
+//! The watch starts before the node contacts its peers: a node that waits for them with an outdated
+//! secret can only join once it has read the current one.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ pub(crate) struct ClusterSecret {
 }
 
 impl ClusterSecret {
-    /// `None` if the peers do not authenticate with a secret.
+    /// Returns `None` if peers do not authenticate with a secret.
     pub(crate) fn new(config: &Config, security: &PeerSecurity) -> Option<Self> {
         let PeerSecurity::Secret(in_use) = security else {
             return None;
@@ -47,8 +47,8 @@ impl ClusterSecret {
         }
     }
 
-    /// Reloads the file whenever it changes. `file` must be older than the first read
-    /// of the secret, so that no change is missed.
+    /// Reloads the file whenever it changes. `file` must be created before the secret is first
+    /// read, so that no change is missed.
     pub(crate) async fn watch(self, file: FileWatch) {
         let mut watched = (self, file);
         loop {

@@ -1,4 +1,4 @@
-//! The members at the start of a node, from its configuration and its data.
+//! Determines the cluster members at startup, from the configuration and the stored state.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,10 +8,13 @@ use raft_store::{Member, MemberTable, NodeId, ShardId, Shards};
 
 use crate::config::Config;
 
-/// The members at a start: those of the table, if nodes were added or removed. Otherwise those that vote,
-/// where the configuration says: a single node is configured with its future peers before they are added.
-/// In a new cluster nobody votes yet, and the configured ones are the members.
-pub(super) async fn first_members(
+/// Returns the members at startup.
+///
+/// If nodes were ever added or removed, the stored member table applies. Otherwise the members are
+/// the Raft voters, at their configured addresses: a single node lists its future peers in the
+/// configuration before they are added. A new cluster has no voters yet, so its members are the
+/// configured nodes.
+pub(super) async fn initial_members(
     shards: &Shards,
     configured: BTreeMap<NodeId, String>,
 ) -> Arc<MemberTable> {
@@ -49,8 +52,8 @@ pub(super) fn members_of(config: &Config) -> BTreeMap<NodeId, String> {
         .collect()
 }
 
-/// The others do not hear of `cluster.advertise`.
-pub(super) fn warn_of_advertise(config: &Config) {
+/// Warns if `cluster.advertise` differs from `cluster.peers`, because peers never use it.
+pub(super) fn warn_if_advertise_differs(config: &Config) {
     let peers = &config.cluster.peers;
     let listed = peers.iter().find(|peer| peer.id == config.node.id);
     if let (Some(listed), Some(advertise)) = (listed, &config.cluster.advertise)
@@ -59,13 +62,13 @@ pub(super) fn warn_of_advertise(config: &Config) {
         tracing::warn!(
             %advertise,
             listed = %listed.address,
-            "cluster.advertise differs from this node's entry in cluster.peers: other nodes connect to what their \
-             own cluster.peers says"
+            "cluster.advertise differs from this node's entry in cluster.peers; peers connect to \
+             the address in their own cluster.peers"
         );
     }
 }
 
-/// What stands in the log for the only member; nobody connects to it.
+/// Returns the placeholder address that the log stores for a single node. It is never dialed.
 fn unused_address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 7400))
 }

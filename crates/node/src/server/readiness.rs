@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use super::HEALTH_PERIOD;
+use super::HEALTH_CHECK_INTERVAL;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
 use crate::metrics::count;
 
-/// Keeps readiness up to date: confirmed leaders and the lease.
+/// Updates the readiness checks and the related gauges periodically. Never returns.
 pub(super) async fn watch_health(broker: Arc<Broker>) {
-    let mut tick = ticks::every(HEALTH_PERIOD);
-    let confirmed_within = 2 * broker.config.cluster.election_timeout.1;
+    let mut tick = ticks::every(HEALTH_CHECK_INTERVAL);
+    let confirmation_timeout = 2 * broker.config.cluster.election_timeout.1;
     loop {
         tick.tick().await;
         let leaderless: Vec<String> = broker
             .shards
             .iter()
-            .filter(|shard| !shard.has_leader_confirmed(confirmed_within))
+            .filter(|shard| !shard.has_leader_confirmed(confirmation_timeout))
             .map(|shard| shard.id().to_string())
             .collect();
         if leaderless.is_empty() {
@@ -34,7 +34,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
         if broker.overload.is_memory_short() {
             broker.health.fail(
                 Check::Memory,
-                "limits.memory_high: new connections are refused",
+                "memory usage exceeds limits.memory_high: new connections are refused",
             );
         } else {
             broker.health.pass(Check::Memory);
@@ -44,7 +44,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
         } else {
             broker
                 .health
-                .fail(Check::Lease, "a majority of the nodes does not answer");
+                .fail(Check::Lease, "cannot reach a majority of the nodes");
         }
     }
 }

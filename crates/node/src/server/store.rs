@@ -1,4 +1,4 @@
-//! Opens the databases of the node as its configuration says.
+//! Opens the databases of the node according to its configuration.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,10 @@ use crate::base::data_dir::ownership;
 use crate::config::Config;
 use crate::error::StartError;
 
+/// Opens the Raft log and the state database.
+///
 /// # Errors
-/// [`StartError`]: the folder cannot be used, or an interval in the configuration is none.
+/// [`StartError`] if the data directory cannot be used or a configured timeout is invalid.
 pub(super) async fn open_store(
     config: &Config,
     members: &BTreeMap<NodeId, String>,
@@ -18,7 +20,7 @@ pub(super) async fn open_store(
 ) -> Result<Store, StartError> {
     let store = Store::open(store_config(config, members.clone(), security.clone())).await;
     store.map_err(|error| {
-        // RocksDB names the file, not whose it is.
+        // RocksDB reports this error only as text, and names the file but not its owner.
         if error.to_string().contains("Permission denied") {
             let hint = ownership::hint(&config.node.data_dir);
             return StartError::failed("storage", format!("{error}{hint}"));
@@ -27,7 +29,7 @@ pub(super) async fn open_store(
     })
 }
 
-/// What a node's storage is opened with while it does not run.
+/// Returns the storage configuration for commands that work on a stopped node.
 pub(crate) fn configured_store(config: &Config) -> StoreConfig {
     store_config(config, members_of(config), PeerSecurity::Open)
 }
