@@ -5,6 +5,7 @@
 
 mod access;
 mod admin;
+mod api;
 mod base;
 mod bridge;
 mod cli;

@@ -1,0 +1,93 @@
+//! The request and response bodies of the admin API, shared by the server (`admin`) and the CLI.
+//!
+//! Nodes and CLIs of different releases talk to each other, so these rules apply:
+//!
+//! - Requests reject unknown fields, and omit unset fields so that earlier releases accept them.
+//! - Responses ignore unknown fields. Types that one node relays for another keep them in `other`.
+//! - A field that an earlier release lacks is optional or has a default. A field that decides
+//!   success or an exit code is required.
+//! - An enumerated value from a later release is parsed as `Unknown`, which never means success.
+//! - `Display` gives the human-readable form of a value, which may differ from its JSON spelling.
+//!
+//! Node and shard IDs are `u16`, and timestamps are RFC 3339 strings. `incomplete` lists the nodes
+//! that did not respond. `next_cursor` is absent on the last page. Every error is a
+//! [`problem::ProblemDetails`]. `/livez`, `/startupz`, `/readyz` and `/metrics` return plain text.
+//!
+//! | Route | Request | Response |
+//! |---|---|---|
+//! | `GET /readyz?verbose` | | [`probes::Readiness`] |
+//! | `GET /version` | | [`probes::BuildInfo`] |
+//!
+//! | Route below `/api/v1` | Request | Response |
+//! |---|---|---|
+//! | `GET /me` | | [`users::Caller`] |
+//! | `GET /alerts` | | [`alerts::Alerts`] |
+//! | `GET /events` | | a stream of [`events::Event`] |
+//! | `GET /cluster` | | [`cluster::Cluster`] |
+//! | `POST /cluster/members` | [`cluster::NewMembers`] | [`cluster::MembersAdded`] |
+//! | `DELETE /cluster/members/{id}` | | [`cluster::MemberRemoved`] |
+//! | `POST /cluster/upgrade/finalize` | [`cluster::FinalizeRequest`] | [`cluster::UpgradeStatus`] |
+//! | `POST /cluster/leaders/transfer` | [`shards::TransferRequest`] | [`shards::Transfers`] |
+//! | `POST /cluster/leaders/balance` | [`Empty`] | [`shards::Transfers`] |
+//! | `GET /shards` | | [`shards::Shards`] |
+//! | `POST /shards/compare` | [`Empty`] | [`shards::ComparisonStarted`] |
+//! | `GET /nodes/{id}` | | [`nodes::Node`] |
+//! | `GET /nodes/{id}/history` | | [`nodes::NodeHistory`] |
+//! | `GET /nodes/{id}/quorum-critical` | | [`nodes::QuorumCritical`] |
+//! | `POST /nodes/{id}/drain` | [`nodes::DrainRequest`] | [`nodes::Draining`] |
+//! | `POST /nodes/{id}/undrain` | [`Empty`] | [`nodes::Draining`] |
+//! | `GET /clients` | | [`clients::ClientPage`] |
+//! | `GET /clients/{id}` | | [`clients::ClientDetails`] |
+//! | `DELETE /clients/{id}` | | [`clients::Kicked`] |
+//! | `GET /sessions/{id}` | | [`sessions::SessionDetails`] |
+//! | `PUT /sessions/{id}` | [`sessions::NewSession`] | [`sessions::SessionImported`] |
+//! | `DELETE /sessions/{id}` | | [`sessions::SessionEnded`] |
+//! | `GET /sessions/{id}/queue` | | [`sessions::QueuePage`] |
+//! | `GET /sessions/{id}/inflight` | | [`sessions::InFlightPage`] |
+//! | `GET /sessions/{id}/subscriptions` | | [`sessions::SubscriptionPage`] |
+//! | `GET /subscriptions` | | [`sessions::SubscriptionPage`] |
+//! | `GET /topics/match` | | [`sessions::SubscriptionPage`] |
+//! | `POST /publish` | [`messages::NewMessage`] | [`messages::Published`] |
+//! | `GET /retained` | | [`messages::RetainedPage`] |
+//! | `GET /retained/{topic}` | | [`messages::RetainedMessage`] |
+//! | `DELETE /retained`, `/retained/{topic}` | | [`messages::Cleared`] |
+//! | `GET /users` | | [`users::UserPage`] |
+//! | `POST /users` | [`users::NewUsers`] | [`users::UsersAdded`] |
+//! | `PUT /users/{name}` | [`users::UserChange`] | [`users::UserChanged`] |
+//! | `DELETE /users/{name}` | | [`users::UserRemoved`] |
+//! | `GET /rules` | | [`rules::Rules`] |
+//! | `PUT /rules` | [`rules::NewRules`] | [`rules::RulesReplaced`] |
+//! | `POST /trace` | [`trace::NewTrace`] | [`trace::TraceStarted`] |
+//! | `GET /trace/{id}` | | [`trace::Trace`] |
+//! | `DELETE /trace/{id}` | | [`trace::TraceStopped`] |
+//! | `GET /config` | | [`config::EffectiveConfig`] |
+//! | `POST /config/reload` | [`Empty`] | [`config::ConfigReloaded`] |
+//! | `POST /tls/reload` | [`Empty`] | [`config::TlsReloaded`] |
+//! | `PUT /log/level` | [`config::NewLogLevel`] | [`config::LogLevel`] |
+//! | `POST /backup` | [`Empty`] | the backup file |
+//! | `POST /backup/confirm` | [`Empty`] | [`cluster::BackupConfirmed`] |
+
+pub(crate) mod alerts;
+pub(crate) mod clients;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod events;
+pub(crate) mod messages;
+pub(crate) mod nodes;
+pub(crate) mod probes;
+pub(crate) mod problem;
+pub(crate) mod rules;
+pub(crate) mod sessions;
+pub(crate) mod shards;
+pub(crate) mod trace;
+pub(crate) mod users;
+
+use serde::{Deserialize, Serialize};
+
+/// Fields that this release does not know, kept so that they can be passed on unchanged.
+pub(crate) type UnknownFields = serde_json::Map<String, serde_json::Value>;
+
+/// The body of a request that takes no arguments: `{}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Empty {}

@@ -1,0 +1,88 @@
+//! Built-in alerts: `GET /alerts`.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The alerts that are currently firing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Alerts {
+    pub(crate) alerts: Vec<Alert>,
+    #[serde(default)]
+    pub(crate) incomplete: Vec<u16>,
+}
+
+/// A condition that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Alert {
+    pub(crate) name: AlertName,
+    pub(crate) severity: Severity,
+    /// The node concerned; `None` for the cluster as a whole.
+    pub(crate) node: Option<u16>,
+    /// A human-readable description of the condition.
+    pub(crate) detail: String,
+}
+
+/// The condition that raised an alert.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AlertName {
+    CertificateExpires,
+    DiskLow,
+    FollowerLags,
+    HistoryConflict,
+    LinkBroken,
+    MessagesLost,
+    NodeDown,
+    NodeIdle,
+    NodeNotReady,
+    Overload,
+    QuorumCritical,
+    ReplicasDiffer,
+    ShardWithoutLeader,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for AlertName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::CertificateExpires => "certificate_expires",
+            Self::DiskLow => "disk_low",
+            Self::FollowerLags => "follower_lags",
+            Self::HistoryConflict => "history_conflict",
+            Self::LinkBroken => "link_broken",
+            Self::MessagesLost => "messages_lost",
+            Self::NodeDown => "node_down",
+            Self::NodeIdle => "node_idle",
+            Self::NodeNotReady => "node_not_ready",
+            Self::Overload => "overload",
+            Self::QuorumCritical => "quorum_critical",
+            Self::ReplicasDiffer => "replicas_differ",
+            Self::ShardWithoutLeader => "shard_without_leader",
+            Self::Unknown(value) => value,
+        })
+    }
+}
+
+/// The urgency of an alert.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Severity {
+    Warning,
+    Critical,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+            Self::Unknown(value) => value,
+        })
+    }
+}

@@ -1,0 +1,228 @@
+//! The cluster as a whole: status, membership, version and backups.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::nodes::{Disk, DrainStage, Memory};
+use super::shards::ShardSummary;
+
+/// The response to `GET /cluster`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cluster {
+    pub(crate) name: String,
+    /// `None` until the upgrade to a release with cluster IDs is finalized.
+    pub(crate) cluster_id: Option<String>,
+    #[serde(default)]
+    pub(crate) history_conflicts: Vec<HistoryConflict>,
+    #[serde(default)]
+    pub(crate) broken_links: Vec<BrokenLink>,
+    /// The node that served the request.
+    pub(crate) asked: u16,
+    /// Whether the node that served the request is in contact with a majority.
+    pub(crate) has_quorum: bool,
+    pub(crate) nodes: Vec<NodeSummary>,
+    /// Earlier releases do not report the cluster version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<ClusterVersion>,
+    /// The last replacement or removal of each node, oldest first.
+    #[serde(default)]
+    pub(crate) history: Vec<MemberEvent>,
+    pub(crate) shards: Vec<ShardSummary>,
+    pub(crate) sessions: u64,
+    pub(crate) sessions_disconnected: u64,
+    pub(crate) stored_subscriptions: u64,
+    pub(crate) retained_messages: u64,
+    #[serde(default)]
+    pub(crate) incomplete: Vec<u16>,
+}
+
+/// A member in `GET /cluster`. Values that only the node itself knows are `None` if it is down or
+/// idle.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeSummary {
+    pub(crate) id: u16,
+    pub(crate) name: Option<String>,
+    pub(crate) address: Option<String>,
+    /// Whether the node responded to the status request.
+    pub(crate) answers: bool,
+    pub(crate) ready: bool,
+    /// Earlier releases report only `answers` and `ready`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) state: Option<NodeState>,
+    /// Why the node is idle or not ready; otherwise empty.
+    #[serde(default)]
+    pub(crate) reason: String,
+    pub(crate) drain: Option<DrainStage>,
+    /// Absent in releases without membership changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) membership: Option<Membership>,
+    /// The number of shards in which the node is a voter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shards_voted_in: Option<usize>,
+    /// The node's Raft ID, which changes when its disk is replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replica: Option<String>,
+    pub(crate) version: Option<String>,
+    pub(crate) uptime_s: Option<u64>,
+    pub(crate) connections: Option<u64>,
+    pub(crate) shards_led: usize,
+    pub(crate) memory: Option<Memory>,
+    pub(crate) disk: Option<Disk>,
+}
+
+/// The health of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NodeState {
+    Ready,
+    /// At least one readiness check fails.
+    NotReady,
+    /// The process runs, but does not participate in the cluster.
+    Idle,
+    /// The node did not respond.
+    NoAnswer,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ready => "ready",
+            Self::NotReady => "not ready",
+            Self::Idle => "idle",
+            Self::NoAnswer => "unreachable",
+            Self::Unknown(value) => value,
+        })
+    }
+}
+
+/// The progress of a node in joining or leaving the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Membership {
+    #[serde(rename = "joins")]
+    Joining,
+    Member,
+    #[serde(rename = "leaves")]
+    Leaving,
+    Removed,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Joining => "joining",
+            Self::Member => "member",
+            Self::Leaving => "leaving",
+            Self::Removed => "removed",
+            Self::Unknown(value) => value,
+        })
+    }
+}
+
+/// A peer whose data directory holds a different history than this node's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HistoryConflict {
+    pub(crate) node: u16,
+    pub(crate) cluster_id: Option<String>,
+    /// The ID, age and size of both histories, in human-readable form.
+    pub(crate) detail: String,
+}
+
+/// A direction in which one running node cannot reach another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BrokenLink {
+    pub(crate) from: u16,
+    pub(crate) to: u16,
+}
+
+/// The replacement or removal of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MemberEvent {
+    pub(crate) at: String,
+    pub(crate) node: u16,
+    pub(crate) event: MemberEventKind,
+}
+
+/// The change that a [`MemberEvent`] records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MemberEventKind {
+    /// The node started over with an empty log.
+    #[serde(rename = "began_again")]
+    Rejoined,
+    Removed,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for MemberEventKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Rejoined => "rejoined",
+            Self::Removed => "removed",
+            Self::Unknown(value) => value,
+        })
+    }
+}
+
+/// The cluster version, which determines the log format and the available features.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClusterVersion {
+    pub(crate) active: u32,
+    /// The version that finalizing would activate; `None` if `active` is the newest.
+    pub(crate) next: Option<u32>,
+    /// The members that are not known to support `next`.
+    pub(crate) waits_for: Vec<u16>,
+}
+
+/// The body of `POST /cluster/upgrade/finalize`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FinalizeRequest {
+    /// Finalize even if members are down.
+    #[serde(default)]
+    pub(crate) force: bool,
+}
+
+/// The response to `POST /cluster/upgrade/finalize`. `GET /cluster` has the same fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UpgradeStatus {
+    pub(crate) version: ClusterVersion,
+    pub(crate) cluster_id: Option<String>,
+}
+
+/// The body of `POST /cluster/members`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewMembers {
+    /// Entries of the form `ID@HOST:PORT`, as in `cluster.peers`.
+    pub(crate) members: Vec<String>,
+}
+
+/// The response to `POST /cluster/members`: the nodes that may now join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MembersAdded {
+    pub(crate) members: Vec<String>,
+}
+
+/// The response to `DELETE /cluster/members/{id}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MemberRemoved {
+    pub(crate) node: u16,
+    /// Always true: the removal has started.
+    pub(crate) leaves: bool,
+}
+
+/// The response to `POST /backup/confirm`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BackupConfirmed {
+    pub(crate) confirmed: bool,
+}

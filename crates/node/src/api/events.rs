@@ -1,0 +1,68 @@
+//! The server-sent events of `GET /events`.
+//!
+//! The name of an event is sent in the `event` line and its fields in the `data` line. The fields
+//! alone do not identify the event, and the CLI prints them verbatim, so [`Event`] is only
+//! serialized.
+
+use serde::Serialize;
+
+use super::nodes::DrainStage;
+
+/// A change in the cluster, as observed by one node.
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Event {
+    LeaderChanged {
+        shard: u16,
+        leader: Option<u16>,
+        term: u64,
+    },
+    /// A node is up; `life` is its incarnation.
+    NodeUp {
+        node: u16,
+        life: u64,
+    },
+    NodeDown {
+        node: u16,
+    },
+    QuorumChanged {
+        has_quorum: bool,
+    },
+    DrainChanged {
+        stage: DrainStage,
+    },
+    CheckChanged {
+        check: String,
+        ok: bool,
+        reason: String,
+    },
+    ClientTakenOver {
+        client_id: String,
+        node: u16,
+    },
+    ClientKicked {
+        client_id: String,
+        node: u16,
+    },
+    /// The subscriber was too slow and missed this number of events. It has no timestamp.
+    Missed {
+        events: u64,
+    },
+}
+
+impl Event {
+    /// Returns the name for the `event` line.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::LeaderChanged { .. } => "leader_changed",
+            Self::NodeUp { .. } => "node_up",
+            Self::NodeDown { .. } => "node_down",
+            Self::QuorumChanged { .. } => "quorum_changed",
+            Self::DrainChanged { .. } => "drain_changed",
+            Self::CheckChanged { .. } => "check_changed",
+            Self::ClientTakenOver { .. } => "client_taken_over",
+            Self::ClientKicked { .. } => "client_kicked",
+            Self::Missed { .. } => "missed",
+        }
+    }
+}

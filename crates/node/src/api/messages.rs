@@ -1,0 +1,92 @@
+//! Publishing and retained messages: `/publish` and `/retained`.
+
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST /publish`, and a queued message of an imported session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewMessage {
+    pub(crate) topic: String,
+    /// The payload as text; mutually exclusive with `payload_base64`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) payload: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) payload_base64: Option<String>,
+    #[serde(default)]
+    pub(crate) qos: u8,
+    #[serde(default)]
+    pub(crate) retain: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) message_expiry_interval_s: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) content_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) response_topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) correlation_data_base64: Option<String>,
+    /// Sets the Payload Format Indicator.
+    #[serde(default)]
+    pub(crate) payload_is_utf8: bool,
+    #[serde(default)]
+    pub(crate) user_properties: Vec<(String, String)>,
+}
+
+/// The response to `POST /publish`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Published {
+    /// Whether any subscription matched the topic.
+    pub(crate) matched: bool,
+}
+
+/// One page of `GET /retained`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetainedPage {
+    pub(crate) retained: Vec<Retained>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
+}
+
+/// A retained message without its payload and properties.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Retained {
+    pub(crate) topic: String,
+    pub(crate) qos: u8,
+    pub(crate) payload_bytes: usize,
+    /// `None` if the message does not expire.
+    pub(crate) expires_in_s: Option<u32>,
+    /// Increases each time the topic's retained message is replaced.
+    pub(crate) version: Option<u64>,
+    pub(crate) shard: u16,
+}
+
+/// The response to `GET /retained/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetainedMessage {
+    #[serde(flatten)]
+    pub(crate) summary: Retained,
+    /// Present if the payload is valid UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) payload: Option<String>,
+    /// Present if the payload is not valid UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) payload_base64: Option<String>,
+    pub(crate) properties: MessageProperties,
+}
+
+/// The MQTT 5.0 properties of a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MessageProperties {
+    pub(crate) message_expiry_interval_s: Option<u32>,
+    pub(crate) content_type: Option<String>,
+    pub(crate) response_topic: Option<String>,
+    pub(crate) correlation_data_base64: Option<String>,
+    pub(crate) user_properties: Vec<(String, String)>,
+}
+
+/// The response to `DELETE /retained` and `DELETE /retained/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cleared {
+    pub(crate) cleared: usize,
+    /// Whether the request reached its limit and must be repeated.
+    pub(crate) more: bool,
+}

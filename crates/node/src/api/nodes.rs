@@ -1,0 +1,245 @@
+//! Individual nodes: `/nodes/{id}`.
+//!
+//! [`Node`] and [`NodeHistory`] are also the reports that nodes send each other. A node relays a
+//! peer's report unchanged, whichever release the peer runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::UnknownFields;
+use super::clients::Losses;
+use super::probes::Check;
+
+/// The status report of one node. Counters are totals since the process started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Node {
+    pub(crate) id: u16,
+    pub(crate) name: String,
+    /// The address at which peers reach the node.
+    pub(crate) address: Option<String>,
+    pub(crate) version: String,
+    pub(crate) revision: String,
+    pub(crate) uptime_s: u64,
+    /// The node's current incarnation, if it has one.
+    pub(crate) life: Option<u64>,
+    pub(crate) ready: bool,
+    pub(crate) has_lease: bool,
+    pub(crate) drain: DrainStage,
+    /// Why the cluster would lose its quorum without this node; `None` if it would not. The field
+    /// is required, because its absence must not be read as permission to stop the node.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub(crate) quorum_critical: Option<String>,
+    pub(crate) checks: Vec<Check>,
+    pub(crate) shards: Vec<ReplicaStatus>,
+    pub(crate) connections: u64,
+    pub(crate) packets_received: u64,
+    pub(crate) packets_sent: u64,
+    pub(crate) bytes_received: u64,
+    pub(crate) bytes_sent: u64,
+    /// Earlier releases do not report this counter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) messages_received: Option<u64>,
+    /// Earlier releases do not report this counter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) messages_sent: Option<u64>,
+    pub(crate) messages_dropped: u64,
+    /// The clients with the most recent losses, worst first. Absent in earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) losses: Option<Vec<ClientLosses>>,
+    pub(crate) memory: Memory,
+    /// `None` if the file system cannot be queried.
+    pub(crate) disk: Option<Disk>,
+    pub(crate) certificates: Vec<Certificate>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+impl Node {
+    /// Returns the node's replica of `shard`.
+    pub(crate) fn replica(&self, shard: u16) -> Option<&ReplicaStatus> {
+        self.shards.iter().find(|replica| replica.shard == shard)
+    }
+}
+
+/// The progress of a drain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DrainStage {
+    /// No drain is in progress.
+    Serving,
+    /// The node reports that it is not ready, but still accepts connections.
+    Announced,
+    /// The node no longer accepts connections.
+    Closed,
+    /// The node is disconnecting its clients.
+    Leaving,
+    Drained,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for DrainStage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Serving => "serving",
+            Self::Announced => "announced",
+            Self::Closed => "closed",
+            Self::Leaving => "leaving",
+            Self::Drained => "drained",
+            Self::Unknown(value) => value,
+        })
+    }
+}
+
+/// A node's view of its replica of one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaStatus {
+    pub(crate) shard: u16,
+    pub(crate) term: u64,
+    pub(crate) leader: Option<u16>,
+    pub(crate) preferred_leader: Option<u16>,
+    pub(crate) voters: Vec<u16>,
+    pub(crate) applied_index: u64,
+    pub(crate) commit_index: u64,
+    pub(crate) first_log_index: u64,
+    /// The number of entries that each follower is behind. Empty unless the node is the leader.
+    pub(crate) lag_entries: BTreeMap<u16, u64>,
+    /// The last comparison: `null` if there has been none, and absent in releases that cannot
+    /// compare replicas.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) checked: Option<Option<ReplicaHash>>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+impl ReplicaStatus {
+    /// Returns the result of the last comparison since the node started.
+    pub(crate) fn last_hash(&self) -> Option<&ReplicaHash> {
+        self.checked.as_ref()?.as_ref()
+    }
+}
+
+/// The hash of a replica's tables at one log index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaHash {
+    pub(crate) index: u64,
+    /// `None` while the node is reading its tables, or if it could not read them at `index`.
+    pub(crate) hash: Option<String>,
+    /// Whether the node has finished, with or without a hash.
+    pub(crate) is_final: bool,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// A client that has recently lost messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClientLosses {
+    pub(crate) client_id: String,
+    pub(crate) user: Option<String>,
+    #[serde(flatten)]
+    pub(crate) losses: Losses,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// The memory use of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Memory {
+    /// The resident set size of the process.
+    pub(crate) used_bytes: Option<u64>,
+    /// The memory of the machine, or the cgroup limit if that is lower.
+    pub(crate) available_bytes: Option<u64>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// The file system that holds the data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Disk {
+    pub(crate) free_bytes: u64,
+    pub(crate) total_bytes: u64,
+    /// The value of `storage.min_free_disk`, if the node reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limit_bytes: Option<u64>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// The certificate that a listener presents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Certificate {
+    pub(crate) listener: String,
+    pub(crate) not_after: String,
+    /// Negative once the certificate has expired.
+    pub(crate) expires_in_s: i64,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// The response to `GET /nodes/{id}/history`. A node of a release that keeps no history sends its
+/// [`Node`] report instead, so both fields may be absent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeHistory {
+    /// The interval between two samples.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) every_s: Option<u64>,
+    /// The samples of the last 15 minutes, oldest first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) samples: Option<Vec<Sample>>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// A node's open connections, and its message totals since it started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    pub(crate) connections: u64,
+    pub(crate) messages_received: u64,
+    pub(crate) messages_sent: u64,
+    pub(crate) messages_dropped: u64,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// The response to `GET /nodes/{id}/quorum-critical` if the node may be stopped. Otherwise the
+/// response is a problem document with status 503.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QuorumCritical {
+    pub(crate) node: u16,
+    pub(crate) critical: bool,
+}
+
+/// The body of `POST /nodes/{id}/drain`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DrainRequest {
+    /// The time limit for the drain; the default is `shutdown.drain_timeout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) timeout_s: Option<u32>,
+    /// Drain the node even if the cluster needs it for a quorum.
+    #[serde(default)]
+    pub(crate) force: bool,
+}
+
+/// The response to `POST /nodes/{id}/drain` and `POST /nodes/{id}/undrain`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Draining {
+    pub(crate) node: u16,
+    pub(crate) draining: bool,
+}
+
+/// Deserializes a field that is present as `Some`, to distinguish `null` from an absent field.
+fn present<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    T::deserialize(deserializer).map(Some)
+}

@@ -1,0 +1,164 @@
+//! Sessions, their queues and their subscriptions: `/sessions/{id}` and `/subscriptions`.
+
+use serde::{Deserialize, Serialize};
+
+use super::clients::Losses;
+use super::messages::NewMessage;
+
+/// The response to `GET /sessions/{id}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SessionDetails {
+    pub(crate) client_id: String,
+    /// The user that owns the session.
+    pub(crate) user: Option<String>,
+    pub(crate) shard: u16,
+    pub(crate) connected: bool,
+    /// The node that holds the connection.
+    pub(crate) node: Option<u16>,
+    /// `None` if the session ends with its connection.
+    pub(crate) stored: Option<Session>,
+    /// Earlier releases do not report losses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) losses: Option<Losses>,
+}
+
+/// The replicated state of a persistent session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    /// `None` if the session never expires.
+    pub(crate) expiry_interval_s: Option<u32>,
+    /// `None` if the client is connected or the session never expires.
+    pub(crate) expires_in_s: Option<u64>,
+    /// The time since the client disconnected; known only if `expires_in_s` is.
+    pub(crate) offline_s: Option<u64>,
+    pub(crate) subscriptions: usize,
+    pub(crate) in_flight: usize,
+    pub(crate) queued: usize,
+    pub(crate) queued_bytes: u64,
+    pub(crate) awaiting_pubrel: usize,
+}
+
+/// One page of `GET /sessions/{id}/queue`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QueuePage {
+    /// False if the session ends with its connection; its messages are then not listed.
+    pub(crate) stored: bool,
+    pub(crate) queue: Vec<Delivery>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
+}
+
+/// One page of `GET /sessions/{id}/inflight`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InFlightPage {
+    /// False if the session ends with its connection; its messages are then not listed.
+    pub(crate) stored: bool,
+    pub(crate) inflight: Vec<Delivery>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
+}
+
+/// A message that is queued for a client or in flight to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Delivery {
+    pub(crate) position: u64,
+    pub(crate) state: DeliveryState,
+    /// `None` while the message is queued.
+    pub(crate) packet_id: Option<u16>,
+    pub(crate) qos: u8,
+    pub(crate) retain: bool,
+    /// The shared subscription that the message was delivered through.
+    pub(crate) share: Option<String>,
+    /// `None` once the message content has been released.
+    pub(crate) topic: Option<String>,
+    pub(crate) payload_bytes: Option<usize>,
+}
+
+/// The progress of a [`Delivery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DeliveryState {
+    Queued,
+    AwaitingPuback,
+    AwaitingPubrec,
+    AwaitingPubcomp,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// One page of subscriptions, ordered by client ID and filter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SubscriptionPage {
+    pub(crate) subscriptions: Vec<Subscription>,
+    #[serde(default)]
+    pub(crate) incomplete: Vec<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
+}
+
+/// A subscription and its options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Subscription {
+    pub(crate) client_id: String,
+    pub(crate) filter: String,
+    pub(crate) qos: u32,
+    pub(crate) no_local: bool,
+    pub(crate) retain_as_published: bool,
+    pub(crate) retain_handling: u32,
+    pub(crate) identifier: Option<u32>,
+    /// Whether the subscription belongs to a persistent session.
+    pub(crate) stored: bool,
+}
+
+/// The body of `PUT /sessions/{id}`: a session imported from another broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewSession {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
+    /// The remaining lifetime; the default is the longest that the configuration allows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) expires_in_s: Option<u32>,
+    #[serde(default)]
+    pub(crate) subscriptions: Vec<NewSubscription>,
+    #[serde(default)]
+    pub(crate) queue: Vec<QueuedMessage>,
+}
+
+/// A subscription of an imported session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewSubscription {
+    pub(crate) filter: String,
+    pub(crate) qos: u8,
+    #[serde(default)]
+    pub(crate) no_local: bool,
+    #[serde(default)]
+    pub(crate) retain_as_published: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) identifier: Option<u32>,
+}
+
+/// A queued message of an imported session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct QueuedMessage {
+    pub(crate) message: NewMessage,
+    /// The identifiers of the subscriptions that matched.
+    #[serde(default)]
+    pub(crate) identifiers: Vec<u32>,
+}
+
+/// The response to `PUT /sessions/{id}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SessionImported {
+    /// False if the session already existed and was left unchanged.
+    pub(crate) created: bool,
+}
+
+/// The response to `DELETE /sessions/{id}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SessionEnded {
+    pub(crate) ended: bool,
+}

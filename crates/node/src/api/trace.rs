@@ -1,0 +1,98 @@
+//! Message traces: `/trace`.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST /trace`. Exactly one of `client` and `topic` is required.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewTrace {
+    /// The client ID to trace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client: Option<String>,
+    /// The topic filter to trace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) topic: Option<String>,
+    /// The duration of the trace; the default is 5 minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) for_s: Option<u64>,
+}
+
+/// The response to `POST /trace`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TraceStarted {
+    pub(crate) id: String,
+    pub(crate) until: String,
+}
+
+/// The response to `DELETE /trace/{id}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TraceStopped {
+    /// The ID of the trace.
+    pub(crate) stopped: String,
+}
+
+/// The response to `GET /trace/{id}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trace {
+    pub(crate) id: String,
+    pub(crate) client: Option<String>,
+    pub(crate) topic: Option<String>,
+    pub(crate) until: String,
+    /// The steps recorded by all nodes, ordered by timestamp.
+    pub(crate) steps: Vec<TraceStep>,
+    #[serde(default)]
+    pub(crate) incomplete: Vec<u16>,
+}
+
+/// One step in the path of a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TraceStep {
+    pub(crate) at: String,
+    /// The timestamp in microseconds since the Unix epoch.
+    pub(crate) at_us: u64,
+    pub(crate) node: u16,
+    pub(crate) step: StepKind,
+    pub(crate) client_id: String,
+    pub(crate) topic: String,
+    /// Identifies the message across steps and nodes, if it is known.
+    pub(crate) message: Option<String>,
+    pub(crate) packet_id: Option<u32>,
+    pub(crate) detail: String,
+}
+
+/// The event that a [`TraceStep`] records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum StepKind {
+    /// The broker received the message from its publisher.
+    Received,
+    Refused,
+    Stored,
+    /// The broker acknowledged the message to its publisher.
+    Acknowledged,
+    Sent,
+    /// The subscriber acknowledged the message.
+    #[serde(rename = "taken")]
+    Delivered,
+    Dropped,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for StepKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Received => "received",
+            Self::Refused => "refused",
+            Self::Stored => "stored",
+            Self::Acknowledged => "acknowledged",
+            Self::Sent => "sent",
+            Self::Delivered => "delivered",
+            Self::Dropped => "dropped",
+            Self::Unknown(value) => value,
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! MQTT users stored in the cluster (`/users`), and the callers of the admin API (`/me`).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// One page of `GET /users`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserPage {
+    pub(crate) users: Vec<User>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
+}
+
+/// A user, without the password hash.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    pub(crate) groups: Vec<String>,
+}
+
+/// The body of `POST /users`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewUsers {
+    pub(crate) users: Vec<NewUser>,
+    /// Overwrite existing users. Otherwise an existing user fails the whole request.
+    #[serde(default)]
+    pub(crate) replace: bool,
+}
+
+/// A user to add. Exactly one of `password` and `hash` is required.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewUser {
+    pub(crate) name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) password: Option<String>,
+    /// A password hash in the format of the password file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hash: Option<String>,
+    #[serde(default)]
+    pub(crate) groups: Vec<String>,
+}
+
+/// The response to `POST /users`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UsersAdded {
+    pub(crate) added: usize,
+}
+
+/// The body of `PUT /users/{name}`. Omitted fields are left unchanged. Unlike other requests, it
+/// ignores unknown fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserChange {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) password: Option<String>,
+    /// A password hash in the format of the password file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hash: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) groups: Option<Vec<String>>,
+}
+
+/// The response to `PUT /users/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserChanged {
+    pub(crate) name: String,
+}
+
+/// The response to `DELETE /users/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserRemoved {
+    /// The name of the user.
+    pub(crate) removed: String,
+}
+
+/// The sender of an admin request, and the response to `GET /me`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Caller {
+    /// The name that appears in the audit log.
+    pub(crate) name: String,
+    pub(crate) role: Role,
+}
+
+/// The permissions of an admin token. Each role includes the roles listed before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Role {
+    /// Has read-only access to the API.
+    Viewer,
+    /// May also disconnect clients, publish, drain nodes and transfer leadership.
+    Operator,
+    /// May do everything, including reading the configuration and deleting sessions.
+    Admin,
+    /// A role from a later release. It includes no role, and no role includes it.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Role {
+    /// Returns the name used in `admin.token_file`, the API and the audit log.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Returns whether this role has the permissions of `required`.
+    pub(crate) fn includes(self, required: Self) -> bool {
+        match required {
+            Self::Viewer => matches!(self, Self::Viewer | Self::Operator | Self::Admin),
+            Self::Operator => matches!(self, Self::Operator | Self::Admin),
+            Self::Admin => self == Self::Admin,
+            Self::Unknown => false,
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
