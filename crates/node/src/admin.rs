@@ -1,9 +1,9 @@
-//! The HTTP port: health and metrics for programs, `/api/v1` for operators.
+//! The admin HTTP port: health probes and metrics, and `/api/v1` for operators.
 //!
-//! Any node answers about the whole cluster; a node that it cannot ask is named in the answer. Who
-//! may do what is in `guard`, every route in `route`. Bounds: [`CONNECTIONS_MAX`] connections, each
-//! closed after [`IDLE_MAX`] of silence; a request may take 30 s, its body and each page have
-//! limits.
+//! Every node reports on the whole cluster, and names the nodes that it could not reach. The routes
+//! are in `route`, access control is in `authorization`, and the request and response bodies are in
+//! [`crate::api`]. Limits: [`CONNECTIONS_MAX`] connections, each closed after [`IDLE_TIMEOUT`] of
+//! inactivity; 30 s per request; and a maximum size for each request body and each page.
 
 mod alerts;
 mod authorization;
@@ -27,6 +27,7 @@ mod problem;
 mod publish;
 pub(crate) mod query;
 mod request;
+mod response;
 mod retained;
 mod route;
 mod rules;
@@ -42,7 +43,6 @@ mod users;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +57,8 @@ use self::config::Reloads;
 use self::listener::{BoundedListener, Remote};
 use self::problem::Problem;
 use crate::admin::query::Cluster;
+use crate::api::config::{ConfigReloaded, TlsReloaded};
+use crate::api::problem::ProblemCode;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Health;
 use crate::config::{AdminConfig, Entry};
@@ -64,54 +66,54 @@ use crate::error::{CredentialsError, StartError};
 use crate::metrics::Exporter;
 use crate::transport::ListenerCertificate;
 
-/// Connections served at once; further ones wait in the listen backlog.
+/// The maximum number of concurrent connections; further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 64;
-/// A connection that sends nothing this long is closed. Longer than the usual scrape interval.
-const IDLE_MAX: Duration = Duration::from_secs(75);
+/// An inactive connection is closed after this time. It exceeds the usual scrape interval.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// The bound admin port. Bind it early, so that a taken port stops the start; serve it as soon as
-/// there is a [`Health`], so that probes see the start-up.
+/// The bound admin port. Bind it early, so that a port conflict fails the startup, and serve it as
+/// soon as a [`Health`] exists, so that probes can observe the startup.
 #[derive(Debug)]
 pub(crate) struct Admin {
     listener: TcpListener,
     certificate: Option<Arc<ListenerCertificate>>,
     guard: Arc<Guard>,
-    has_page: bool,
+    has_dashboard: bool,
 }
 
-/// What the handlers answer from.
-struct Answers {
+/// The state shared by all request handlers.
+struct AdminState {
     health: Arc<Health>,
     exporter: Exporter,
     guard: Arc<Guard>,
     /// The configuration that the node was started with.
     entries: Vec<Entry>,
-    /// Once the node has started.
+    /// Set once the node has started.
     cluster: OnceLock<Cluster>,
     reloads: Reloads,
-    /// The port has the page for people (`admin.ui`).
-    has_page: bool,
-    /// Room for those who listen to events.
-    listeners: Arc<Semaphore>,
-    /// Room for one backup: each one reads the whole disk.
+    /// Whether the port serves the dashboard (`admin.ui`).
+    has_dashboard: bool,
+    /// Limits the number of event streams.
+    event_streams: Arc<Semaphore>,
+    /// Allows one backup at a time, because each reads the whole database.
     backups: Arc<Semaphore>,
     stop: CancellationToken,
 }
 
-impl Answers {
+impl AdminState {
     fn cluster(&self) -> Result<&Cluster, Problem> {
         let cluster = self.cluster.get();
         cluster.ok_or_else(|| match self.health.takes_no_part() {
-            Some(reason) => Problem::unavailable(reason).with("code", json!("idle")),
+            Some(reason) => Problem::unavailable(reason).code(ProblemCode::Idle),
             None => Problem::unavailable("the node is starting"),
         })
     }
 }
 
-/// The port while it is served.
+/// A handle to the running admin server.
 pub(crate) struct Serving {
-    answers: Arc<Answers>,
-    /// Join it after the stop to know that the port is free again.
+    state: Arc<AdminState>,
+    /// Join this task after stopping to be sure that the port has been released.
     pub(crate) task: tokio::task::JoinHandle<()>,
 }
 
@@ -122,12 +124,12 @@ impl std::fmt::Debug for Serving {
 }
 
 impl Admin {
-    /// Reads the tokens, binds the port and logs where; port 0 takes any free one. With a
-    /// certificate it speaks HTTPS.
+    /// Reads the tokens, binds the port and logs the address. Port 0 selects any free port. With a
+    /// certificate, the port serves HTTPS.
     ///
     /// # Errors
-    /// [`StartError::Bind`] when the address is taken or not ours, [`StartError::Credentials`] when
-    /// the file of tokens is wrong.
+    /// [`StartError::Bind`] if the address is in use or not local, and [`StartError::Credentials`]
+    /// if the token file is invalid.
     pub(crate) async fn bind(
         config: &AdminConfig,
         certificate: Option<Arc<ListenerCertificate>>,
@@ -141,11 +143,12 @@ impl Admin {
             listener,
             certificate,
             guard,
-            has_page: config.ui,
+            has_dashboard: config.ui,
         })
     }
 
-    /// Answers until `stop` is cancelled; about the cluster from [`Serving::attach`] on.
+    /// Serves requests until `stop` is cancelled. Routes that need the cluster return 503 until
+    /// [`Serving::attach`] is called.
     pub(crate) fn serve(
         self,
         health: Arc<Health>,
@@ -154,70 +157,74 @@ impl Admin {
         stop: CancellationToken,
     ) -> Serving {
         let watch_tokens = Arc::clone(&self.guard).watch_file();
-        let answers = Arc::new(Answers {
+        let state = Arc::new(AdminState {
             health,
             exporter,
             guard: self.guard,
             entries,
             cluster: OnceLock::new(),
             reloads: Reloads::default(),
-            has_page: self.has_page,
-            listeners: Arc::new(Semaphore::new(events::LISTENERS_MAX)),
+            has_dashboard: self.has_dashboard,
+            event_streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             backups: Arc::new(Semaphore::new(1)),
             stop: stop.clone(),
         });
-        let router = route::router(&answers);
+        let router = route::router(&state);
         let service = router.into_make_service_with_connect_info::<Remote>();
-        let listener =
-            BoundedListener::new(self.listener, self.certificate, CONNECTIONS_MAX, IDLE_MAX);
+        let listener = BoundedListener::new(
+            self.listener,
+            self.certificate,
+            CONNECTIONS_MAX,
+            IDLE_TIMEOUT,
+        );
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = watch_tokens => {}
-                // Accept errors are retried inside; it does not end by itself.
+                // axum retries accept errors, so this future never completes.
                 _ = axum::serve(listener, service).into_future() => {}
             }
         });
-        Serving { answers, task }
+        Serving { state, task }
     }
 }
 
 impl Serving {
-    /// From now on the port answers about the cluster, too.
+    /// Enables the routes that need the cluster, and starts the background tasks.
     ///
     /// # Errors
-    /// [`StartError::Failed`]: a peer's address is not usable.
+    /// Currently never fails.
     pub(crate) fn attach(&self, broker: &Arc<Broker>) -> Result<(), StartError> {
         let cluster = Cluster::new(Arc::clone(broker));
-        // Only the first node of a process is shown; there is no second.
-        if self.answers.cluster.set(cluster).is_ok() {
-            let stop = self.answers.stop.clone();
+        // A process runs one node, so only the first call has an effect.
+        if self.state.cluster.set(cluster).is_ok() {
+            let stop = self.state.stop.clone();
             let watch = cluster_events::watch(Arc::clone(broker));
             tokio::spawn(async move { stop.run_until_cancelled(watch).await });
-            let stop = self.answers.stop.clone();
-            let comparison = comparison::run(Arc::clone(&self.answers));
+            let stop = self.state.stop.clone();
+            let comparison = comparison::run(Arc::clone(&self.state));
             tokio::spawn(async move { stop.run_until_cancelled(comparison).await });
         }
         Ok(())
     }
 
-    /// What `POST /config/reload` does besides reading the tokens again. Only the first call
-    /// counts.
-    pub(crate) fn on_config_reload(&self, reload: Reload) {
-        self.answers.reloads.config.set(reload).ok();
+    /// Sets the action of `POST /config/reload`, which runs after the tokens are reloaded. Only the
+    /// first call has an effect.
+    pub(crate) fn on_config_reload(&self, reload: Reload<ConfigReloaded>) {
+        self.state.reloads.config.set(reload).ok();
     }
 
-    /// What `POST /tls/reload` does. Only the first call counts.
-    pub(crate) fn on_tls_reload(&self, reload: Reload) {
-        self.answers.reloads.tls.set(reload).ok();
+    /// Sets the action of `POST /tls/reload`. Only the first call has an effect.
+    pub(crate) fn on_tls_reload(&self, reload: Reload<TlsReloaded>) {
+        self.state.reloads.tls.set(reload).ok();
     }
 
-    /// Reads `admin.token_file` again; what was in force stays when the file is wrong.
+    /// Reloads `admin.token_file`.
     ///
     /// # Errors
-    /// [`CredentialsError`].
+    /// The file is unreadable or invalid; the previous tokens remain in effect.
     pub(crate) fn reload_tokens(&self) -> Result<(), CredentialsError> {
-        self.answers.guard.reload()
+        self.state.guard.reload()
     }
 }
 
@@ -251,13 +258,13 @@ mod tests {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     #[tokio::test]
-    async fn probes_answer_from_the_health_of_the_node() {
+    async fn probes_report_the_health_of_the_node() {
         let health = Arc::new(Health::new());
         let address = serve(&health).await;
         assert!(get(address, "/livez").await.starts_with("HTTP/1.1 200"));
@@ -289,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn metrics_and_version_say_what_runs() {
+    async fn metrics_and_version_identify_the_build() {
         let health = Arc::new(Health::new());
         let address = serve(&health).await;
         crate::metrics::set_identity("node-1", "holdfast");

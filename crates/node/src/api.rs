@@ -79,6 +79,8 @@ pub(crate) mod problem;
 pub(crate) mod rules;
 pub(crate) mod sessions;
 pub(crate) mod shards;
+#[cfg(test)]
+pub(crate) mod tests;
 pub(crate) mod trace;
 pub(crate) mod users;
 

@@ -1,80 +1,114 @@
-//! `GET /alerts`: what an operator should know now, by conditions that are built in. Those of the
-//! Prometheus rules look at a longer time; these are for a cluster without Prometheus.
+//! `GET /alerts`: built-in alerts on the current state of the cluster.
+//!
+//! They are meant for clusters without Prometheus, whose alerting rules evaluate longer periods.
+//! The dashboard shows the `detail` of the most severe alert as its headline, so each one is a
+//! complete sentence that names the node.
 
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
 use raft_store::NodeId;
-use serde_json::{Value, json};
 
-use super::Answers;
-use super::cluster::{Nodes, silent};
-use super::comparison::copies;
-use super::problem::{Problem, ok};
+use super::AdminState;
+use super::comparison::compare_replicas;
+use super::query::{Cluster, NodeStatus, Nodes, unreachable_nodes};
 use super::request::{NoParams, Params};
-use crate::admin::query::Cluster;
+use super::response::{Reply, ok};
+use crate::api::alerts::{Alert, AlertName, Alerts, Severity};
+use crate::api::cluster::BrokenLink;
+use crate::api::nodes::{Certificate, ClientLosses, Disk, Node};
 use crate::cluster::health::MEMBERSHIP;
 
-/// Less free space than this share of a disk is worth a look.
+/// Free space below the disk size divided by this number raises a warning.
 const DISK_FREE_DIVISOR: u64 = 20;
-/// Free space is low below so many times `storage.min_free_disk`; below that itself publishes are
-/// refused.
+/// Free space below this multiple of `storage.min_free_disk` is critical. Below the limit itself,
+/// the node refuses publishes.
 const DISK_LIMIT_FACTOR: u64 = 2;
-/// A certificate that is good for less than this is to be renewed.
-const CERTIFICATE_SOON_S: i64 = 14 * DAY_S;
-/// A certificate that expires so soon is an error: nobody acted on the warning.
-const CERTIFICATE_LATE_S: i64 = 2 * DAY_S;
+/// A certificate that expires within this time raises a warning.
+const CERTIFICATE_WARNING_S: i64 = 14 * DAY_S;
+/// A certificate that expires within this time is critical.
+const CERTIFICATE_CRITICAL_S: i64 = 2 * DAY_S;
 const DAY_S: i64 = 86_400;
-/// Checks of a node that fail while it refuses work for want of something.
-const RESOURCES: [&str; 2] = ["memory", "disk"];
-/// A node takes no part in its cluster.
-const NODE_IDLE: &str = "node_idle";
-/// Entries that a follower may lack.
+/// The checks that fail while a node refuses work for lack of a resource.
+const RESOURCE_CHECKS: [&str; 2] = ["memory", "disk"];
+/// The number of entries that a follower may lag without raising an alert.
 const LAG_MAX: u64 = 100_000;
+const MIB: u64 = 1 << 20;
 
-/// Answers `GET /alerts`: what somebody should look at now.
+/// The number of members that count toward a majority, and how many of them are unreachable.
+#[derive(Clone, Copy, Debug)]
+struct Voters {
+    total: usize,
+    down: usize,
+}
+
+/// Handles `GET /alerts`.
 pub(super) async fn list(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = match (answers.cluster(), answers.health.takes_no_part()) {
+) -> Reply<Alerts> {
+    let cluster = match (state.cluster(), state.health.takes_no_part()) {
         (Ok(cluster), _) => cluster,
         (Err(_), Some(reason)) => {
-            let idle = alert(NODE_IDLE, "critical", None, reason);
-            return Ok(ok(&json!({ "alerts": [idle], "incomplete": [] })));
+            let detail = format!("This node is not participating in the cluster: {reason}");
+            return ok(Alerts {
+                alerts: vec![critical(AlertName::NodeIdle, None, detail)],
+                incomplete: Vec::new(),
+            });
         }
         (Err(problem), None) => return Err(problem),
     };
     let nodes = cluster.nodes().await;
-    let mut alerts = of_cluster(cluster);
-    alerts.extend(of_copies(cluster, &nodes));
-    for (node, document) in &nodes {
-        match document {
-            None => alerts.push(alert(
-                "node_down",
-                "warning",
-                Some(*node),
-                "the node does not answer",
-            )),
-            Some(document) => alerts.extend(of_node(*node, document)),
+    let voters = count_voters(cluster, &nodes);
+    let mut alerts = cluster_alerts(cluster);
+    alerts.extend(replica_alerts(cluster, &nodes));
+    for (NodeId(node), status) in &nodes {
+        match status {
+            NodeStatus::Reported(report) => alerts.extend(node_alerts(*node, report, voters)),
+            NodeStatus::Idle { reason } => alerts.extend(check_alerts(*node, MEMBERSHIP, reason)),
+            NodeStatus::Unreachable => {
+                let detail = format!("Node {node} is not responding");
+                alerts.push(warning(AlertName::NodeDown, Some(*node), detail));
+            }
         }
     }
-    Ok(ok(
-        &json!({ "alerts": alerts, "incomplete": silent(&nodes) }),
-    ))
-}
-
-fn alert(name: &str, severity: &str, node: Option<NodeId>, detail: impl Into<String>) -> Value {
-    json!({
-        "name": name,
-        "severity": severity,
-        "node": node.map(|node| node.0),
-        "detail": detail.into(),
+    ok(Alerts {
+        alerts,
+        incomplete: unreachable_nodes(&nodes),
     })
 }
 
-fn of_cluster(cluster: &Cluster) -> Vec<Value> {
+/// Creates an alert, and adds a final period to `detail` if it has none.
+fn alert(name: AlertName, severity: Severity, node: Option<u16>, mut detail: String) -> Alert {
+    if !detail.ends_with('.') {
+        detail.push('.');
+    }
+    Alert {
+        name,
+        severity,
+        node,
+        detail,
+    }
+}
+
+fn warning(name: AlertName, node: Option<u16>, detail: String) -> Alert {
+    alert(name, Severity::Warning, node, detail)
+}
+
+fn critical(name: AlertName, node: Option<u16>, detail: String) -> Alert {
+    alert(name, Severity::Critical, node, detail)
+}
+
+fn count_voters(cluster: &Cluster, nodes: &Nodes) -> Voters {
+    let members = cluster.broker.members();
+    let is_down = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Unreachable));
+    Voters {
+        total: members.counted().count(),
+        down: members.counted().filter(is_down).count(),
+    }
+}
+
+fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
     let mut alerts = Vec::new();
     let leaderless: Vec<String> = cluster
         .broker
@@ -83,251 +117,255 @@ fn of_cluster(cluster: &Cluster) -> Vec<Value> {
         .filter(|shard| shard.leader().is_none())
         .map(|shard| shard.id().to_string())
         .collect();
-    if !leaderless.is_empty() {
-        let detail = format!("no leader is known of shards {}", leaderless.join(", "));
-        alerts.push(alert("shard_without_leader", "critical", None, detail));
-    }
+    let detail = match leaderless.as_slice() {
+        [] => None,
+        [shard] => Some(format!("Shard {shard} has no leader")),
+        shards => Some(format!("Shards {} have no leader", shards.join(", "))),
+    };
+    alerts.extend(detail.map(|detail| critical(AlertName::ShardWithoutLeader, None, detail)));
     for conflict in cluster.broker.histories.conflicts() {
-        let node = Some(NodeId(conflict.node));
-        alerts.push(alert("history_conflict", "critical", node, conflict.detail));
+        let node = conflict.node;
+        let detail = format!("History conflict with node {node}: {}", conflict.detail);
+        alerts.push(critical(AlertName::HistoryConflict, Some(node), detail));
     }
-    for link in cluster.broker.broken_links() {
-        alerts.push(alert("link_broken", "warning", None, link.to_string()));
+    for BrokenLink { from, to } in super::cluster::broken_links(cluster) {
+        let detail = format!("Node {from} cannot reach node {to}");
+        alerts.push(warning(AlertName::LinkBroken, None, detail));
     }
     alerts
 }
 
-/// The copies that the nodes have of a shard are not the same.
-fn of_copies(cluster: &Cluster, nodes: &Nodes) -> Vec<Value> {
-    let shards = cluster
-        .broker
-        .shards
-        .iter()
-        .map(|shard| json!(shard.id().0));
-    let differences = shards.filter_map(|shard| copies(nodes, &shard).difference(&shard));
-    differences
-        .map(|difference| alert("replicas_differ", "critical", None, difference))
+/// Returns an alert for each shard whose replicas differ.
+fn replica_alerts(cluster: &Cluster, nodes: &Nodes) -> Vec<Alert> {
+    let shards = cluster.broker.shards.iter().map(raft_store::Shard::id);
+    shards
+        .filter_map(|shard| compare_replicas(nodes, shard).difference(shard))
+        .map(|difference| critical(AlertName::ReplicasDiffer, None, difference))
         .collect()
 }
 
-/// What a node's own description says.
-fn of_node(node: NodeId, document: &Value) -> Vec<Value> {
-    let mut alerts = of_checks(node, document);
-    if let Some(reason) = document.get("quorum_critical").and_then(Value::as_str) {
-        alerts.push(alert("quorum_critical", "critical", Some(node), reason));
-    }
-    alerts.extend(of_disk(node, document));
-    alerts.extend(of_certificates(node, document));
-    alerts.extend(of_followers(node, document));
-    alerts.extend(of_losses(node, document));
-    alerts
-}
-
-/// A node that is short of something is not ready, and refuses new connections or publishes as
-/// well.
-fn of_checks(node: NodeId, document: &Value) -> Vec<Value> {
+/// Returns the alerts that follow from a node's own report.
+fn node_alerts(node: u16, report: &Node, voters: Voters) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    for check in entries(document, "checks") {
-        if check.get("ok") != Some(&json!(false)) {
-            continue;
-        }
-        let text = |member| {
-            let text = check.get(member).and_then(Value::as_str);
-            text.unwrap_or_default()
-        };
-        let detail = format!("{}: {}", text("name"), text("reason"));
-        if text("name") == MEMBERSHIP {
-            let reason = text("reason");
-            alerts.push(alert(NODE_IDLE, "critical", Some(node), reason));
-        }
-        if RESOURCES.contains(&text("name")) {
-            alerts.push(alert("overload", "critical", Some(node), detail.clone()));
-        }
-        alerts.push(alert("node_not_ready", "warning", Some(node), detail));
+    for check in report.checks.iter().filter(|check| !check.ok) {
+        alerts.extend(check_alerts(node, &check.name, &check.reason));
     }
+    if let Some(reason) = &report.quorum_critical {
+        let detail = quorum_summary(node, reason, voters);
+        alerts.push(critical(AlertName::QuorumCritical, Some(node), detail));
+    }
+    alerts.extend(report.disk.as_ref().and_then(|disk| disk_alert(node, disk)));
+    let certificates = report.certificates.iter();
+    alerts.extend(certificates.filter_map(|certificate| certificate_alert(node, certificate)));
+    alerts.extend(lag_alerts(node, report));
+    let losses = report.losses.iter().flatten();
+    alerts.extend(losses.map(|client| loss_alert(node, client)));
     alerts
 }
 
-fn of_disk(node: NodeId, document: &Value) -> Option<Value> {
-    let bytes = |member: &str| document.get("disk")?.get(member)?.as_u64();
-    let (free, total) = (bytes("free_bytes")?, bytes("total_bytes")?);
-    // A node of an older version does not say.
-    let limit = bytes("limit_bytes").unwrap_or(0);
+/// Explains why the cluster needs `node` for a quorum. The node's own `reason` is used only if the
+/// unreachable nodes do not explain it, as when another node is starting or drained.
+fn quorum_summary(node: u16, reason: &str, Voters { total, down }: Voters) -> String {
+    let (up, majority) = (total.saturating_sub(down), total / 2 + 1);
+    if down == 0 || up > majority {
+        return format!("The cluster cannot tolerate a failure of node {node}: {reason}");
+    }
+    let verb = if down == 1 { "is" } else { "are" };
+    let consequence = if up < majority {
+        "The remaining nodes do not form a quorum."
+    } else {
+        "The cluster cannot tolerate another failure."
+    };
+    format!("{down} of {total} nodes {verb} down. {consequence}")
+}
+
+/// Returns the alerts for a failing readiness check. A node that lacks a resource is not only
+/// unready, but also refuses new connections or publishes.
+fn check_alerts(node: u16, check: &str, reason: &str) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    if check == MEMBERSHIP {
+        let detail = format!("Node {node} is not participating in the cluster: {reason}");
+        alerts.push(critical(AlertName::NodeIdle, Some(node), detail));
+    }
+    if RESOURCE_CHECKS.contains(&check) {
+        let detail = format!("Node {node} is overloaded ({check}: {reason})");
+        alerts.push(critical(AlertName::Overload, Some(node), detail));
+    }
+    let detail = format!("Node {node} is not ready ({check}: {reason})");
+    alerts.push(warning(AlertName::NodeNotReady, Some(node), detail));
+    alerts
+}
+
+fn disk_alert(node: u16, disk: &Disk) -> Option<Alert> {
+    let (free, total) = (disk.free_bytes, disk.total_bytes);
+    let limit = disk.limit_bytes.unwrap_or(0);
     let severity = if free < limit.saturating_mul(DISK_LIMIT_FACTOR) {
-        "critical"
+        Severity::Critical
     } else if free < total / DISK_FREE_DIVISOR {
-        "warning"
+        Severity::Warning
     } else {
         return None;
     };
-    let detail = format!("{free} of {total} bytes are free where the data folder is");
-    Some(alert("disk_low", severity, Some(node), detail))
+    let detail = format!(
+        "Node {node} is low on disk space for its data directory: {} of {} MiB free",
+        free / MIB,
+        total / MIB
+    );
+    Some(alert(AlertName::DiskLow, severity, Some(node), detail))
 }
 
-fn of_certificates(node: NodeId, document: &Value) -> Vec<Value> {
-    let mut alerts = Vec::new();
-    for certificate in entries(document, "certificates") {
-        let left = certificate.get("expires_in_s").and_then(Value::as_i64);
-        let Some(left) = left.filter(|left| *left < CERTIFICATE_SOON_S) else {
-            continue;
-        };
-        let severity = if left < CERTIFICATE_LATE_S {
-            "critical"
-        } else {
-            "warning"
-        };
-        let text = |member: &str| certificate.get(member).and_then(Value::as_str);
-        let listener = text("listener").unwrap_or_default();
-        let verb = if left < 0 { "expired" } else { "expires" };
-        let detail = format!(
-            "the certificate of listener {listener} {verb} at {}",
-            text("not_after").unwrap_or_default()
-        );
-        alerts.push(alert("certificate_expires", severity, Some(node), detail));
-    }
-    alerts
+fn certificate_alert(node: u16, certificate: &Certificate) -> Option<Alert> {
+    let severity = match certificate.expires_in_s {
+        ..CERTIFICATE_CRITICAL_S => Severity::Critical,
+        CERTIFICATE_CRITICAL_S..CERTIFICATE_WARNING_S => Severity::Warning,
+        CERTIFICATE_WARNING_S.. => return None,
+    };
+    let verb = if certificate.expires_in_s < 0 {
+        "expired"
+    } else {
+        "expires"
+    };
+    let detail = format!(
+        "The certificate of listener {} on node {node} {verb} at {}",
+        certificate.listener, certificate.not_after
+    );
+    Some(alert(
+        AlertName::CertificateExpires,
+        severity,
+        Some(node),
+        detail,
+    ))
 }
 
-fn of_followers(node: NodeId, document: &Value) -> Vec<Value> {
+fn lag_alerts(leader: u16, report: &Node) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    for shard in entries(document, "shards") {
-        let lag = shard.get("lag_entries").and_then(Value::as_object);
-        for (follower, entries) in lag.into_iter().flatten() {
-            if entries.as_u64().is_some_and(|entries| entries > LAG_MAX) {
+    for replica in &report.shards {
+        for (follower, entries) in &replica.lag_entries {
+            if *entries > LAG_MAX {
                 let detail = format!(
-                    "node {follower} lacks {entries} entries of shard {}",
-                    shard.get("shard").unwrap_or(&Value::Null)
+                    "Node {follower} is {entries} entries behind the leader of shard {}",
+                    replica.shard
                 );
-                alerts.push(alert("follower_lags", "warning", Some(node), detail));
+                alerts.push(warning(AlertName::FollowerLags, Some(leader), detail));
             }
         }
     }
     alerts
 }
 
-/// Clients that lose messages, the worst of each node.
-fn of_losses(node: NodeId, document: &Value) -> impl Iterator<Item = Value> {
-    entries(document, "losses").map(move |losses| {
-        let text = |member: &str| losses.get(member).and_then(Value::as_str);
-        let count = |member: &str| losses.get(member).and_then(Value::as_u64).unwrap_or(0);
-        let user = text("user").map(|user| format!(" of user {user}"));
-        let detail = format!(
-            "client {}{}: {} messages for it dropped, {} of its own refused; the last at {} on topic {}: {}",
-            text("client_id").unwrap_or_default(),
-            user.unwrap_or_default(),
-            count("dropped"),
-            count("refused"),
-            text("last_at").unwrap_or_default(),
-            text("last_topic").unwrap_or_default(),
-            text("last_reason").unwrap_or_default(),
-        );
-        alert("messages_lost", "warning", Some(node), detail)
-    })
-}
-
-/// The entries of a list; none when an older node has no such list.
-fn entries<'a>(document: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> {
-    let list = document.get(list).and_then(Value::as_array);
-    list.into_iter().flatten()
+fn loss_alert(node: u16, client: &ClientLosses) -> Alert {
+    let losses = &client.losses;
+    let user = client.user.as_ref().map(|user| format!(" (user {user})"));
+    let detail = format!(
+        "Client {}{} is losing messages: {} to it dropped, {} from it refused. The last loss was \
+         at {} on topic {} ({})",
+        client.client_id,
+        user.unwrap_or_default(),
+        losses.dropped,
+        losses.refused,
+        losses.last_at.as_deref().unwrap_or_default(),
+        losses.last_topic.as_deref().unwrap_or_default(),
+        losses.last_reason.as_deref().unwrap_or_default(),
+    );
+    warning(AlertName::MessagesLost, Some(node), detail)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::{Value, json};
 
-    fn names(document: &Value) -> Vec<String> {
-        let alerts = of_node(NodeId(1), document);
-        let name = |alert: &Value| alert["name"].as_str().unwrap().to_owned();
-        alerts.iter().map(name).collect()
+    use super::*;
+    use crate::api::tests::{check, node_with, replica_with};
+
+    const GIB: u64 = 1 << 30;
+
+    /// Returns `name severity` for each alert of a healthy node's report with these changes.
+    fn alerts(changes: Value) -> Vec<String> {
+        let alerts = node_alerts(1, &node_with(changes), Voters { total: 3, down: 0 });
+        let describe = |alert: &Alert| format!("{} {}", alert.name, alert.severity);
+        alerts.iter().map(describe).collect()
     }
 
     #[test]
-    fn a_node_that_is_well_gives_no_alert() {
-        let gib = 1024_u64.pow(3);
-        let document = json!({
-            "checks": [{ "name": "lease", "ok": true, "reason": "" }],
-            "disk": { "free_bytes": 50 * gib, "total_bytes": 100 * gib, "limit_bytes": gib },
+    fn a_healthy_node_raises_no_alert() {
+        let changes = json!({
+            "checks": [check("lease", "")],
+            "disk": { "free_bytes": 50 * GIB, "total_bytes": 100 * GIB, "limit_bytes": GIB },
             "certificates": [{ "listener": "tls", "not_after": "-", "expires_in_s": 14 * DAY_S }],
-            "shards": [{ "shard": 0, "lag_entries": { "2": 17 } }],
+            "shards": [replica_with(json!({ "lag_entries": { "2": 17 } }))],
         });
-        assert!(names(&document).is_empty());
+        assert!(alerts(changes).is_empty());
     }
 
     #[test]
     fn each_condition_has_its_alert() {
-        let gib = 1024_u64.pow(3);
-        let document = json!({
-            "checks": [{ "name": "lease", "ok": false, "reason": "2 of 3 nodes are silent" }],
-            "quorum_critical": "without this node 1 of 3 would be left",
-            "disk": { "free_bytes": 4 * gib, "total_bytes": 100 * gib },
-            "shards": [{ "shard": 0, "lag_entries": { "2": 100_001, "3": 1 } }],
-            "losses": [{ "client_id": "old", "dropped": 7, "last_reason": "queue_full" }],
+        let changes = json!({
+            "checks": [check("lease", "2 of 3 nodes are unreachable")],
+            "quorum_critical": "only 1 of 3 nodes would remain",
+            "disk": { "free_bytes": 4 * GIB, "total_bytes": 100 * GIB },
+            "shards": [replica_with(json!({ "lag_entries": { "2": 100_001, "3": 1 } }))],
+            "losses": [{ "client_id": "old", "dropped": 7, "refused": 0 }],
         });
-        assert_eq!(
-            names(&document),
-            [
-                "node_not_ready",
-                "quorum_critical",
-                "disk_low",
-                "follower_lags",
-                "messages_lost"
-            ]
-        );
+        let expected = [
+            "node_not_ready warning",
+            "quorum_critical critical",
+            "disk_low warning",
+            "follower_lags warning",
+            "messages_lost warning",
+        ];
+        assert_eq!(alerts(changes), expected);
     }
 
-    fn severities(document: &Value) -> Vec<(String, String)> {
-        let alerts = of_node(NodeId(1), document);
-        let text = |alert: &Value, member: &str| alert[member].as_str().unwrap().to_owned();
-        alerts
-            .iter()
-            .map(|alert| (text(alert, "name"), text(alert, "severity")))
-            .collect()
-    }
-
-    fn pairs(expected: &[(&str, &str)]) -> Vec<(String, String)> {
-        let owned = |(name, severity): &(&str, &str)| ((*name).to_owned(), (*severity).to_owned());
-        expected.iter().map(owned).collect()
-    }
-
-    /// As HoldfastCertExpiresSoon of the Prometheus rules.
     #[test]
-    fn a_certificate_is_an_alert_for_its_last_fortnight() {
+    fn the_quorum_alert_counts_the_nodes_that_are_down() {
+        let summary = |total, down| quorum_summary(1, "node 2 is drained", Voters { total, down });
+        assert_eq!(
+            summary(3, 1),
+            "1 of 3 nodes is down. The cluster cannot tolerate another failure."
+        );
+        assert_eq!(
+            summary(3, 2),
+            "2 of 3 nodes are down. The remaining nodes do not form a quorum."
+        );
+        let drained = "The cluster cannot tolerate a failure of node 1: node 2 is drained";
+        assert_eq!(summary(3, 0), drained);
+        assert_eq!(summary(5, 1), drained);
+    }
+
+    /// The thresholds match HoldfastCertExpiresSoon in the Prometheus rules.
+    #[test]
+    fn a_certificate_raises_an_alert_in_its_last_two_weeks() {
         for (left, severity) in [
             (14 * DAY_S - 1, "warning"),
             (2 * DAY_S, "warning"),
             (2 * DAY_S - 1, "critical"),
             (-1, "critical"),
         ] {
-            let document = json!({
+            let changes = json!({
                 "certificates": [{ "listener": "tls", "not_after": "-", "expires_in_s": left }],
             });
-            let expected = pairs(&[("certificate_expires", severity)]);
-            assert_eq!(severities(&document), expected, "{left}");
+            assert_eq!(
+                alerts(changes),
+                [format!("certificate_expires {severity}")],
+                "{left}"
+            );
         }
     }
 
-    /// As HoldfastOverload and HoldfastDiskLow of the Prometheus rules.
+    /// The conditions match HoldfastOverload and HoldfastDiskLow in the Prometheus rules.
     #[test]
-    fn a_node_that_is_short_of_something_is_overloaded() {
-        let checks = |name: &str| json!([{ "name": name, "ok": false, "reason": "it is short" }]);
-        for resource in RESOURCES {
-            let expected = pairs(&[("overload", "critical"), ("node_not_ready", "warning")]);
-            let document = json!({ "checks": checks(resource) });
-            assert_eq!(severities(&document), expected, "{resource}");
+    fn a_node_that_lacks_a_resource_is_overloaded() {
+        let failing = |name: &str| alerts(json!({ "checks": [check(name, "exhausted")] }));
+        for resource in RESOURCE_CHECKS {
+            let expected = ["overload critical", "node_not_ready warning"];
+            assert_eq!(failing(resource), expected, "{resource}");
         }
-        let document = json!({ "checks": checks("lease") });
+        assert_eq!(failing("lease"), ["node_not_ready warning"]);
         assert_eq!(
-            severities(&document),
-            pairs(&[("node_not_ready", "warning")])
+            failing(MEMBERSHIP),
+            ["node_idle critical", "node_not_ready warning"]
         );
-        let expected = pairs(&[("node_idle", "critical"), ("node_not_ready", "warning")]);
-        assert_eq!(
-            severities(&json!({ "checks": checks(MEMBERSHIP) })),
-            expected
-        );
-        let document = json!({
-            "disk": { "free_bytes": 19, "total_bytes": 100, "limit_bytes": 10 },
-        });
-        assert_eq!(severities(&document), pairs(&[("disk_low", "critical")]));
+        let disk = json!({ "disk": { "free_bytes": 19, "total_bytes": 100, "limit_bytes": 10 } });
+        assert_eq!(alerts(disk), ["disk_low critical"]);
     }
 }

@@ -1,10 +1,10 @@
-//! Who may do what over HTTP, and the audit log.
+//! Access control for the admin port, and the audit log.
 //!
-//! With `admin.token_file` every request carries a token. Without it the port is on loopback, and
-//! whoever reaches it may do everything; then a web page must not be able to use the visitor's
-//! browser for that. So the name in `Host` must be one of this machine (a page of another name
-//! whose DNS was made to point here is refused), `Origin` must be the same, and what changes
-//! something needs a content type that makes a browser ask first.
+//! With `admin.token_file`, every request must carry a token. Without it, the port is bound to
+//! loopback and every caller is an administrator, so a web page must not be able to send requests
+//! through a local browser. Therefore `Host` must name this machine (which defeats DNS rebinding),
+//! `Origin` must match it, and a request that changes state needs a content type that forces a CORS
+//! preflight.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,32 +16,32 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use parking_lot::{Mutex, RwLock};
-use serde_json::json;
 use tokio::time::timeout;
 
 use super::listener::Remote;
 use super::problem::Problem;
-use super::token::{Caller, Role, Tokens};
+use super::token::Tokens;
+use crate::api::users::{Caller, Role};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::config::AdminConfig;
 use crate::error::CredentialsError;
 
-/// A request that takes longer is given up.
-const REQUEST_MAX: Duration = Duration::from_secs(30);
+/// The maximum time to handle a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Who may use a route.
+/// The access requirement of a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Everybody: probes must not need a secret.
+    /// No token is required, because probes must not depend on a secret.
     Open,
-    /// Everybody, unless `admin.metrics_auth` asks for a viewer.
+    /// Open, unless `admin.metrics_auth` requires the viewer role.
     Metrics,
-    /// Whoever has at least this role.
+    /// Requires at least this role.
     Role(Role),
 }
 
-/// The tokens in force.
+/// Authorizes requests against the current tokens.
 #[derive(Debug)]
 pub(super) struct Guard {
     file: Option<PathBuf>,
@@ -50,20 +50,20 @@ pub(super) struct Guard {
     metrics_auth: bool,
 }
 
-/// What one route is guarded with.
+/// The access policy of one route.
 #[derive(Debug, Clone)]
 pub(super) struct Gate {
     pub(super) guard: Arc<Guard>,
     pub(super) access: Access,
-    /// It may change something: every attempt is in the audit log.
+    /// Whether the route may change state, in which case every attempt is audited.
     pub(super) is_change: bool,
 }
 
 impl Guard {
-    /// Reads `admin.token_file`, if there is one.
+    /// Reads `admin.token_file`, if it is set.
     ///
     /// # Errors
-    /// [`CredentialsError`].
+    /// The file is unreadable or invalid.
     pub(super) fn new(config: &AdminConfig) -> Result<Self, CredentialsError> {
         let guard = Self {
             file: config.token_file.clone(),
@@ -75,7 +75,7 @@ impl Guard {
         Ok(guard)
     }
 
-    /// Reads the file again; what was in force stays when the file is wrong.
+    /// Reloads the file. If it is invalid, the previous tokens remain in effect.
     pub(super) fn reload(&self) -> Result<(), CredentialsError> {
         if let Some(file) = &self.file {
             let tokens = Arc::new(Tokens::read(file)?);
@@ -128,8 +128,8 @@ impl Guard {
         })
     }
 
-    /// Who sent a request, and that they may.
-    /// Who asks; why nothing is done for them, if it is known who they are.
+    /// Authenticates and authorizes a request. A rejection includes the caller, if known, for the
+    /// audit log.
     fn admit(
         &self,
         access: Access,
@@ -154,21 +154,15 @@ impl Guard {
             });
         }
         let Some(token) = bearer(headers) else {
-            let problem = unauthorized("Bearer realm=\"holdfast\"", "a token is needed");
+            let problem = unauthorized("Bearer realm=\"holdfast\"", "a bearer token is required");
             return Err((None, problem));
         };
         let Some(caller) = self.caller(token) else {
             let challenge = "Bearer realm=\"holdfast\", error=\"invalid_token\"";
-            return Err((None, unauthorized(challenge, "the token is not known")));
+            return Err((None, unauthorized(challenge, "invalid token")));
         };
-        if caller.role < needed {
-            let detail = format!(
-                "this needs the role {}, and the token has the role {}",
-                needed.name(),
-                caller.role.name()
-            );
-            let problem = Problem::new(StatusCode::FORBIDDEN, detail)
-                .with("required_role", json!(needed.name()));
+        if !caller.role.includes(needed) {
+            let problem = Problem::insufficient_role(needed, caller.role);
             return Err((Some(caller), problem));
         }
         Ok(caller)
@@ -191,32 +185,32 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
         .filter(|token| !token.is_empty())
 }
 
-/// Refuses what a web page of somebody else may have sent.
+/// Rejects requests that a third-party web page may have sent.
 fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     let text = |name| match headers.get(name) {
         None => Ok(None),
-        Some(value) => value
-            .to_str()
-            .map(Some)
-            .map_err(|error| Problem::bad_request(format!("a header is not readable: {error}"))),
+        Some(value) => value.to_str().map(Some).map_err(|error| {
+            Problem::bad_request(format!("invalid Host or Origin header: {error}"))
+        }),
     };
     let refused = |detail: &str| Err(Problem::new(StatusCode::FORBIDDEN, detail));
     let host = text(header::HOST)?;
     if host.is_some_and(|host| !is_this_machine(host)) {
         return refused(
-            "without admin.token_file only requests to localhost or a loopback address are answered",
+            "the Host header must be localhost or a loopback address unless admin.token_file is \
+             set",
         );
     }
     if let Some(origin) = text(header::ORIGIN)? {
         let authority = origin.split_once("://").map(|(_, authority)| authority);
         if authority.is_none() || authority != host {
-            return refused("a page of another origin must not use this API");
+            return refused("cross-origin requests are not allowed");
         }
     }
     Ok(())
 }
 
-/// `localhost`, `127.0.0.1` or `[::1]`, with or without a port.
+/// Returns whether `host` is `localhost` or a loopback address, with or without a port.
 fn is_this_machine(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
@@ -228,7 +222,7 @@ fn is_this_machine(host: &str) -> bool {
             .is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-/// Stands before every route.
+/// The middleware in front of every route: authorizes, applies the timeout and audits.
 pub(super) async fn guard(
     State(gate): State<Gate>,
     ConnectInfo(Remote(remote)): ConnectInfo<Remote>,
@@ -246,11 +240,11 @@ pub(super) async fn guard(
         Err((_, problem)) => problem.into_response(),
         Ok(caller) => {
             request.extensions_mut().insert(caller);
-            match timeout(REQUEST_MAX, next.run(request)).await {
+            match timeout(REQUEST_TIMEOUT, next.run(request)).await {
                 Ok(response) => response,
                 Err(_) => Problem::new(
                     StatusCode::GATEWAY_TIMEOUT,
-                    "the cluster did not answer in time; what was asked for may still happen",
+                    "the request timed out, but may still take effect",
                 )
                 .into_response(),
             }
@@ -279,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_of_this_machine_are_answered_without_tokens() {
+    fn only_local_host_names_are_accepted_without_tokens() {
         for (host, ok) in [
             ("localhost", true),
             ("LOCALHOST:8080", true),
@@ -300,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_another_origin_is_refused() {
+    fn a_cross_origin_request_is_rejected() {
         let host = ("host", "localhost:8080");
         for (origin, ok) in [
             ("http://localhost:8080", true),
@@ -314,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scheme_of_a_token_has_no_case() {
+    fn the_bearer_scheme_is_case_insensitive() {
         assert_eq!(
             bearer(&headers(&[("authorization", "bearer abc")])),
             Some("abc")

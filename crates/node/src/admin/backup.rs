@@ -1,4 +1,4 @@
-//! `POST /backup`: all that the cluster stores, as one file.
+//! `POST /backup`: streams all of the cluster's data as one file.
 //!
 //! Only the client knows whether it stored the file. A client that sends
 //! `Prefer: explicit-confirmation` reports that with `POST /backup/confirm`, and its download alone
@@ -16,29 +16,31 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{StreamExt as _, future, stream};
 use raft_store::BackupError;
-use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Answers;
-use super::cluster::NoBody;
-use super::problem::{Problem, ok};
+use super::AdminState;
+use super::problem::Problem;
 use super::request::{Json, NoParams, Params};
+use super::response::{Reply, ok};
+use crate::api::Empty;
+use crate::api::cluster::BackupConfirmed;
 use crate::cluster::broker::Broker;
 use crate::cluster::incarnations::apply_committed;
 use crate::metrics::count;
 
-/// What is sent at once.
-const PIECE_BYTES: usize = 64 << 10;
-/// Pieces that wait for the connection.
-const PIECES_WAITING: usize = 4;
-/// Whoever takes nothing for so long is given up: what is deleted meanwhile keeps its place on the disk.
-const TAKEN_WITHIN: Duration = Duration::from_secs(30);
-/// How long this node may take to apply what was acknowledged before.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
+/// The size of the chunks in which the file is sent.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The number of chunks buffered for the connection.
+const CHUNKS_BUFFERED: usize = 4;
+/// The backup is aborted if the client reads nothing for this long, because a backup in progress
+/// prevents deleted data from being reclaimed.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time that this node has to apply all previously acknowledged entries.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the end of the response is held back for a client that does not confirm. Socket buffers
 /// can absorb a whole backup, so a client whose write fails needs this time to disconnect.
 const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
@@ -47,7 +49,7 @@ const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
 /// releases reject unknown parameters and fields.
 pub(crate) const EXPLICIT_CONFIRMATION: &str = "explicit-confirmation";
 
-/// What makes a backup count as successful.
+/// The event that makes a backup count as successful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Success {
     Downloaded,
@@ -67,30 +69,30 @@ impl Success {
     }
 }
 
-/// Answers `POST /backup`: the file, while it is written.
+/// Handles `POST /backup`: streams the file as it is written.
 pub(super) async fn backup(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     headers: HeaderMap,
     _: Params<NoParams>,
-    Json(_): Json<NoBody>,
+    Json(_): Json<Empty>,
 ) -> Result<Response, Problem> {
-    let broker = Arc::clone(&answers.cluster()?.broker);
-    let only_one = Arc::clone(&answers.backups).try_acquire_owned();
-    let Ok(only_one) = only_one else {
-        let detail = "this node writes a backup already: wait for it, or ask another node";
+    let broker = Arc::clone(&state.cluster()?.broker);
+    let Ok(permit) = Arc::clone(&state.backups).try_acquire_owned() else {
+        let detail = "a backup is already in progress on this node: wait for it to finish, or use \
+                      another node";
         return Err(Problem::conflict(detail));
     };
     catch_up(&broker).await?;
-    let (pieces, sent) = mpsc::channel(PIECES_WAITING);
-    let (began, has_begun) = oneshot::channel();
+    let (chunks, sent) = mpsc::channel(CHUNKS_BUFFERED);
+    let (started, has_started) = oneshot::channel();
     let writing = tokio::task::spawn_blocking(move || {
-        let _only_one = only_one;
-        write(&broker, began, pieces)
+        let _permit = permit;
+        write(&broker, started, chunks)
     });
-    if has_begun.await.is_err() {
+    if has_started.await.is_err() {
         let reason = match writing.await {
             Ok(Err(error)) => error.to_string(),
-            Ok(Ok(())) => "nothing was written".to_owned(),
+            Ok(Ok(())) => "the backup produced no data".to_owned(),
             Err(error) => error.to_string(),
         };
         return Err(Problem::unavailable(reason));
@@ -114,14 +116,14 @@ pub(super) async fn backup(
     Ok(response)
 }
 
-/// Answers `POST /backup/confirm`. Any node accepts it: behind a load balancer it may reach another
-/// node than the download did, and the alert takes the newest value of the cluster.
-pub(super) async fn confirm(_: Params<NoParams>, Json(_): Json<NoBody>) -> Response {
+/// Handles `POST /backup/confirm`. Any node accepts it: behind a load balancer it may reach a
+/// different node than the download did, and the alert uses the newest value in the cluster.
+pub(super) async fn confirm(_: Params<NoParams>, Json(_): Json<Empty>) -> Reply<BackupConfirmed> {
     count::backed_up();
-    ok(&json!({ "confirmed": true }))
+    ok(BackupConfirmed { confirmed: true })
 }
 
-/// Runs after the connection has taken the last piece, and is dropped if the client disconnects. An
+/// Runs after the connection has taken the last chunk, and is dropped if the client disconnects. An
 /// error aborts the response, so that a partial file does not appear complete.
 async fn finish(writing: JoinHandle<Result<(), BackupError>>, success: Success) -> io::Result<()> {
     writing.await?.map_err(io::Error::other)?;
@@ -132,55 +134,55 @@ async fn finish(writing: JoinHandle<Result<(), BackupError>>, success: Success) 
     Ok(())
 }
 
-/// Returns when this node has applied everything that was acknowledged before, by any node.
+/// Waits until this node has applied everything that any node acknowledged before the call.
 async fn catch_up(broker: &Broker) -> Result<(), Problem> {
     let local = broker
         .dispatch
         .incarnation()
         .ok_or_else(Problem::no_quorum)?;
-    match timeout(CAUGHT_UP_WITHIN, apply_committed(&local)).await {
+    match timeout(CATCH_UP_TIMEOUT, apply_committed(&local)).await {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(Problem::no_quorum()),
     }
 }
 
-type Pieces = mpsc::Sender<Bytes>;
+type Chunks = mpsc::Sender<Bytes>;
 
-/// Blocks until all is sent.
-fn write(broker: &Broker, began: oneshot::Sender<()>, pieces: Pieces) -> Result<(), BackupError> {
+/// Writes the backup to `chunks`, and blocks until all of it is sent.
+fn write(broker: &Broker, started: oneshot::Sender<()>, chunks: Chunks) -> Result<(), BackupError> {
     let members = broker.members();
     let members = members.members.iter();
     let members = members.map(|(node, member)| (*node, member.address.clone()));
-    let pieces = Outgoing {
-        pieces,
+    let writer = ChunkWriter {
+        chunks,
         runtime: Handle::current(),
     };
-    // If nobody waits any more, the first piece says so.
-    let began = || {
-        began.send(()).ok();
+    // If the handler is gone, sending the first chunk fails as well.
+    let on_start = || {
+        started.send(()).ok();
     };
-    let to = BufWriter::with_capacity(PIECE_BYTES, pieces);
-    let written = broker.shards.back_up(members, began, to);
+    let to = BufWriter::with_capacity(CHUNK_BYTES, writer);
+    let written = broker.shards.back_up(members, on_start, to);
     match &written {
-        Ok(()) => tracing::info!("a backup was written"),
-        Err(error) => tracing::warn!(%error, "no backup was written"),
+        Ok(()) => tracing::info!("backup written"),
+        Err(error) => tracing::warn!(%error, "backup failed"),
     }
     written
 }
 
-/// A writer whose pieces a connection sends.
-struct Outgoing {
-    pieces: Pieces,
+/// A blocking writer that feeds the response body.
+struct ChunkWriter {
+    chunks: Chunks,
     runtime: Handle,
 }
 
-impl Write for Outgoing {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = self.pieces.send(Bytes::copy_from_slice(bytes));
-        match self.runtime.block_on(timeout(TAKEN_WITHIN, piece)) {
+        let send = self.chunks.send(Bytes::copy_from_slice(bytes));
+        match self.runtime.block_on(timeout(SEND_TIMEOUT, send)) {
             Ok(Ok(())) => Ok(bytes.len()),
             Ok(Err(_)) => Err(io::Error::other("the connection was closed")),
-            Err(_) => Err(io::Error::other("nobody takes it")),
+            Err(_) => Err(io::Error::other("timed out waiting for the client to read")),
         }
     }
 

@@ -1,8 +1,8 @@
-//! All clients of the cluster in the order of their ids, over the replicas of all shards.
+//! Scans all clients of the cluster in client ID order, using the local replicas of all shards.
 //!
-//! Each shard is read in short pages, so that its entries never wait for long, and the pages are
-//! merged. A walk goes on behind the last id: whatever comes and goes meanwhile, a client that is
-//! there throughout is met exactly once.
+//! Each shard is read in small batches, so that the scan never delays its log for long, and the
+//! batches are merged. A scan resumes after the last ID, so a client that exists for the whole scan
+//! is returned exactly once, regardless of concurrent changes.
 
 use std::collections::VecDeque;
 
@@ -11,32 +11,33 @@ use raft_store::{Machine, ShardId};
 
 use crate::cluster::broker::Broker;
 
-/// Clients that one look at a shard takes at most, and at least.
+/// The upper and lower bounds on the number of clients read from a shard in one batch.
 const PAGE_MAX: usize = 256;
 const PAGE_MIN: usize = 16;
 
-/// Reads a page of a shard: the clients behind one, at most so many.
+/// Reads up to the given number of clients that follow the given ID.
 type Read<T> = fn(&Machine, Option<&ClientId>, usize) -> Vec<T>;
 
-/// A walk over clients or sessions, page by page.
-pub(super) struct Walk<'a, T> {
+/// An iterator over the clients of all shards.
+pub(super) struct Scan<'a, T> {
     broker: &'a Broker,
     read: Read<T>,
     client_id: fn(&T) -> &ClientId,
     page: usize,
-    shards: Vec<Ahead<T>>,
+    shards: Vec<ShardBuffer<T>>,
 }
 
-/// What was read of a shard and not been passed yet.
-struct Ahead<T> {
+/// The entries read from one shard that have not been returned yet.
+struct ShardBuffer<T> {
     shard: ShardId,
     page: VecDeque<T>,
     after: Option<ClientId>,
     at_end: bool,
 }
 
-impl<'a, T> Walk<'a, T> {
-    /// From behind `after`; about `wanted` clients will be taken.
+impl<'a, T> Scan<'a, T> {
+    /// Starts a scan after `after`. `wanted` is the expected number of clients, and sizes the
+    /// batches.
     pub(super) fn new(
         broker: &'a Broker,
         read: Read<T>,
@@ -46,7 +47,7 @@ impl<'a, T> Walk<'a, T> {
     ) -> Self {
         let shards = broker.shards.count();
         let page = wanted.div_ceil(usize::from(shards.max(1)));
-        let ahead = |shard| Ahead {
+        let buffer = |shard| ShardBuffer {
             shard: ShardId(shard),
             page: VecDeque::new(),
             after: after.cloned(),
@@ -57,29 +58,29 @@ impl<'a, T> Walk<'a, T> {
             read,
             client_id,
             page: page.clamp(PAGE_MIN, PAGE_MAX),
-            shards: (0..shards).map(ahead).collect(),
+            shards: (0..shards).map(buffer).collect(),
         }
     }
 
     fn fill(&mut self) {
-        for ahead in &mut self.shards {
-            if !ahead.page.is_empty() || ahead.at_end {
+        for buffer in &mut self.shards {
+            if !buffer.page.is_empty() || buffer.at_end {
                 continue;
             }
-            let Some(shard) = self.broker.shards.shard(ahead.shard) else {
-                ahead.at_end = true;
+            let Some(shard) = self.broker.shards.shard(buffer.shard) else {
+                buffer.at_end = true;
                 continue;
             };
-            let page =
-                shard.with_machine(|machine| (self.read)(machine, ahead.after.as_ref(), self.page));
-            ahead.at_end = page.is_empty();
-            ahead.after = page.last().map(self.client_id).cloned();
-            ahead.page = page.into();
+            let page = shard
+                .with_machine(|machine| (self.read)(machine, buffer.after.as_ref(), self.page));
+            buffer.at_end = page.is_empty();
+            buffer.after = page.last().map(self.client_id).cloned();
+            buffer.page = page.into();
         }
     }
 }
 
-impl<T> Iterator for Walk<'_, T> {
+impl<T> Iterator for Scan<'_, T> {
     type Item = (ShardId, T);
 
     fn next(&mut self) -> Option<(ShardId, T)> {
@@ -88,7 +89,7 @@ impl<T> Iterator for Walk<'_, T> {
         let first = self
             .shards
             .iter_mut()
-            .filter(|ahead| !ahead.page.is_empty())
+            .filter(|buffer| !buffer.page.is_empty())
             .min_by(|a, b| {
                 let (a, b) = (a.page.front().map(client_id), b.page.front().map(client_id));
                 a.cmp(&b)

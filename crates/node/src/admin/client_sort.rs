@@ -1,4 +1,4 @@
-//! `GET /clients?sort=`: the first clients by a column, out of all of them.
+//! The `sort` parameter of `GET /clients`.
 
 use std::cmp::Ordering;
 
@@ -7,7 +7,7 @@ use raft_store::{SessionView, ShardId};
 use super::clients::offline_s;
 use super::problem::Problem;
 
-/// A column and a direction. Clients that are equal in it stand in the order of their ids.
+/// A sort column and direction. Ties are ordered by client ID.
 #[derive(Clone, Copy)]
 pub(super) struct Order {
     column: fn(&SessionView, &SessionView) -> Ordering,
@@ -15,7 +15,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// Reads `queued`, or `-queued` for the largest first.
+    /// Parses a column name such as `queued`, or `-queued` for descending order.
     pub(super) fn parse(text: &str) -> Result<Self, Problem> {
         let descending = text.strip_prefix('-');
         let column: fn(&SessionView, &SessionView) -> Ordering = match descending.unwrap_or(text) {
@@ -26,9 +26,10 @@ impl Order {
             "in_flight" => |a, b| by(a, b, |view| Some(view.stored.as_ref()?.in_flight)),
             "offline" => |a, b| by(a, b, |view| offline_s(view.stored.as_ref()?)),
             _ => {
-                return Err(Problem::bad_request(
-                    "sort is client, user, node, queued, in_flight or offline; with - before it the largest comes first",
-                ));
+                return Err(Problem::bad_request(format!(
+                    "invalid sort {text:?}: expected client, user, node, queued, in_flight or \
+                     offline, with a leading - for descending order"
+                )));
             }
         };
         Ok(Self {
@@ -37,7 +38,7 @@ impl Order {
         })
     }
 
-    /// Sorts `views` and leaves the first `count`.
+    /// Sorts `views` and keeps the first `count`.
     pub(super) fn keep_first(self, views: &mut Vec<(ShardId, SessionView)>, count: usize) {
         views.sort_by(|(_, a), (_, b)| {
             let (first, second) = if self.is_descending { (b, a) } else { (a, b) };

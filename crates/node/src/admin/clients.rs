@@ -1,36 +1,37 @@
-//! Clients: who is connected where, and the sessions of those who are not.
+//! `/clients`: connected clients, and the sessions of offline clients.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
-use axum::response::Response;
 use raft_store::{Holder, SessionView, ShardId, StoredSession};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::Answers;
-use super::client_scan::Walk;
+use super::AdminState;
+use super::client_scan::Scan;
 use super::client_sort::Order;
 use super::cursor;
-use super::problem::{Problem, ok};
+use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
+use super::response::{Reply, ok};
 use crate::admin::query::{Cluster, Connections};
+use crate::api::clients::{self, Client, ClientDetails, ClientPage, Disconnection, Kicked, Losses};
+use crate::api::sessions::Session;
 use crate::base::pattern::is_like;
 use crate::base::proto::query::Connection;
 use crate::base::timestamp::rfc_3339;
 use crate::metrics::count::losses;
 
-/// Clients that one request looks at; with a filter that fits few, the page is short and has a
-/// cursor.
-const LOOKED_AT_MAX: usize = 50_000;
-/// After so many, other tasks of this thread get their turn.
-const LOOKED_AT_ONCE: usize = 1_024;
-/// How far the pages of a sorted list reach: a request keeps all clients before its page in memory.
+/// The maximum number of clients that one request scans. With a selective filter, a page may
+/// therefore be short and still have a cursor.
+const SCANNED_MAX: usize = 50_000;
+/// The number of clients after which a scan yields to other tasks.
+const SCANNED_PER_YIELD: usize = 1_024;
+/// The maximum offset in a sorted list: a request keeps all clients before its page in memory.
 const SORTED_MAX: usize = 10_000;
-/// How long a kick waits until the connection is recorded closed.
-const CLOSED_WITHIN: Duration = Duration::from_secs(3);
-const CLOSED_LOOK: Duration = Duration::from_millis(10);
+/// How long a kick waits for the disconnection to be recorded.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Query of `GET /clients`: `?limit&cursor&filter&sort`.
 #[derive(Debug, Deserialize)]
@@ -42,50 +43,51 @@ pub(super) struct ListParams {
     sort: Option<String>,
 }
 
-/// Behind whom the next page begins.
+/// The next page starts after this client.
 #[derive(Debug, Serialize, Deserialize)]
-struct Place {
+struct Cursor {
     client_id: String,
 }
 
-/// `client=sensor-*,user=alice,node=2,connected=true,queued=100,offline=3600`: what all must hold.
+/// A list of conditions that must all hold, such as `client=sensor-*,user=alice,queued=100`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Filter {
     client: Option<String>,
-    /// Whose session it is; nothing stands for clients without a user name.
+    /// The owner of the session; an empty pattern matches clients without a user name.
     user: Option<String>,
     node: Option<u16>,
     connected: Option<bool>,
-    /// So many messages wait for the client, or more.
+    /// The minimum number of queued messages.
     queued: Option<usize>,
-    /// Not connected for so many seconds, or longer.
+    /// The minimum time offline, in seconds.
     offline: Option<u64>,
 }
 
 impl Filter {
     fn parse(text: &str) -> Result<Self, Problem> {
-        let wrong = || {
-            Problem::bad_request(
-                "filter is a list such as client=sensor-*,user=alice,node=2,connected=false,queued=100,offline=3600",
-            )
+        let invalid = || {
+            Problem::bad_request(format!(
+                "invalid filter {text:?}: expected a list such as \
+                 client=sensor-*,user=alice,node=2,connected=false,queued=100,offline=3600"
+            ))
         };
         let mut filter = Self::default();
         for condition in text.split(',').filter(|condition| !condition.is_empty()) {
-            let (key, value) = condition.split_once('=').ok_or_else(wrong)?;
+            let (key, value) = condition.split_once('=').ok_or_else(invalid)?;
             match key {
                 "client" => filter.client = Some(value.to_owned()),
                 "user" => filter.user = Some(value.to_owned()),
-                "node" => filter.node = Some(value.parse().ok().ok_or_else(wrong)?),
-                "connected" => filter.connected = Some(value.parse().ok().ok_or_else(wrong)?),
-                "queued" => filter.queued = Some(value.parse().ok().ok_or_else(wrong)?),
-                "offline" => filter.offline = Some(value.parse().ok().ok_or_else(wrong)?),
-                _ => return Err(wrong()),
+                "node" => filter.node = Some(value.parse().ok().ok_or_else(invalid)?),
+                "connected" => filter.connected = Some(value.parse().ok().ok_or_else(invalid)?),
+                "queued" => filter.queued = Some(value.parse().ok().ok_or_else(invalid)?),
+                "offline" => filter.offline = Some(value.parse().ok().ok_or_else(invalid)?),
+                _ => return Err(invalid()),
             }
         }
         Ok(filter)
     }
 
-    fn fits(&self, view: &SessionView) -> bool {
+    fn matches(&self, view: &SessionView) -> bool {
         let client = self.client.as_deref();
         let user = self.user.as_deref();
         let owner = view.owner.as_ref().map_or("", codec::Utf8::as_str);
@@ -107,12 +109,12 @@ impl Filter {
     }
 }
 
-/// Answers `GET /clients`: one page of the cluster's clients.
+/// Handles `GET /clients`.
 pub(super) async fn list(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<ClientPage> {
+    let cluster = state.cluster()?;
     let limit = limit(params.limit)?;
     let filter = Filter::parse(params.filter.as_deref().unwrap_or_default())?;
     let cursor = params.cursor.as_deref();
@@ -122,33 +124,32 @@ pub(super) async fn list(
     };
     let holders = views.iter().filter_map(|(_, view)| view.holder);
     let connections = cluster.connections(holders, false).await;
-    let clients: Vec<Value> = views
-        .iter()
-        .map(|(shard, view)| describe(*shard, view, &connections))
-        .collect();
-    let mut answer = json!({ "clients": clients, "incomplete": incomplete(&connections) });
-    if let (Some(next), Value::Object(answer)) = (next, &mut answer) {
-        answer.insert("next_cursor".to_owned(), json!(next));
-    }
-    Ok(ok(&answer))
+    ok(ClientPage {
+        clients: views
+            .iter()
+            .map(|(shard, view)| describe(*shard, view, &connections))
+            .collect(),
+        incomplete: incomplete(&connections),
+        next_cursor: next,
+    })
 }
 
-/// Some clients, and the cursor of those behind them.
+/// A page of clients, and the cursor of the next page.
 struct Page {
     views: Vec<(ShardId, SessionView)>,
     next: Option<String>,
 }
 
-fn walk<'a>(
+fn scan<'a>(
     cluster: &'a Cluster,
     after: Option<&codec::ClientId>,
     wanted: usize,
-) -> Walk<'a, SessionView> {
+) -> Scan<'a, SessionView> {
     let read = raft_store::Machine::sessions_after;
-    Walk::new(&cluster.broker, read, |view| &view.client_id, after, wanted)
+    Scan::new(&cluster.broker, read, |view| &view.client_id, after, wanted)
 }
 
-/// Looks at every client. The cursor is a rank, since the values of a column change all the time.
+/// Scans all clients. The cursor is an offset, because the values in a column change constantly.
 async fn sorted_page(
     cluster: &Cluster,
     filter: &Filter,
@@ -159,17 +160,18 @@ async fn sorted_page(
     let (skipped,): (usize,) = cursor::decode(cursor)?.unwrap_or_default();
     if skipped >= SORTED_MAX {
         return Err(Problem::bad_request(format!(
-            "cursor: a sorted list ends after {SORTED_MAX} clients: narrow the filter, or leave sort out"
+            "invalid cursor: a sorted list ends after {SORTED_MAX} clients; narrow the filter or \
+             omit sort"
         )));
     }
     let end = skipped.saturating_add(limit);
     let mut views = Vec::new();
-    for (looked_at, (shard, view)) in (1_usize..).zip(walk(cluster, None, usize::MAX)) {
-        if filter.fits(&view) {
+    for (scanned, (shard, view)) in (1_usize..).zip(scan(cluster, None, usize::MAX)) {
+        if filter.matches(&view) {
             views.push((shard, view));
         }
-        if looked_at.is_multiple_of(LOOKED_AT_ONCE) {
-            // One more than is shown tells that there is a next page.
+        if scanned.is_multiple_of(SCANNED_PER_YIELD) {
+            // One extra entry shows whether there is a next page.
             order.keep_first(&mut views, end.saturating_add(1));
             tokio::task::yield_now().await;
         }
@@ -186,80 +188,81 @@ async fn page_by_id(
     cursor: Option<&str>,
     limit: usize,
 ) -> Result<Page, Problem> {
-    let place: Option<Place> = cursor::decode(cursor)?;
-    let after = place
-        .map(|place| Name(place.client_id).client_id())
+    let position: Option<Cursor> = cursor::decode(cursor)?;
+    let after = position
+        .map(|position| Name(position.client_id).client_id())
         .transpose()?;
     let mut views: Vec<(ShardId, SessionView)> = Vec::new();
     let mut last = after.clone();
-    let mut looked_at = 0_usize;
+    let mut scanned = 0_usize;
     let mut has_more = false;
-    for (shard, view) in walk(cluster, after.as_ref(), limit) {
-        if views.len() == limit || looked_at == LOOKED_AT_MAX {
+    for (shard, view) in scan(cluster, after.as_ref(), limit) {
+        if views.len() == limit || scanned == SCANNED_MAX {
             has_more = true;
             break;
         }
-        looked_at = looked_at.saturating_add(1);
-        if looked_at.is_multiple_of(LOOKED_AT_ONCE) {
+        scanned = scanned.saturating_add(1);
+        if scanned.is_multiple_of(SCANNED_PER_YIELD) {
             tokio::task::yield_now().await;
         }
         last = Some(view.client_id.clone());
-        if filter.fits(&view) {
+        if filter.matches(&view) {
             views.push((shard, view));
         }
     }
-    let place = last.filter(|_| has_more).map(|last| Place {
+    let position = last.filter(|_| has_more).map(|last| Cursor {
         client_id: last.as_str().to_owned(),
     });
-    let next = place.and_then(|place| cursor::encode(&place));
+    let next = position.and_then(|position| cursor::encode(&position));
     Ok(Page { views, next })
 }
 
-/// Answers `GET /clients/{id}`: one client with its connection.
+/// Handles `GET /clients/{id}`.
 pub(super) async fn one(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<ClientDetails> {
+    let cluster = state.cluster()?;
     let (shard, view) = find(cluster, &name)?;
     let connections = cluster.connections(view.holder, false).await;
-    let mut answer = describe(shard, &view, &connections);
-    let end = cluster.last_end(view.client_id.as_str()).await;
-    let end = end.map(|(node, end)| {
-        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(end.at_ms);
-        json!({ "node": node.0, "at": rfc_3339(at), "reason": end.reason })
-    });
-    if let Value::Object(answer) = &mut answer {
-        answer.insert("incomplete".to_owned(), incomplete(&connections));
-        answer.insert("last_end".to_owned(), json!(end));
-    }
-    Ok(ok(&answer))
+    let last_end = cluster.last_end(view.client_id.as_str()).await;
+    ok(ClientDetails {
+        client: describe(shard, &view, &connections),
+        incomplete: incomplete(&connections),
+        last_end: last_end.map(|(node, end)| Disconnection {
+            node: node.0,
+            at: rfc_3339(SystemTime::UNIX_EPOCH + Duration::from_millis(end.at_ms)),
+            reason: end.reason,
+        }),
+    })
 }
 
-/// `DELETE /clients/{id}`: closes the connection, and leaves the session.
+/// Handles `DELETE /clients/{id}`: closes the connection and keeps the session.
 pub(super) async fn kick(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<Kicked> {
+    let cluster = state.cluster()?;
     let (_, view) = find(cluster, &name)?;
     let Some(holder) = view.holder else {
         return Err(Problem::conflict("the client is not connected"));
     };
     let closed = close(cluster, &view, holder).await?;
-    Ok(ok(&json!({ "node": holder.node.0, "closed": closed })))
+    ok(Kicked {
+        node: holder.node.0,
+        closed,
+    })
 }
 
-/// Closes the connection of a client. True: this node's replica has it recorded closed.
+/// Closes a client's connection. Returns whether the local replica recorded that in time.
 pub(super) async fn close(
     cluster: &Cluster,
     view: &SessionView,
     holder: Holder,
 ) -> Result<bool, Problem> {
-    let kicked = cluster.kick(holder).await;
-    kicked.map_err(|unreachable| Problem::unreachable(unreachable.0))?;
+    cluster.kick(holder).await?;
     let is_open = || {
         let shard = cluster.broker.shard_of(&view.client_id);
         let now =
@@ -268,17 +271,17 @@ pub(super) async fn close(
             });
         now.is_some_and(|now| now.holder == Some(holder))
     };
-    let deadline = tokio::time::Instant::now() + CLOSED_WITHIN;
+    let deadline = tokio::time::Instant::now() + CLOSE_TIMEOUT;
     while is_open() {
         if tokio::time::Instant::now() >= deadline {
             return Ok(false);
         }
-        tokio::time::sleep(CLOSED_LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(true)
 }
 
-/// The client of that name, which is registered in its shard if it is connected or has a session.
+/// Looks up a client. Its shard has a record of it if it is connected or has a session.
 pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionView), Problem> {
     let client_id = name.client_id()?;
     let shard = cluster.broker.shard_of(&client_id);
@@ -288,80 +291,83 @@ pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionVi
         .shard(shard)
         .and_then(|shard| shard.with_machine(|machine| machine.session_view(&client_id)));
     view.map(|view| (shard, view))
-        .ok_or_else(|| Problem::not_found("there is no client of this name"))
+        .ok_or_else(|| Problem::not_found(format!("client {:?} not found", name.0)))
 }
 
-pub(super) fn incomplete(connections: &Connections) -> Value {
+pub(super) fn incomplete(connections: &Connections) -> Vec<u16> {
     connections.incomplete.iter().map(|node| node.0).collect()
 }
 
-fn describe(shard: ShardId, view: &SessionView, connections: &Connections) -> Value {
+fn describe(shard: ShardId, view: &SessionView, connections: &Connections) -> Client {
     let connection = view
         .holder
         .and_then(|holder| connections.found.get(&holder));
-    json!({
-        "client_id": view.client_id.as_str(),
-        "user": view.owner.as_ref().map(codec::Utf8::as_str),
-        "connected": view.holder.is_some(),
-        "node": view.holder.map(|holder| holder.node.0),
-        "shard": shard.0,
-        "session": view.stored.as_ref().map(stored),
-        "connection": connection.map(connected),
-        "losses": lost(view, connection),
-    })
-}
-
-/// What was lost for a client: as this node knows it, which sees every full queue, and the one that
-/// holds its connection, which sees the rest.
-pub(super) fn lost(view: &SessionView, connection: Option<&Connection>) -> Value {
-    let mut losses = losses::of_client(view.client_id.as_str());
-    // A node of an older version does not say.
-    if let Some(there) = connection.and_then(|connection| connection.losses.clone()) {
-        losses.merge(there);
+    Client {
+        client_id: view.client_id.as_str().to_owned(),
+        user: view.owner.as_ref().map(|owner| owner.as_str().to_owned()),
+        connected: view.holder.is_some(),
+        node: view.holder.map(|holder| holder.node.0),
+        shard: shard.0,
+        session: view.stored.as_ref().map(Session::from),
+        connection: connection.map(clients::Connection::from),
+        losses: Some(losses_of(view, connection)),
     }
-    losses.describe()
 }
 
-/// Seconds since the client was connected. `None`: it is, or its session never ends, and nothing
-/// counts the time.
+/// Combines a client's losses as seen by this node, which observes every full queue, and by the
+/// node that holds its connection, which observes the rest.
+pub(super) fn losses_of(view: &SessionView, connection: Option<&Connection>) -> Losses {
+    let mut losses = losses::of_client(view.client_id.as_str());
+    // Nodes of earlier releases do not report losses.
+    if let Some(remote) = connection.and_then(|connection| connection.losses.clone()) {
+        losses.merge(remote);
+    }
+    Losses::from(&losses)
+}
+
+/// Returns the seconds since the client disconnected. Returns `None` if it is connected, or if its
+/// session never expires and therefore has no timer.
 pub(super) fn offline_s(session: &StoredSession) -> Option<u64> {
     let left_s = session.expires_in_ms?.div_ceil(1_000);
     Some(u64::from(session.session_expiry_interval_s).saturating_sub(left_s))
 }
 
-/// What a shard holds of a session.
-pub(super) fn stored(session: &StoredSession) -> Value {
-    let interval = session.session_expiry_interval_s;
-    json!({
-        "expiry_interval_s": (interval != u32::MAX).then_some(interval),
-        "expires_in_s": session.expires_in_ms.map(|left| left.div_ceil(1_000)),
-        "offline_s": offline_s(session),
-        "subscriptions": session.subscriptions,
-        "in_flight": session.in_flight,
-        "queued": session.queued,
-        "queued_bytes": session.queued_bytes,
-        "awaiting_pubrel": session.awaiting_pubrel,
-    })
+impl From<&StoredSession> for Session {
+    fn from(session: &StoredSession) -> Self {
+        let interval = session.session_expiry_interval_s;
+        Self {
+            expiry_interval_s: (interval != u32::MAX).then_some(interval),
+            expires_in_s: session.expires_in_ms.map(|left| left.div_ceil(1_000)),
+            offline_s: offline_s(session),
+            subscriptions: session.subscriptions,
+            in_flight: session.in_flight,
+            queued: session.queued,
+            queued_bytes: session.queued_bytes,
+            awaiting_pubrel: session.awaiting_pubrel,
+        }
+    }
 }
 
-fn connected(connection: &Connection) -> Value {
-    let since = SystemTime::UNIX_EPOCH + Duration::from_millis(connection.since_ms);
-    let protocol = match connection.protocol {
-        3 => "3.1",
-        4 => "3.1.1",
-        _ => "5.0",
-    };
-    json!({
-        "address": connection.address,
-        "listener": connection.listener,
-        "since": rfc_3339(since),
-        "protocol": protocol,
-        "keep_alive_s": connection.keep_alive_s,
-        "user": (!connection.user.is_empty()).then_some(&connection.user),
-        "bytes_received": connection.bytes_received,
-        "bytes_sent": connection.bytes_sent,
-        "held_bytes": connection.held_bytes,
-    })
+impl From<&Connection> for clients::Connection {
+    fn from(connection: &Connection) -> Self {
+        let since = SystemTime::UNIX_EPOCH + Duration::from_millis(connection.since_ms);
+        let protocol = match connection.protocol {
+            3 => "3.1",
+            4 => "3.1.1",
+            _ => "5.0",
+        };
+        Self {
+            address: connection.address.clone(),
+            listener: connection.listener.clone(),
+            since: rfc_3339(since),
+            protocol: protocol.to_owned(),
+            keep_alive_s: connection.keep_alive_s,
+            user: (!connection.user.is_empty()).then(|| connection.user.clone()),
+            bytes_received: connection.bytes_received,
+            bytes_sent: connection.bytes_sent,
+            held_bytes: connection.held_bytes,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -369,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_names_what_must_hold() {
+    fn a_filter_is_a_list_of_conditions() {
         let text = "client=s-*,user=alice,node=2,connected=true,queued=5,offline=60";
         let filter = Filter::parse(text).unwrap();
         assert_eq!(
@@ -384,13 +390,13 @@ mod tests {
             }
         );
         assert_eq!(Filter::parse("").unwrap(), Filter::default());
-        for wrong in ["client", "colour=red", "node=x", "connected=1"] {
-            assert!(Filter::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["client", "colour=red", "node=x", "connected=1"] {
+            assert!(Filter::parse(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_session_is_found_by_whose_it_is() {
+    fn a_session_can_be_filtered_by_owner() {
         let view = |owner: Option<&str>| SessionView {
             client_id: codec::ClientId::new("c").unwrap(),
             owner: owner.map(|name| codec::Utf8::try_from(name).unwrap()),
@@ -398,7 +404,7 @@ mod tests {
             holder: None,
             stored: None,
         };
-        for (filter, owner, fits) in [
+        for (filter, owner, matches) in [
             ("user=alice", Some("alice"), true),
             ("user=alice", Some("alice2"), false),
             ("user=alice", None, false),
@@ -408,7 +414,11 @@ mod tests {
             ("user=alice,client=d", Some("alice"), false),
         ] {
             let filter_of = Filter::parse(filter).unwrap();
-            assert_eq!(filter_of.fits(&view(owner)), fits, "{filter} {owner:?}");
+            assert_eq!(
+                filter_of.matches(&view(owner)),
+                matches,
+                "{filter} {owner:?}"
+            );
         }
     }
 }

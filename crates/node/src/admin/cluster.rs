@@ -1,271 +1,264 @@
-//! The cluster, its shards and its nodes.
+//! `/cluster`, `/shards` and `/nodes`: status, drains and leadership transfers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::Response;
 use raft_store::{Member, NodeId, ShardId};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::Answers;
-use super::comparison::{Outcome, copies};
-use super::problem::{Problem, ok};
+use super::AdminState;
+use super::comparison::compare_replicas;
+use super::problem::Problem;
+use super::query::{Cluster, NodeStatus, unreachable_nodes};
 use super::request::{Json, Name, NoParams, Params};
-use crate::admin::query::{Cluster, Unreachable};
+use super::response::{Reply, ok};
+use crate::api::cluster::{
+    BrokenLink, HistoryConflict, MemberEvent, MemberEventKind, Membership, NodeState, NodeSummary,
+};
+use crate::api::nodes::{DrainRequest, Draining, Node, NodeHistory, QuorumCritical, ReplicaStatus};
+use crate::api::problem::ProblemCode;
+use crate::api::shards::{
+    Comparison, ComparisonResult, FailedTransfer, Replica, Shard, ShardSummary, Shards, Transfer,
+    TransferRequest, Transfers,
+};
+use crate::api::{self, Empty};
 use crate::cluster::health::MEMBERSHIP;
 use crate::cluster::join::date;
 use crate::cluster::{statistics, upgrade};
 
-/// What every node says of itself; `None`: it does not answer.
-pub(super) type Nodes = BTreeMap<NodeId, Option<Value>>;
-
-/// Answers `GET /cluster`: nodes, shards, and how much the cluster stores.
+/// Handles `GET /cluster`.
 pub(super) async fn cluster(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<api::cluster::Cluster> {
+    let cluster = state.cluster()?;
+    let broker = &cluster.broker;
     let nodes = cluster.nodes().await;
-    let stored = statistics::stored(&cluster.broker);
-    let members: Vec<Value> = nodes
-        .iter()
-        .map(|(node, document)| summary(cluster, *node, document.as_ref()))
-        .collect();
-    Ok(ok(&json!({
-        "name": cluster.broker.config.cluster.name,
-        "cluster_id": cluster.broker.history().map(|history| history.id.to_string()),
-        "history_conflicts": cluster.broker.histories.conflicts(),
-        "broken_links": cluster.broker.broken_links(),
-        "asked": cluster.broker.node.0,
-        "has_quorum": cluster.broker.lease.is_held(),
-        "nodes": members,
-        "version": upgrade::version(&cluster.broker).report(),
-        "history": history(cluster),
-        "shards": shards_of(cluster),
-        "sessions": stored.sessions,
-        "sessions_disconnected": stored.disconnected,
-        "stored_subscriptions": stored.subscriptions,
-        "retained_messages": stored.retained,
-        "incomplete": silent(&nodes),
-    })))
+    let stored = statistics::stored(broker);
+    ok(api::cluster::Cluster {
+        name: broker.config.cluster.name.clone(),
+        cluster_id: broker.history().map(|history| history.id.to_string()),
+        history_conflicts: history_conflicts(cluster),
+        broken_links: broken_links(cluster),
+        asked: broker.node.0,
+        has_quorum: broker.lease.is_held(),
+        nodes: nodes
+            .iter()
+            .map(|(node, status)| node_summary(cluster, *node, status))
+            .collect(),
+        version: Some(upgrade::version(broker).report()),
+        history: member_events(cluster),
+        shards: shard_summaries(cluster),
+        sessions: stored.sessions,
+        sessions_disconnected: stored.disconnected,
+        stored_subscriptions: stored.subscriptions,
+        retained_messages: stored.retained,
+        incomplete: unreachable_nodes(&nodes),
+    })
 }
 
-/// When nodes began with another log, or were removed; the last time for each.
-fn history(cluster: &Cluster) -> Vec<Value> {
+fn history_conflicts(cluster: &Cluster) -> Vec<HistoryConflict> {
+    let conflicts = cluster.broker.histories.conflicts().into_iter();
+    conflicts
+        .map(|conflict| HistoryConflict {
+            node: conflict.node,
+            cluster_id: conflict.cluster_id,
+            detail: conflict.detail,
+        })
+        .collect()
+}
+
+pub(super) fn broken_links(cluster: &Cluster) -> Vec<BrokenLink> {
+    let links = cluster.broker.broken_links().into_iter();
+    links
+        .map(|link| BrokenLink {
+            from: link.from,
+            to: link.to,
+        })
+        .collect()
+}
+
+/// Returns the last time that each node rejoined with a new log or was removed.
+fn member_events(cluster: &Cluster) -> Vec<MemberEvent> {
     let Some(zero) = cluster.broker.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let mut events = zero.with_machine(|machine| machine.later_replicas().collect::<Vec<_>>());
-    // A member that has no log is still to come.
+    // A current member without a log has not been removed; it has yet to join.
     let members = cluster.broker.members();
     events
         .retain(|(node, later)| !later.replica.is_nobody() || !members.members.contains_key(node));
     events.sort_by_key(|(_, later)| later.unix_s);
-    let events = events.into_iter().map(|(node, later)| {
-        let event = if later.replica.is_nobody() {
-            "removed"
+    let events = events.into_iter().map(|(node, later)| MemberEvent {
+        at: date(later.unix_s),
+        node: node.0,
+        event: if later.replica.is_nobody() {
+            MemberEventKind::Removed
         } else {
-            "began_again"
-        };
-        json!({ "at": date(later.unix_s), "node": node.0, "event": event })
+            MemberEventKind::Rejoined
+        },
     });
     events.collect()
 }
 
-/// Answers `GET /shards`: every shard with its replicas.
+/// Handles `GET /shards`.
 pub(super) async fn shards(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<Shards> {
+    let cluster = state.cluster()?;
     let nodes = cluster.nodes().await;
-    let mut shards = shards_of(cluster);
-    for shard in &mut shards {
-        let copies = copies(&nodes, &shard["shard"]);
-        let replicas: Vec<Value> = nodes
-            .iter()
-            .filter_map(|(node, document)| {
-                let outcome = copies.outcomes.get(node).copied();
-                replica(*node, document.as_ref()?, &shard["shard"], outcome)
-            })
-            .collect();
-        if let Value::Object(shard) = shard {
-            shard.insert("replicas".to_owned(), Value::Array(replicas));
-        }
-    }
-    Ok(ok(
-        &json!({ "shards": shards, "incomplete": silent(&nodes) }),
-    ))
-}
-
-/// Answers `GET /nodes/{id}`: what one node says of itself.
-pub(super) async fn node(
-    State(answers): State<Arc<Answers>>,
-    name: Name,
-    _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
-    let node = member(cluster, &name)?;
-    let document = cluster.node(node, false).await.map_err(unreachable)?;
-    Ok(ok(&document))
-}
-
-/// Answers `GET /nodes/{id}/history`: what the node has counted in the last quarter of an hour.
-pub(super) async fn counted_lately(
-    State(answers): State<Arc<Answers>>,
-    name: Name,
-    _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
-    let node = member(cluster, &name)?;
-    let document = cluster.node(node, true).await.map_err(unreachable)?;
-    Ok(ok(&document))
-}
-
-/// `GET /nodes/{id}/quorum-critical`: 503 when no majority would be left without the node.
-pub(super) async fn quorum_critical(
-    State(answers): State<Arc<Answers>>,
-    name: Name,
-    _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
-    let node = member(cluster, &name)?;
-    let document = match cluster.node(node, false).await {
-        Ok(document) => document,
-        Err(error) => {
-            // Nothing rests on a node that takes no part.
-            let idle = cluster.idle(node).await;
-            idle.map(|_| Value::Null)
-                .ok_or_else(|| unreachable(error))?
+    let with_replicas = |summary: ShardSummary| {
+        let mut results = compare_replicas(&nodes, ShardId(summary.shard)).results;
+        let replicas = nodes.iter().filter_map(|(node, status)| {
+            let status = status.report()?.replica(summary.shard)?;
+            Some(replica(*node, status, results.remove(node)))
+        });
+        Shard {
+            replicas: replicas.collect(),
+            summary,
         }
     };
-    match document.get("quorum_critical").and_then(Value::as_str) {
-        None => Ok(ok(&json!({ "node": node.0, "critical": false }))),
-        Some(reason) => Err(quorum_critical_problem(node, reason)),
+    ok(Shards {
+        shards: shard_summaries(cluster)
+            .into_iter()
+            .map(with_replicas)
+            .collect(),
+        incomplete: unreachable_nodes(&nodes),
+    })
+}
+
+/// Handles `GET /nodes/{id}`.
+pub(super) async fn node(
+    State(state): State<Arc<AdminState>>,
+    name: Name,
+    _: Params<NoParams>,
+) -> Reply<Node> {
+    let cluster = state.cluster()?;
+    ok(cluster.node(member(cluster, &name)?).await?)
+}
+
+/// Handles `GET /nodes/{id}/history`.
+pub(super) async fn node_history(
+    State(state): State<Arc<AdminState>>,
+    name: Name,
+    _: Params<NoParams>,
+) -> Reply<NodeHistory> {
+    let cluster = state.cluster()?;
+    ok(cluster.node_history(member(cluster, &name)?).await?)
+}
+
+/// Handles `GET /nodes/{id}/quorum-critical`: returns 503 if stopping the node would leave the
+/// cluster without a majority.
+pub(super) async fn quorum_critical(
+    State(state): State<Arc<AdminState>>,
+    name: Name,
+    _: Params<NoParams>,
+) -> Reply<QuorumCritical> {
+    let cluster = state.cluster()?;
+    let node = member(cluster, &name)?;
+    let reason = match cluster.status(node).await {
+        NodeStatus::Reported(report) => report.quorum_critical,
+        // The quorum does not depend on a node that is not participating.
+        NodeStatus::Idle { .. } => None,
+        NodeStatus::Unreachable => return Err(Problem::unreachable(node)),
+    };
+    match reason {
+        None => ok(QuorumCritical {
+            node: node.0,
+            critical: false,
+        }),
+        Some(reason) => Err(Problem::quorum_critical(node, reason)),
     }
 }
 
-fn quorum_critical_problem(node: NodeId, reason: &str) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, reason)
-        .with("code", json!("quorum_critical"))
-        .with("critical", json!(true))
-        .with("node", json!(node.0))
-}
-
-fn unreachable(Unreachable(node): Unreachable) -> Problem {
-    Problem::unreachable(node)
-}
-
-/// The body of `POST /nodes/{id}/drain`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DrainBody {
-    /// How long the drain may take, in seconds; `shutdown.drain_timeout` without.
-    timeout_s: Option<u32>,
-    #[serde(default)]
-    force: bool,
-}
-
-/// `POST /nodes/{id}/drain`: begins, and answers at once; `drain` of `GET /nodes/{id}` says how far
-/// it is.
+/// Handles `POST /nodes/{id}/drain`: starts the drain and returns immediately. The `drain` field of
+/// `GET /nodes/{id}` reports the progress.
 pub(super) async fn drain(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-    Json(body): Json<DrainBody>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+    Json(body): Json<DrainRequest>,
+) -> Reply<Draining> {
+    let cluster = state.cluster()?;
     let node = member(cluster, &name)?;
     let limit = body
         .timeout_s
         .map(|seconds| Duration::from_secs(seconds.into()));
-    let refused = cluster.drain(node, limit, body.force).await;
-    match refused.map_err(unreachable)? {
-        None => Ok(ok(&json!({ "node": node.0, "draining": true }))),
-        Some(reason) => Err(
-            Problem::conflict(format!("{reason}; force drains it all the same"))
-                .with("code", json!("quorum_critical")),
-        ),
+    match cluster.drain(node, limit, body.force).await? {
+        None => ok(Draining {
+            node: node.0,
+            draining: true,
+        }),
+        Some(reason) => {
+            let detail = format!("{reason}; use force to drain the node anyway");
+            Err(Problem::conflict(detail).code(ProblemCode::QuorumCritical))
+        }
     }
 }
 
-/// Answers `POST /nodes/{id}/undrain`: lets a drained node serve again.
+/// Handles `POST /nodes/{id}/undrain`: returns a drained node to service.
 pub(super) async fn undrain(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-    Json(_): Json<NoBody>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+    Json(_): Json<Empty>,
+) -> Reply<Draining> {
+    let cluster = state.cluster()?;
     let node = member(cluster, &name)?;
-    cluster.undrain(node).await.map_err(unreachable)?;
-    Ok(ok(&json!({ "node": node.0, "draining": false })))
+    cluster.undrain(node).await?;
+    ok(Draining {
+        node: node.0,
+        draining: false,
+    })
 }
 
-/// The body of `POST /cluster/leaders/transfer`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TransferBody {
-    /// The shard whose leadership moves; all shards, without.
-    shard: Option<u16>,
-    to: u16,
-}
-
-/// Answers `POST /cluster/leaders/transfer`: moves leaderships of shards to one node.
+/// Handles `POST /cluster/leaders/transfer`: makes one node the leader of one or all shards.
 pub(super) async fn transfer(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-    Json(body): Json<TransferBody>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+    Json(body): Json<TransferRequest>,
+) -> Reply<Transfers> {
+    let cluster = state.cluster()?;
     let to = NodeId(body.to);
     if !cluster.broker.is_member(to) {
-        return Err(Problem::bad_request(format!("there is no node {to}")));
+        return Err(Problem::bad_request(not_a_member(to)));
     }
     let shards = cluster.broker.shards.iter().map(raft_store::Shard::id);
-    let shards: Vec<ShardId> = match body.shard {
-        None => shards.collect(),
-        Some(shard) => shards.filter(|known| known.0 == shard).collect(),
-    };
-    if shards.is_empty() {
-        return Err(Problem::bad_request("there is no such shard"));
+    let targets: Vec<(ShardId, NodeId)> = shards
+        .filter(|shard| body.shard.is_none_or(|wanted| shard.0 == wanted))
+        .map(|shard| (shard, to))
+        .collect();
+    if let Some(shard) = body.shard.filter(|_| targets.is_empty()) {
+        return Err(Problem::bad_request(format!(
+            "shard {shard} does not exist"
+        )));
     }
-    hand_over(cluster, shards.into_iter().map(|shard| (shard, to))).await
+    transfer_all(cluster, targets).await
 }
 
-/// An object without members.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NoBody {}
-
-/// `POST /cluster/leaders/balance`: each shard to the node that should lead it.
+/// Handles `POST /cluster/leaders/balance`: transfers each shard to its preferred leader.
 pub(super) async fn balance(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-    Json(_): Json<NoBody>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
-    let wanted: Vec<(ShardId, NodeId)> = cluster
+    Json(_): Json<Empty>,
+) -> Reply<Transfers> {
+    let cluster = state.cluster()?;
+    let targets = cluster
         .broker
         .shards
         .iter()
         .filter_map(|shard| Some((shard.id(), shard.status().preferred_leader?)))
         .collect();
-    hand_over(cluster, wanted.into_iter()).await
+    transfer_all(cluster, targets).await
 }
 
-/// Hands over those that are led by another node. One that fails does not keep the others from it.
-async fn hand_over(
-    cluster: &Cluster,
-    wanted: impl Iterator<Item = (ShardId, NodeId)>,
-) -> Result<Response, Problem> {
+/// Transfers each shard that its target does not already lead. A failure does not stop the
+/// remaining transfers.
+async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Reply<Transfers> {
     let mut moved = Vec::new();
     let mut failed = Vec::new();
-    for (shard, to) in wanted {
+    for (shard, to) in targets {
         let leader = cluster
             .broker
             .shards
@@ -275,16 +268,21 @@ async fn hand_over(
             continue;
         }
         match cluster.transfer(shard, to).await {
-            Ok(()) => moved.push(json!({ "shard": shard.0, "to": to.0 })),
-            Err(reason) => failed.push(json!({ "shard": shard.0, "to": to.0, "reason": reason })),
+            Ok(()) => moved.push(Transfer {
+                shard: shard.0,
+                to: to.0,
+            }),
+            Err(error) => failed.push(FailedTransfer {
+                shard: shard.0,
+                to: to.0,
+                reason: error.to_string(),
+            }),
         }
     }
     if failed.is_empty() {
-        return Ok(ok(&json!({ "moved": moved })));
+        return ok(Transfers { moved });
     }
-    Err(Problem::unavailable("not every leadership was handed over")
-        .with("moved", json!(moved))
-        .with("failed", json!(failed)))
+    Err(Problem::transfers_failed(moved, failed))
 }
 
 fn member(cluster: &Cluster, name: &Name) -> Result<NodeId, Problem> {
@@ -292,171 +290,153 @@ fn member(cluster: &Cluster, name: &Name) -> Result<NodeId, Problem> {
     if cluster.broker.is_member(node) {
         return Ok(node);
     }
-    Err(Problem::not_found(format!("there is no node {node}")))
+    Err(Problem::not_found(not_a_member(node)))
 }
 
-/// Each shard as this node's replica of it knows it.
-fn shards_of(cluster: &Cluster) -> Vec<Value> {
+fn not_a_member(node: NodeId) -> String {
+    format!("node {node} is not a member of the cluster")
+}
+
+/// Describes each shard as seen by the local replica.
+fn shard_summaries(cluster: &Cluster) -> Vec<ShardSummary> {
     let statuses = cluster.broker.shards.iter().map(raft_store::Shard::status);
     statuses
-        .map(|status| {
-            json!({
-                "shard": status.shard.0,
-                "leader": status.leader.map(|leader| leader.0),
-                "preferred_leader": status.preferred_leader.map(|leader| leader.0),
-                "term": status.term,
-                "voters": status.voters.iter().map(|voter| voter.0).collect::<Vec<_>>(),
-            })
+        .map(|status| ShardSummary {
+            shard: status.shard.0,
+            leader: status.leader.map(|leader| leader.0),
+            preferred_leader: status.preferred_leader.map(|leader| leader.0),
+            term: status.term,
+            voters: status.voters.iter().map(|voter| voter.0).collect(),
         })
         .collect()
 }
 
-/// What a node says of its replica of a shard.
-fn replica(
-    node: NodeId,
-    document: &Value,
-    shard: &Value,
-    outcome: Option<Outcome>,
-) -> Option<Value> {
-    let replicas = document.get("shards")?.as_array()?;
-    let replica = replicas
-        .iter()
-        .find(|replica| replica.get("shard") == Some(shard))?;
-    let checked = replica.get("checked").filter(|checked| !checked.is_null());
-    let checked = match (checked, outcome) {
-        (Some(checked), Some(outcome)) => Some(json!({
-            "index": checked.get("index"),
-            "hash": checked.get("hash"),
-            "result": outcome.name(),
-        })),
+/// Combines a node's report on its replica with the result of the last comparison.
+fn replica(node: NodeId, status: &ReplicaStatus, result: Option<ComparisonResult>) -> Replica {
+    let checked = match (status.last_hash(), result) {
+        (Some(last), Some(result)) => Some(Comparison {
+            index: last.index,
+            hash: last.hash.clone(),
+            result,
+        }),
         // It has yet to apply its first comparison since it started: clients must wait for it.
-        (None, Some(outcome @ Outcome::Reading)) => {
-            Some(json!({ "index": 0, "hash": null, "result": outcome.name() }))
-        }
+        (None, Some(result @ ComparisonResult::Reading)) => Some(Comparison {
+            index: 0,
+            hash: None,
+            result,
+        }),
         (None, Some(_)) | (_, None) => None,
     };
-    Some(json!({
-        "node": node.0,
-        "checked": checked,
-        "applied_index": replica.get("applied_index"),
-        "commit_index": replica.get("commit_index"),
-        "first_log_index": replica.get("first_log_index"),
-        "lag_entries": replica.get("lag_entries"),
-    }))
+    Replica {
+        node: node.0,
+        checked,
+        applied_index: status.applied_index,
+        commit_index: status.commit_index,
+        first_log_index: status.first_log_index,
+        lag_entries: status.lag_entries.clone(),
+    }
 }
 
-/// One line of a node; `null` where it does not answer.
-fn summary(cluster: &Cluster, node: NodeId, document: Option<&Value>) -> Value {
-    let led = cluster
-        .broker
+fn node_summary(cluster: &Cluster, node: NodeId, status: &NodeStatus) -> NodeSummary {
+    let broker = &cluster.broker;
+    let report = status.report();
+    let (state, reason) = node_state(status);
+    let led = broker
         .shards
         .iter()
         .filter(|shard| shard.leader() == Some(node));
-    let of = |member: &str| document.and_then(|document| document.get(member));
-    let listed = cluster.broker.address_of(node);
-    let listed = listed.map(|address| json!(address));
-    let (state, reason) = state(document);
-    let members = cluster.broker.members();
-    let member = members.members.get(&node);
-    let shards = cluster.broker.shards.voted_in(node);
-    json!({
-        "id": node.0,
-        "name": of("name"),
-        "address": of("address").or(listed.as_ref()),
-        "answers": document.is_some(),
-        "ready": state == "ready",
-        "state": state,
-        "reason": reason,
-        "drain": of("drain"),
-        "membership": membership(member),
-        "shards_voted_in": shards,
-        "replica": cluster.broker.shards.replica_of(node).to_string(),
-        "version": of("version"),
-        "uptime_s": of("uptime_s"),
-        "connections": of("connections"),
-        "shards_led": led.count(),
-        "memory": of("memory"),
-        "disk": of("disk"),
-    })
+    NodeSummary {
+        id: node.0,
+        name: report.map(|report| report.name.clone()),
+        address: report.map_or_else(|| broker.address_of(node), |report| report.address.clone()),
+        answers: state != NodeState::NoAnswer,
+        ready: state == NodeState::Ready,
+        state: Some(state),
+        reason,
+        drain: report.map(|report| report.drain.clone()),
+        membership: Some(membership(broker.members().members.get(&node))),
+        shards_voted_in: Some(broker.shards.voted_in(node)),
+        replica: Some(broker.shards.replica_of(node).to_string()),
+        version: report.map(|report| report.version.clone()),
+        uptime_s: report.map(|report| report.uptime_s),
+        connections: report.map(|report| report.connections),
+        shards_led: led.count(),
+        memory: report.map(|report| report.memory.clone()),
+        disk: report.and_then(|report| report.disk.clone()),
+    }
 }
 
-/// Whether a node has joined, joins or leaves.
-fn membership(member: Option<&Member>) -> &'static str {
+fn membership(member: Option<&Member>) -> Membership {
     match member {
-        Some(member) if member.leaves && !member.counts => "removed",
-        Some(member) if member.leaves => "leaves",
-        Some(member) if member.counts => "member",
-        Some(_) | None => "joins",
+        Some(member) if member.leaves && !member.counts => Membership::Removed,
+        Some(member) if member.leaves => Membership::Leaving,
+        Some(member) if member.counts => Membership::Member,
+        Some(_) | None => Membership::Joining,
     }
 }
 
-/// `ready`, `not_ready`, `idle` (it takes no part) or `no_answer`; and the checks that fail.
-fn state(document: Option<&Value>) -> (&'static str, String) {
-    let Some(document) = document else {
-        return ("no_answer", String::new());
+/// Returns the state of a node and, if it is idle or not ready, the reason.
+fn node_state(status: &NodeStatus) -> (NodeState, String) {
+    let report = match status {
+        NodeStatus::Unreachable => return (NodeState::NoAnswer, String::new()),
+        NodeStatus::Idle { reason } => return (NodeState::Idle, reason.clone()),
+        NodeStatus::Reported(report) => report,
     };
-    if document.get("ready") == Some(&json!(true)) {
-        return ("ready", String::new());
+    if report.ready {
+        return (NodeState::Ready, String::new());
     }
-    let checks = document.get("checks").and_then(Value::as_array);
-    let failing: Vec<(&str, &str)> = checks
-        .into_iter()
-        .flatten()
-        .filter(|check| check.get("ok") == Some(&json!(false)))
-        .filter_map(|check| Some((check.get("name")?.as_str()?, check.get("reason")?.as_str()?)))
-        .collect();
-    if let Some((_, reason)) = failing.iter().find(|(name, _)| *name == MEMBERSHIP) {
-        return ("idle", (*reason).to_owned());
+    let failing = || report.checks.iter().filter(|check| !check.ok);
+    if let Some(check) = failing().find(|check| check.name == MEMBERSHIP) {
+        return (NodeState::Idle, check.reason.clone());
     }
-    let failing: Vec<String> = failing
-        .iter()
-        .map(|(name, reason)| format!("{name}: {reason}"))
+    let reasons: Vec<String> = failing()
+        .map(|check| format!("{}: {}", check.name, check.reason))
         .collect();
-    ("not_ready", failing.join("; "))
-}
-
-pub(super) fn silent(nodes: &Nodes) -> Value {
-    let silent = nodes.iter().filter(|(_, document)| document.is_none());
-    silent.map(|(node, _)| node.0).collect()
+    (NodeState::NotReady, reasons.join("; "))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::api::tests::{check, node_with, replica_with};
 
     #[test]
     fn a_replica_that_lags_behind_its_first_comparison_is_reported_as_reading() {
-        let document = json!({ "shards": [{ "shard": 0, "checked": null }] });
-        let checked = |outcome| {
-            let mut replica = replica(NodeId(3), &document, &json!(0), outcome).unwrap();
-            replica["checked"].take()
-        };
-        assert_eq!(checked(Some(Outcome::Reading))["result"], "reading");
-        assert_eq!(checked(Some(Outcome::Missed)), Value::Null);
-        assert_eq!(checked(None), Value::Null);
+        let status: ReplicaStatus =
+            serde_json::from_value(replica_with(json!({ "checked": null }))).unwrap();
+        let checked = |result| json!(replica(NodeId(3), &status, result).checked);
+        assert_eq!(
+            checked(Some(ComparisonResult::Reading)),
+            json!({ "index": 0, "hash": null, "result": "reading" })
+        );
+        assert!(checked(Some(ComparisonResult::Missed)).is_null());
+        assert!(checked(None).is_null());
     }
 
     #[test]
-    fn a_node_is_ready_or_says_why_not() {
-        let with = |checks: Value| json!({ "ready": false, "checks": checks });
-        let failing = |name: &str| json!({ "name": name, "ok": false, "reason": "it is so" });
-        let fine = json!({ "name": "disk", "ok": true, "reason": "" });
-        let cases = [
-            (None, "no_answer", ""),
-            (Some(json!({ "ready": true })), "ready", ""),
+    fn a_node_is_ready_or_reports_the_reason() {
+        let reported = |changes| NodeStatus::Reported(Box::new(node_with(changes)));
+        let unready = |checks: &[_]| reported(json!({ "ready": false, "checks": checks }));
+        let failing = |name| check(name, "failed");
+        let reason = "failed".to_owned();
+        for (status, state, reason) in [
+            (NodeStatus::Unreachable, NodeState::NoAnswer, ""),
+            (NodeStatus::Idle { reason }, NodeState::Idle, "failed"),
+            (reported(json!({ "ready": true })), NodeState::Ready, ""),
             (
-                Some(with(json!([failing("lease"), fine, failing("leaders")]))),
-                "not_ready",
-                "lease: it is so; leaders: it is so",
+                unready(&[failing("lease"), check("disk", ""), failing("leaders")]),
+                NodeState::NotReady,
+                "lease: failed; leaders: failed",
             ),
             (
-                Some(with(json!([failing("lease"), failing(MEMBERSHIP)]))),
-                "idle",
-                "it is so",
+                unready(&[failing("lease"), failing(MEMBERSHIP)]),
+                NodeState::Idle,
+                "failed",
             ),
-        ];
-        for (document, expected, reason) in cases {
-            assert_eq!(state(document.as_ref()), (expected, reason.to_owned()));
+        ] {
+            assert_eq!(node_state(&status), (state, reason.to_owned()));
         }
     }
 }

@@ -1,31 +1,30 @@
-//! What changes in the cluster, as events for those who listen: leaders, nodes, the quorum, health
-//! checks.
+//! Polls the cluster state and emits an event for each change of a leader, a node, the quorum, the
+//! drain stage or a health check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{Incarnation, NodeId, ShardId};
-use serde_json::json;
 use tokio::time::interval;
 
-use crate::base::events::note;
+use crate::api::events::Event;
+use crate::api::nodes::DrainStage;
 use crate::cluster::broker::Broker;
 
-/// How often the node looks for what changed.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What was last seen of the cluster.
+/// The state of the cluster at one poll.
 #[derive(Debug)]
-struct Seen {
+struct Observation {
     leaders: BTreeMap<ShardId, (Option<NodeId>, u64)>,
     live: BTreeMap<NodeId, Incarnation>,
     has_lease: bool,
-    drain: &'static str,
+    drain: DrainStage,
     checks: BTreeMap<&'static str, (bool, String)>,
 }
 
-impl Seen {
+impl Observation {
     fn now(broker: &Broker) -> Self {
         let shards = broker.shards.iter();
         let reports = broker.health.reports().into_iter();
@@ -35,69 +34,63 @@ impl Seen {
                 .collect(),
             live: broker.live_nodes(),
             has_lease: broker.lease.is_held(),
-            drain: broker.drain.stage().name(),
+            drain: broker.drain.stage().into(),
             checks: reports
                 .map(|report| (report.name, (report.ok, report.reason)))
                 .collect(),
         }
     }
 
-    /// Tells what is new since `last`.
-    fn tell(&self, last: &Self) {
+    /// Emits an event for each difference from `last`.
+    fn emit_changes(&self, last: &Self) {
         for (shard, (leader, term)) in &self.leaders {
             if last.leaders.get(shard).map(|(leader, _)| *leader) != Some(*leader) {
-                note(
-                    "leader_changed",
-                    || json!({ "shard": shard.0, "leader": leader.map(|leader| leader.0), "term": term }),
-                );
+                let (shard, leader, term) = (shard.0, leader.map(|leader| leader.0), *term);
+                Event::LeaderChanged {
+                    shard,
+                    leader,
+                    term,
+                }
+                .emit();
             }
         }
         for (node, incarnation) in &self.live {
             if last.live.get(node) != Some(incarnation) {
-                note(
-                    "node_up",
-                    || json!({ "node": node.0, "life": incarnation.0 }),
-                );
+                let (node, life) = (node.0, incarnation.0);
+                Event::NodeUp { node, life }.emit();
             }
         }
-        for node in last
-            .live
-            .keys()
-            .filter(|node| !self.live.contains_key(node))
-        {
-            note("node_down", || json!({ "node": node.0 }));
+        for node in last.live.keys() {
+            if !self.live.contains_key(node) {
+                Event::NodeDown { node: node.0 }.emit();
+            }
         }
         if self.has_lease != last.has_lease {
-            let has_lease = self.has_lease;
-            note("quorum_changed", || json!({ "has_quorum": has_lease }));
+            let has_quorum = self.has_lease;
+            Event::QuorumChanged { has_quorum }.emit();
         }
         if self.drain != last.drain {
-            let stage = self.drain;
-            note("drain_changed", || json!({ "stage": stage }));
+            let stage = self.drain.clone();
+            Event::DrainChanged { stage }.emit();
         }
         for (name, (ok, reason)) in &self.checks {
-            if last
-                .checks
-                .get(name)
-                .is_some_and(|(was_ok, _)| was_ok != ok)
-            {
-                note(
-                    "check_changed",
-                    || json!({ "check": name, "ok": ok, "reason": reason }),
-                );
+            let before = last.checks.get(name);
+            if before.is_some_and(|(was_ok, _)| was_ok != ok) {
+                let (check, ok, reason) = ((*name).to_owned(), *ok, reason.clone());
+                Event::CheckChanged { check, ok, reason }.emit();
             }
         }
     }
 }
 
-/// Looks for changes, for ever.
+/// Polls for changes. Never returns.
 pub(crate) async fn watch(broker: Arc<Broker>) {
-    let mut look = interval(LOOK);
-    let mut last = Seen::now(&broker);
+    let mut poll = interval(POLL_INTERVAL);
+    let mut last = Observation::now(&broker);
     loop {
-        look.tick().await;
-        let now = Seen::now(&broker);
-        now.tell(&last);
+        poll.tick().await;
+        let now = Observation::now(&broker);
+        now.emit_changes(&last);
         last = now;
     }
 }

@@ -1,49 +1,51 @@
-//! Configuration, log level and reloads; what is not in this version.
+//! The configuration, reloads and the log level.
 
+use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::State;
-use axum::response::Response;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::Answers;
-use super::cluster::NoBody;
-use super::problem::{Problem, ok};
+use super::AdminState;
+use super::problem::Problem;
 use super::request::{Json, NoParams, Params};
-use crate::config::logging;
-use crate::config::{self, Entry, Printed};
+use super::response::{Reply, ok};
+use crate::api::Empty;
+use crate::api::config::{
+    ConfigEntry, ConfigReloaded, EffectiveConfig, LogLevel, NewLogLevel, TlsReloaded,
+};
+use crate::config::{Entry, logging};
 
-/// Reads something again; says what changed, or why it did not.
-pub(crate) type Reload = Box<dyn Fn() -> Result<Value, String> + Send + Sync>;
+/// Performs a reload, and returns what changed.
+pub(crate) type Reload<T> = Box<dyn Fn() -> Result<T, Box<dyn Error>> + Send + Sync>;
 
-/// What can be read again while the node runs.
+/// The reload actions, which are set once the node has started.
 #[derive(Default)]
 pub(super) struct Reloads {
-    pub(super) config: OnceLock<Reload>,
-    pub(super) tls: OnceLock<Reload>,
+    pub(super) config: OnceLock<Reload<ConfigReloaded>>,
+    pub(super) tls: OnceLock<Reload<TlsReloaded>>,
 }
 
-/// `GET /config`: the values in force at the start, with the place that each came from.
+/// Handles `GET /config`: returns the values in effect at startup, and the origin of each.
 pub(super) async fn show(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let entries: Vec<Entry> = answers.entries.iter().map(redacted).collect();
-    Ok(ok(&json!({
-        "entries": config::as_json(&entries, Printed::Effective),
-        "log_level": logging::level(),
-    })))
+) -> Reply<EffectiveConfig> {
+    let entries = state.entries.iter().map(redacted);
+    ok(EffectiveConfig {
+        entries: entries.map(|entry| ConfigEntry::from(&entry)).collect(),
+        log_level: logging::level(),
+    })
 }
 
-/// Secrets are in files that the configuration names; a value that could hold one is not shown.
+/// Hides a value that could contain a secret. Secrets normally live in files, whose paths are
+/// shown.
 fn redacted(entry: &Entry) -> Entry {
     let is_path = entry.key.ends_with("_file");
     let may_be_secret = ["secret", "password", "token"]
         .iter()
         .any(|word| entry.key.contains(word))
         && !is_path;
-    // User and password before the host.
+    // A URL may contain a user name and password.
     let is_url = entry.value.contains("://") && entry.value.contains('@');
     let mut entry = entry.clone();
     if (may_be_secret || is_url) && entry.value != "\"\"" {
@@ -52,49 +54,41 @@ fn redacted(entry: &Entry) -> Entry {
     entry
 }
 
-/// The body of `PUT /log/level`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct LevelBody {
-    level: String,
-}
-
-/// `PUT /log/level`: until the node starts again.
+/// Handles `PUT /log/level`. The level is not persisted across restarts.
 pub(super) async fn set_level(
     _: Params<NoParams>,
-    Json(body): Json<LevelBody>,
-) -> Result<Response, Problem> {
-    logging::set_level(&body.level).map_err(Problem::bad_request)?;
-    Ok(ok(&json!({ "level": body.level })))
+    Json(body): Json<NewLogLevel>,
+) -> Reply<LogLevel> {
+    logging::set_level(&body.level)
+        .map_err(|error| Problem::bad_request(format!("cannot set the log level: {error}")))?;
+    ok(LogLevel { level: body.level })
 }
 
-/// Answers `POST /config/reload`: reads the configuration and the API's tokens again.
+/// Handles `POST /config/reload`: reloads the admin tokens and the configuration.
 pub(super) async fn reload_config(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-    Json(_): Json<NoBody>,
-) -> Result<Response, Problem> {
-    let tokens = answers.guard.reload();
+    Json(_): Json<Empty>,
+) -> Reply<ConfigReloaded> {
+    let tokens = state.guard.reload();
     tokens.map_err(|error| Problem::conflict(error.to_string()))?;
-    reload(&answers.reloads.config)
+    reload(&state.reloads.config)
 }
 
-/// Answers `POST /tls/reload`: reads the certificates again.
+/// Handles `POST /tls/reload`: reloads the certificates.
 pub(super) async fn reload_tls(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-    Json(_): Json<NoBody>,
-) -> Result<Response, Problem> {
-    reload(&answers.reloads.tls)
+    Json(_): Json<Empty>,
+) -> Reply<TlsReloaded> {
+    reload(&state.reloads.tls)
 }
 
-fn reload(hook: &OnceLock<Reload>) -> Result<Response, Problem> {
-    let hook = hook.get().ok_or_else(Problem::not_available)?;
-    // It reads files.
+fn reload<T>(hook: &OnceLock<Reload<T>>) -> Reply<T> {
+    let hook = hook.get().ok_or_else(Problem::reload_unavailable)?;
+    // The hook reads files.
     let reloaded = tokio::task::block_in_place(hook);
-    reloaded
-        .map(|changed| ok(&changed))
-        .map_err(Problem::conflict)
+    ok(reloaded.map_err(|error| Problem::conflict(error.to_string()))?)
 }
 
 #[cfg(test)]
@@ -103,7 +97,7 @@ mod tests {
     use crate::config::value::Origin;
 
     #[test]
-    fn what_may_be_a_secret_is_not_shown() {
+    fn possible_secrets_are_redacted() {
         let shown = |key: &'static str, value: &str| {
             redacted(&Entry {
                 section: "auth".to_owned(),

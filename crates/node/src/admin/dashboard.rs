@@ -1,20 +1,20 @@
-//! The page that people look at: files that are part of the binary, and who looks.
+//! The dashboard's files, which are embedded in the binary, and `GET /me`.
 
 use axum::Extension;
 use axum::extract::Path;
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
 
-use super::problem::{Problem, ok};
+use super::problem::Problem;
 use super::request::{NoParams, Params};
-use super::token::Caller;
+use super::response::{Reply, ok};
+use crate::api::users::Caller;
 
-/// Nothing comes from elsewhere, and no other page shows this one.
+/// The Content Security Policy: no resources from other origins, and no embedding in other pages.
 const POLICY: &str =
     "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
-/// A file of the page, with what it is.
+/// The name, content type and content of a file.
 type File = (&'static str, &'static str, &'static str);
 
 macro_rules! file {
@@ -50,19 +50,19 @@ const FILES: [File; 15] = [
     file!("topics.js", "text/javascript"),
 ];
 
-/// Answers `GET /`: the page itself, without what it refers to.
+/// Handles `GET /`: returns the dashboard's HTML.
 pub(super) async fn index() -> Response {
-    answer(INDEX)
+    respond_with(INDEX)
 }
 
-/// Answers `GET /page/{name}`: a file that the page refers to.
+/// Handles `GET /page/{name}`: returns a script, style sheet or image of the dashboard.
 pub(super) async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
     let file = FILES.into_iter().find(|(known, ..)| *known == name);
-    file.map(answer)
-        .ok_or_else(|| Problem::not_found("the page has no such file"))
+    file.map(respond_with)
+        .ok_or_else(|| Problem::not_found(format!("dashboard file {name:?} not found")))
 }
 
-fn answer((_, kind, content): File) -> Response {
+fn respond_with((_, kind, content): File) -> Response {
     let headers: [(HeaderName, HeaderValue); 4] = [
         (header::CONTENT_TYPE, HeaderValue::from_static(kind)),
         (
@@ -73,13 +73,13 @@ fn answer((_, kind, content): File) -> Response {
             header::X_CONTENT_TYPE_OPTIONS,
             HeaderValue::from_static("nosniff"),
         ),
-        // After an upgrade the old ones do not fit.
+        // Cached files would be stale after an upgrade.
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     (headers, content).into_response()
 }
 
-/// Answers `GET /me`: who asks, so that a page shows only what they may do.
-pub(super) async fn me(Extension(caller): Extension<Caller>, _: Params<NoParams>) -> Response {
-    ok(&json!({ "name": caller.name, "role": caller.role.name() }))
+/// Handles `GET /me`, which lets the dashboard show only the actions that the caller may perform.
+pub(super) async fn me(Extension(caller): Extension<Caller>, _: Params<NoParams>) -> Reply<Caller> {
+    ok(caller)
 }

@@ -1,9 +1,9 @@
-//! Gauges that nobody sets when something happens: what sessions, subscriptions and retained
-//! messages there are, read off this node's replicas now and then.
+//! Gauges that are sampled periodically from the local replicas instead of being updated on each
+//! change: sessions, subscriptions and retained messages.
 //!
-//! A node speaks for the shards that it leads, so that the sum over all nodes is that of the
-//! cluster. Sessions are read page by page: no shard waits, however many there are, and a scrape
-//! costs nothing.
+//! A node reports only the shards that it leads, so that the sum over all nodes is the cluster
+//! total. Sessions are read in small batches, so no shard is blocked for long however many there
+//! are, and a scrape does no extra work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,11 @@ use crate::metrics::{
     RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS, SHARED_GROUP_MEMBERS, SUBSCRIPTIONS,
 };
 
-/// How often they are read.
-const PERIOD: Duration = Duration::from_secs(5);
-/// Sessions for which a shard is held up at once: some ten microseconds.
-const PAGE: usize = 500;
+const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of sessions read while a shard is locked, which takes tens of microseconds.
+const BATCH_SESSIONS: usize = 500;
 
-/// What the shards that this node leads hold.
+/// The totals of the shards that this node leads.
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
     sessions: usize,
@@ -37,9 +36,9 @@ struct Totals {
     tally: SessionTally,
 }
 
-/// Keeps them up to date for as long as the node runs.
+/// Updates the gauges periodically. Never returns.
 pub(crate) async fn keep(broker: Arc<Broker>) {
-    let mut tick = ticks::every(PERIOD);
+    let mut tick = ticks::every(UPDATE_INTERVAL);
     loop {
         tick.tick().await;
         let mut totals = Totals::default();
@@ -52,12 +51,12 @@ pub(crate) async fn keep(broker: Arc<Broker>) {
             totals.wildcard = totals.wildcard.saturating_add(wildcard);
             totals.shared = totals.shared.saturating_add(shared);
         }
-        tell(&totals);
-        tell_members(&broker.members());
+        set_gauges(&totals);
+        set_member_gauges(&broker.members());
     }
 }
 
-fn tell_members(members: &MemberTable) {
+fn set_member_gauges(members: &MemberTable) {
     let state = |member: &Member| match member {
         Member { leaves: true, .. } => "leaving",
         Member { counts: false, .. } => "learner",
@@ -85,7 +84,8 @@ async fn add(totals: &mut Totals, shard: &Shard) {
     });
     let mut after = None;
     loop {
-        let (tally, last) = shard.with_machine(|machine| machine.tally(after.as_ref(), PAGE));
+        let (tally, last) =
+            shard.with_machine(|machine| machine.tally(after.as_ref(), BATCH_SESSIONS));
         totals.tally = totals.tally.plus(tally);
         if last.is_none() {
             return;
@@ -95,7 +95,7 @@ async fn add(totals: &mut Totals, shard: &Shard) {
     }
 }
 
-fn tell(totals: &Totals) {
+fn set_gauges(totals: &Totals) {
     let disconnected = totals.sessions.saturating_sub(totals.connected);
     gauge!(SESSIONS, "state" => "connected").set(real(totals.connected));
     gauge!(SESSIONS, "state" => "disconnected").set(real(disconnected));

@@ -1,95 +1,74 @@
-//! `PUT /sessions/{id}`: a session that comes from another broker, with subscriptions and queue.
+//! `PUT /sessions/{id}`: imports a session from another broker, with its subscriptions and queue.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::response::Response;
 use codec::{
     ClientId, Qos, RetainHandling, SubscriptionIdentifier, SubscriptionOptions, TopicFilter, Utf8,
 };
 use raft_store::model::command::{ImportSession, QueuedMessage};
-use raft_store::{Command, Refusal, Response as Answer};
-use serde::Deserialize;
-use serde_json::json;
+use raft_store::{Command, Refusal, Response as ShardResponse};
 use session::Subscription;
 use tokio::time::timeout;
 
-use super::problem::{Problem, ok};
+use super::problem::Problem;
 use super::request::{Name, NoParams, Params, read_json};
-use super::sessions::ask;
-use super::{Answers, publish};
+use super::response::{Reply, ok};
+use super::sessions::propose;
+use super::{AdminState, publish};
+use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::cluster::broker::Broker;
 use crate::cluster::upgrade::WITH_SETTINGS;
 
-/// Bytes of a request. The session is one entry of its shard's log, which other clients wait behind.
+/// The maximum request size. A session is a single log entry, which delays the shard's other
+/// clients.
 const BODY_BYTES_MAX: usize = 32 << 20;
-/// For all nodes to see the subscriptions.
-const AGREED_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for all nodes to see the subscriptions.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Body {
-    user: Option<String>,
-    expires_in_s: Option<u32>,
-    #[serde(default)]
-    subscriptions: Vec<SubscriptionBody>,
-    #[serde(default)]
-    queue: Vec<QueuedBody>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SubscriptionBody {
-    filter: String,
-    qos: u8,
-    #[serde(default)]
-    no_local: bool,
-    #[serde(default)]
-    retain_as_published: bool,
-    identifier: Option<u32>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct QueuedBody {
-    message: publish::Body,
-    #[serde(default)]
-    identifiers: Vec<u32>,
-}
-
-/// Answers `PUT /sessions/{id}`: creates the whole session or nothing, and leaves alone one that exists.
+/// Handles `PUT /sessions/{id}`: creates the session atomically. An existing session is left
+/// unchanged.
 pub(super) async fn session(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
     request: Request,
-) -> Result<Response, Problem> {
-    let broker = &answers.cluster()?.broker;
+) -> Reply<SessionImported> {
+    let broker = &state.cluster()?.broker;
     let body = read_json(request, BODY_BYTES_MAX).await?;
-    let import = checked(name.client_id()?, body, broker)?;
+    let import = validate(name.client_id()?, body, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    let required = broker.require_version(WITH_SETTINGS, "importing sessions");
-    required.await.map_err(super::members::problem)?;
+    broker
+        .require_version(WITH_SETTINGS, "importing sessions")
+        .await?;
     let shard = broker.shard_of(&import.client_id);
-    let answer = ask(&local, shard, &Command::ImportSession(Box::new(import))).await?;
-    let created = answer == Answer::Done;
-    if !created && answer != Answer::Refused(Refusal::NotOwner) {
+    let response = propose(&local, shard, &Command::ImportSession(Box::new(import))).await?;
+    let created = response == ShardResponse::Done;
+    if !created && response != ShardResponse::Refused(Refusal::NotOwner) {
         return Err(Problem::unavailable(
-            "the shard refused the session: try again",
+            "the shard rejected the session: retry the request",
         ));
     }
-    // An entry is answered before it counts as seen: behind the next one, it does.
-    ask(&local, shard, &Command::Barrier).await?;
-    let seen = timeout(AGREED_WITHIN, broker.wait_until_in_force(shard)).await;
-    seen.map_err(|_late| {
-        Problem::unavailable("not every node has seen the session yet: try again")
+    // The response to an entry arrives before the entry counts as seen. After the next entry, it
+    // does.
+    propose(&local, shard, &Command::Barrier).await?;
+    let seen = timeout(VISIBILITY_TIMEOUT, broker.wait_until_in_force(shard)).await;
+    seen.map_err(|_elapsed| {
+        Problem::unavailable(
+            "timed out waiting for all nodes to see the session: retry the request",
+        )
     })?;
-    Ok(ok(&json!({ "created": created })))
+    ok(SessionImported { created })
 }
 
-/// The command for a session that is within every limit: nothing of it is dropped on the way.
-fn checked(client_id: ClientId, body: Body, broker: &Broker) -> Result<ImportSession, Problem> {
+/// Builds the import command. Rejects a session that exceeds any limit, so that no part of it is
+/// dropped silently.
+fn validate(
+    client_id: ClientId,
+    body: NewSession,
+    broker: &Broker,
+) -> Result<ImportSession, Problem> {
     let mqtt = &broker.config.mqtt;
     let limits = broker.limits().of_session(mqtt.receive_maximum, false);
     let filters = body
@@ -115,25 +94,25 @@ fn checked(client_id: ClientId, body: Body, broker: &Broker) -> Result<ImportSes
     ] {
         if u64::try_from(needed).unwrap_or(u64::MAX) > allowed {
             return Err(Problem::conflict(format!(
-                "{key} is {allowed}: raise it to {needed} for this session"
+                "the session exceeds {key} ({allowed}): raise it to at least {needed}"
             )));
         }
     }
     if broker.disk.is_short() {
         return Err(Problem::conflict(
-            "the disk has no room: see storage.min_free_disk and storage.disk_max",
+            "not enough free disk space: see storage.min_free_disk and storage.disk_max",
         ));
     }
     if broker.admit_session(&client_id).is_err() {
         return Err(Problem::conflict(
-            "limits.sessions_max is reached: raise it",
+            "the cluster has reached limits.sessions_max: raise the limit",
         ));
     }
     let owner = body.user.as_deref().map(Utf8::try_from).transpose();
     let expires_in_s = body.expires_in_s.unwrap_or(u32::MAX);
     Ok(ImportSession {
         client_id,
-        owner: owner.map_err(|error| Problem::bad_request(format!("user: {error}")))?,
+        owner: owner.map_err(|error| Problem::bad_request(format!("invalid user: {error}")))?,
         session_expiry_interval_s: expires_in_s.min(mqtt.session_expiry_max_s).max(1),
         limits,
         filters,
@@ -142,20 +121,24 @@ fn checked(client_id: ClientId, body: Body, broker: &Broker) -> Result<ImportSes
 }
 
 fn subscription(
-    body: &SubscriptionBody,
+    body: &NewSubscription,
     broker: &Broker,
 ) -> Result<(TopicFilter, Subscription), Problem> {
-    let wrong =
-        |problem: &str| Problem::bad_request(format!("filter {:?}: {problem}", body.filter));
+    let invalid = |problem: &str| {
+        Problem::bad_request(format!(
+            "invalid subscription with filter {:?}: {problem}",
+            body.filter
+        ))
+    };
     let mqtt = &broker.config.mqtt;
     let filter = TopicFilter::try_from(body.filter.as_str());
-    let filter = filter.map_err(|error| wrong(&error.to_string()))?;
+    let filter = filter.map_err(|error| invalid(&error.to_string()))?;
     if !mqtt.accepts_topic(filter.as_str()) {
-        return Err(wrong(
-            "beyond mqtt.max_topic_length or mqtt.max_topic_levels",
+        return Err(invalid(
+            "the filter exceeds mqtt.max_topic_length or mqtt.max_topic_levels",
         ));
     }
-    let qos = Qos::try_from(body.qos).map_err(|_error| wrong("qos is 0, 1 or 2"))?;
+    let qos = Qos::try_from(body.qos).map_err(|_error| invalid("qos must be 0, 1 or 2"))?;
     let subscription = Subscription {
         options: SubscriptionOptions {
             qos: qos.min(mqtt.max_qos),
@@ -168,10 +151,12 @@ fn subscription(
     Ok((filter, subscription))
 }
 
-fn queued(body: QueuedBody, broker: &Broker) -> Result<QueuedMessage, Problem> {
+fn queued(body: sessions::QueuedMessage, broker: &Broker) -> Result<QueuedMessage, Problem> {
     let message = publish::message(body.message, broker)?;
     if message.qos == Qos::AtMostOnce {
-        return Err(Problem::bad_request("qos of a queued message is 1 or 2"));
+        return Err(Problem::bad_request(
+            "invalid qos 0: a queued message must have qos 1 or 2",
+        ));
     }
     let identifiers = body.identifiers.into_iter().map(identifier);
     Ok(QueuedMessage {
@@ -181,6 +166,9 @@ fn queued(body: QueuedBody, broker: &Broker) -> Result<QueuedMessage, Problem> {
 }
 
 fn identifier(value: u32) -> Result<SubscriptionIdentifier, Problem> {
-    SubscriptionIdentifier::new(value)
-        .ok_or_else(|| Problem::bad_request("an identifier is from 1 to 268435455"))
+    SubscriptionIdentifier::new(value).ok_or_else(|| {
+        Problem::bad_request(format!(
+            "invalid subscription identifier {value}: expected 1 to 268435455"
+        ))
+    })
 }

@@ -1,7 +1,7 @@
-//! A listener that bounds how many connections there are and how long a silent one stays.
+//! A listener that limits the number of connections and closes idle ones.
 //!
-//! axum's own server has neither bound, so that a few forgotten connections could hold every file
-//! descriptor of the broker.
+//! axum's own server has neither limit, so leaked connections could exhaust the broker's file
+//! descriptors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,13 +20,13 @@ use tokio::time::{Instant, Sleep};
 use super::tls::Stream;
 use crate::transport::ListenerCertificate;
 
-/// Accepts while there is room.
+/// Accepts connections while it is below its limit.
 pub(super) struct BoundedListener {
     listener: TcpListener,
-    /// With one the port speaks HTTPS.
+    /// If set, the port serves HTTPS.
     certificate: Option<Arc<ListenerCertificate>>,
-    room: Arc<Semaphore>,
-    idle_max: Duration,
+    permits: Arc<Semaphore>,
+    idle_timeout: Duration,
 }
 
 impl BoundedListener {
@@ -34,13 +34,13 @@ impl BoundedListener {
         listener: TcpListener,
         certificate: Option<Arc<ListenerCertificate>>,
         connections_max: usize,
-        idle_max: Duration,
+        idle_timeout: Duration,
     ) -> Self {
         Self {
             listener,
             certificate,
-            room: Arc::new(Semaphore::new(connections_max)),
-            idle_max,
+            permits: Arc::new(Semaphore::new(connections_max)),
+            idle_timeout,
         }
     }
 }
@@ -50,19 +50,19 @@ impl Listener for BoundedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        // The semaphore is never closed, so there is always a permit in the end.
-        let permit = Arc::clone(&self.room).acquire_owned().await.ok();
+        // The semaphore is never closed, so this always yields a permit eventually.
+        let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
         let (stream, address) = Listener::accept(&mut self.listener).await;
         let stream = match &self.certificate {
             None => Stream::Plain(stream),
             Some(certificate) => Stream::encrypted(stream, certificate.current()),
         };
-        let idle = Box::pin(tokio::time::sleep(self.idle_max));
+        let idle = Box::pin(tokio::time::sleep(self.idle_timeout));
         (
             BoundedConnection {
                 stream,
                 idle,
-                idle_max: self.idle_max,
+                idle_timeout: self.idle_timeout,
                 _permit: permit,
             },
             address,
@@ -74,11 +74,11 @@ impl Listener for BoundedListener {
     }
 }
 
-/// A connection that reads as ended after a time without a byte in either direction.
+/// A connection that reports end of stream after a period without traffic in either direction.
 pub(super) struct BoundedConnection {
     stream: Stream,
     idle: Pin<Box<Sleep>>,
-    idle_max: Duration,
+    idle_timeout: Duration,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -90,11 +90,11 @@ impl AsyncRead for BoundedConnection {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if let Poll::Ready(result) = Pin::new(&mut this.stream).poll_read(cx, buffer) {
-            let deadline = Instant::now() + this.idle_max;
+            let deadline = Instant::now() + this.idle_timeout;
             this.idle.as_mut().reset(deadline);
             return Poll::Ready(result);
         }
-        // Reading nothing is the end of the stream.
+        // A read of zero bytes signals the end of the stream.
         this.idle.as_mut().poll(cx).map(Ok)
     }
 }
@@ -108,8 +108,8 @@ impl AsyncWrite for BoundedConnection {
         let this = &mut *self;
         let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
         if let Poll::Ready(Ok(1..)) = written {
-            // A long answer is no silence.
-            this.idle.as_mut().reset(Instant::now() + this.idle_max);
+            // A long response counts as activity.
+            this.idle.as_mut().reset(Instant::now() + this.idle_timeout);
         }
         written
     }
@@ -123,7 +123,7 @@ impl AsyncWrite for BoundedConnection {
     }
 }
 
-/// The address that a request comes from.
+/// The remote address of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Remote(pub(super) SocketAddr);
 

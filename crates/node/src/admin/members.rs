@@ -1,72 +1,56 @@
-//! Nodes are added and removed.
+//! `/cluster/members`: adds and removes members.
 
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
-use serde::Deserialize;
-use serde_json::json;
 
-use super::Answers;
-use super::problem::{Problem, ok};
+use super::AdminState;
+use super::problem::Problem;
 use super::request::{Json, Name, NoParams, Params};
-use crate::cluster::member_changes::Refused;
+use super::response::{Reply, ok};
+use crate::api::cluster::{MemberRemoved, MembersAdded, NewMembers};
 use crate::config;
 
-/// The body of `POST /cluster/members`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AddBody {
-    /// Each as in `cluster.peers`.
-    members: Vec<String>,
-}
-
-/// `POST /cluster/members`: lets nodes join. Answers at once; `GET /cluster` says how far they are.
+/// Handles `POST /cluster/members`: allows nodes to join. It does not wait for them; `GET /cluster`
+/// reports their progress.
 pub(super) async fn add(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
-    Json(body): Json<AddBody>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+    Json(NewMembers { members }): Json<NewMembers>,
+) -> Reply<MembersAdded> {
+    let cluster = state.cluster()?;
     let mut peers = Vec::new();
-    for member in &body.members {
+    for member in &members {
         let peer = config::peer(member);
         peers.push(peer.ok_or_else(|| {
             Problem::bad_request(format!(
-                "members: {member:?} is no member: write ID@HOST:PORT, such as 4@node-4:7400"
+                "invalid members entry {member:?}: expected ID@HOST:PORT, such as 4@node-4:7400"
             ))
         })?);
     }
     if peers.is_empty() {
         return Err(Problem::bad_request(
-            "members: name at least one, as ID@HOST:PORT",
+            "members is empty: specify at least one as ID@HOST:PORT",
         ));
     }
-    let added = cluster.broker.add_members(&peers).await;
-    added.map_err(problem)?;
-    tracing::info!(members = ?body.members, "nodes may join the cluster");
-    Ok(ok(&json!({ "members": body.members })))
+    cluster.broker.add_members(&peers).await?;
+    tracing::info!(?members, "members added");
+    ok(MembersAdded { members })
 }
 
-/// `DELETE /cluster/members/{id}`: sends a node away. Answers at once; `GET /cluster` has it until it is
-/// gone.
+/// Handles `DELETE /cluster/members/{id}`: starts the removal of a node. `GET /cluster` lists the
+/// node until the removal is complete.
 pub(super) async fn remove(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<MemberRemoved> {
+    let cluster = state.cluster()?;
     let node = name.node()?;
-    let removed = cluster.broker.remove_member(node).await;
-    removed.map_err(problem)?;
-    tracing::info!(%node, "a node is to leave the cluster");
-    Ok(ok(&json!({ "node": node.0, "leaves": true })))
-}
-
-pub(super) fn problem(refused: Refused) -> Problem {
-    match refused {
-        Refused::Unknown(reason) => Problem::not_found(reason),
-        Refused::Conflict(reason) => Problem::conflict(reason),
-        Refused::Unavailable(reason) => Problem::unavailable(reason),
-    }
+    cluster.broker.remove_member(node).await?;
+    tracing::info!(%node, "member removal started");
+    ok(MemberRemoved {
+        node: node.0,
+        leaves: true,
+    })
 }

@@ -1,34 +1,32 @@
-//! Health, metrics and version, without prefix: what probes, load balancers and Prometheus ask.
+//! The unprefixed routes for probes, load balancers and Prometheus: health, metrics and version.
 
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
 
-use super::Answers;
-use super::problem::json_answer;
-use crate::base::timestamp::rfc_3339;
-use crate::base::version;
+use super::AdminState;
+use super::response::JsonResponse;
+use crate::api::probes::{BuildInfo, Check, Readiness};
 
-pub(super) async fn live(State(answers): State<Arc<Answers>>) -> Response {
-    match answers.health.live() {
-        Ok(()) => verdict(true, "ok\n".to_owned()),
-        Err(reason) => verdict(false, format!("{reason}\n")),
+pub(super) async fn live(State(state): State<Arc<AdminState>>) -> Response {
+    match state.health.live() {
+        Ok(()) => plain_text(true, "ok\n".to_owned()),
+        Err(reason) => plain_text(false, format!("{reason}\n")),
     }
 }
 
-pub(super) async fn started(State(answers): State<Arc<Answers>>) -> Response {
-    let ok = answers.health.is_started();
-    verdict(ok, if ok { "ok\n" } else { "starting\n" }.to_owned())
+pub(super) async fn started(State(state): State<Arc<AdminState>>) -> Response {
+    let ok = state.health.is_started();
+    plain_text(ok, if ok { "ok\n" } else { "starting\n" }.to_owned())
 }
 
 pub(super) async fn ready(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let reports = answers.health.reports();
+    let reports = state.health.reports();
     let ok = reports.iter().all(|report| report.ok);
     let is_verbose = query.is_some_and(|query| {
         query
@@ -36,25 +34,15 @@ pub(super) async fn ready(
             .any(|pair| pair.split('=').next() == Some("verbose"))
     });
     if is_verbose {
-        let checks: Vec<serde_json::Value> = reports
-            .iter()
-            .map(|report| {
-                json!({
-                    "name": report.name,
-                    "ok": report.ok,
-                    "since": rfc_3339(report.since),
-                    "reason": report.reason,
-                })
-            })
-            .collect();
-        return json_answer(status(ok), &json!({ "ready": ok, "checks": checks }));
+        let checks = reports.into_iter().map(Check::from).collect();
+        return (status(ok), JsonResponse(Readiness { ready: ok, checks })).into_response();
     }
     let failing: Vec<String> = reports
         .iter()
         .filter(|report| !report.ok)
         .map(|report| format!("{}: {}\n", report.name, report.reason))
         .collect();
-    verdict(
+    plain_text(
         ok,
         if ok {
             "ok\n".to_owned()
@@ -64,16 +52,16 @@ pub(super) async fn ready(
     )
 }
 
-pub(super) async fn metrics(State(answers): State<Arc<Answers>>) -> Response {
+pub(super) async fn metrics(State(state): State<Arc<AdminState>>) -> Response {
     let content_type = [(
         header::CONTENT_TYPE,
         "text/plain; version=0.0.4; charset=utf-8",
     )];
-    (content_type, answers.exporter.render()).into_response()
+    (content_type, state.exporter.render()).into_response()
 }
 
-pub(super) async fn version() -> Response {
-    json_answer(StatusCode::OK, &version::as_json())
+pub(super) async fn version() -> JsonResponse<BuildInfo> {
+    JsonResponse(BuildInfo::current())
 }
 
 fn status(ok: bool) -> StatusCode {
@@ -84,6 +72,6 @@ fn status(ok: bool) -> StatusCode {
     }
 }
 
-fn verdict(ok: bool, text: String) -> Response {
+fn plain_text(ok: bool, text: String) -> Response {
     (status(ok), text).into_response()
 }

@@ -1,29 +1,40 @@
-//! Everything that goes wrong over HTTP, as a problem document (RFC 9457).
+//! HTTP errors, which are sent as problem documents (RFC 9457).
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde_json::{Map, Value, json};
+use raft_store::NodeId;
 
-/// What a request is answered that cannot be carried out. On the heap, since it is seldom there.
+use super::query::Unreachable;
+use super::response::json_body;
+use crate::api::problem::{ProblemCode, ProblemDetails};
+use crate::api::shards::{FailedTransfer, Transfer};
+use crate::api::users::Role;
+use crate::cluster::member_changes::Refused;
+
+/// The response to a request that failed. It is boxed to keep `Result` small.
 #[derive(Debug)]
-pub(super) struct Problem(Box<Document>);
+pub(super) struct Problem(Box<Parts>);
 
 #[derive(Debug)]
-struct Document {
+struct Parts {
     status: StatusCode,
-    detail: String,
-    members: Map<String, Value>,
     headers: HeaderMap,
+    body: ProblemDetails,
 }
 
 impl Problem {
-    /// `detail` is a sentence for the person who sent the request.
+    /// Creates a problem with a human-readable `detail`.
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self(Box::new(Document {
+        Self(Box::new(Parts {
             status,
-            detail: detail.into(),
-            members: Map::new(),
             headers: HeaderMap::new(),
+            body: ProblemDetails {
+                kind: "about:blank".to_owned(),
+                title: status.canonical_reason().unwrap_or("Error").to_owned(),
+                status: status.as_u16(),
+                detail: detail.into(),
+                ..ProblemDetails::default()
+            },
         }))
     }
 
@@ -43,26 +54,57 @@ impl Problem {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
-    /// The node serves nobody: a majority of the nodes does not answer it.
+    /// This node cannot serve the request because it is not in contact with a majority.
     pub(super) fn no_quorum() -> Self {
-        Self::unavailable("this node has no quorum, try again or ask another node")
-            .with("code", json!("no_quorum"))
+        Self::unavailable("this node has no quorum: retry later or use another node")
+            .code(ProblemCode::NoQuorum)
     }
 
-    /// A node that has to be asked does not answer.
-    pub(super) fn unreachable(node: raft_store::NodeId) -> Self {
-        Self::unavailable(format!("node {node} does not answer")).with("node", json!(node.0))
+    /// A node that the request depends on did not respond.
+    pub(super) fn unreachable(node: NodeId) -> Self {
+        let mut problem = Self::unavailable(format!("node {node} is not responding"));
+        problem.0.body.node = Some(node.0);
+        problem
     }
 
-    /// The contract names it, and a later version has it.
-    pub(super) fn not_available() -> Self {
-        Self::new(StatusCode::NOT_IMPLEMENTED, "not available in this version")
+    /// The cluster would lose its quorum without `node`.
+    pub(super) fn quorum_critical(node: NodeId, reason: String) -> Self {
+        let mut problem = Self::unavailable(reason).code(ProblemCode::QuorumCritical);
+        problem.0.body.node = Some(node.0);
+        problem.0.body.critical = Some(true);
+        problem
     }
 
-    /// Adds a member for programs.
+    /// The caller's token lacks the role that the route requires.
+    pub(super) fn insufficient_role(required: Role, actual: Role) -> Self {
+        let detail = format!(
+            "this request requires the {required} role, but the token has the {actual} role"
+        );
+        let mut problem = Self::new(StatusCode::FORBIDDEN, detail);
+        problem.0.body.required_role = Some(required);
+        problem
+    }
+
+    /// At least one leadership transfer failed.
+    pub(super) fn transfers_failed(moved: Vec<Transfer>, failed: Vec<FailedTransfer>) -> Self {
+        let mut problem = Self::unavailable("failed to transfer the leadership of some shards");
+        problem.0.body.moved = Some(moved);
+        problem.0.body.failed = Some(failed);
+        problem
+    }
+
+    /// A reload was requested before the node finished starting, or while it is idle.
+    pub(super) fn reload_unavailable() -> Self {
+        Self::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "cannot reload until the node has started",
+        )
+    }
+
+    /// Sets the machine-readable cause.
     #[must_use]
-    pub(super) fn with(mut self, name: &str, value: Value) -> Self {
-        self.0.members.insert(name.to_owned(), value);
+    pub(super) fn code(mut self, code: ProblemCode) -> Self {
+        self.0.body.code = Some(code);
         self
     }
 
@@ -73,36 +115,34 @@ impl Problem {
     }
 }
 
-impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
-        let Document {
-            status,
-            detail,
-            members: mut document,
-            headers,
-        } = *self.0;
-        document.insert("type".to_owned(), json!("about:blank"));
-        let title = status.canonical_reason().unwrap_or("Error");
-        document.insert("title".to_owned(), json!(title));
-        document.insert("status".to_owned(), json!(status.as_u16()));
-        document.insert("detail".to_owned(), json!(detail));
-        let content_type = [(header::CONTENT_TYPE, "application/problem+json")];
-        let body = format!("{}\n", Value::Object(document));
-        (status, headers, content_type, body).into_response()
+impl From<Refused> for Problem {
+    fn from(refused: Refused) -> Self {
+        match refused {
+            Refused::Unknown(reason) => Self::not_found(reason),
+            Refused::Conflict(reason) => Self::conflict(reason),
+            Refused::Unavailable(reason) => Self::unavailable(reason),
+        }
     }
 }
 
-/// `value` as the answer to a request.
-pub(super) fn json_answer(status: StatusCode, value: &Value) -> Response {
-    (
-        status,
-        [(header::CONTENT_TYPE, "application/json")],
-        format!("{value}\n"),
-    )
-        .into_response()
+impl From<Unreachable> for Problem {
+    fn from(Unreachable(node): Unreachable) -> Self {
+        Self::unreachable(node)
+    }
 }
 
-/// Answers 200 with JSON.
-pub(super) fn ok(value: &Value) -> Response {
-    json_answer(StatusCode::OK, value)
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let Parts {
+            status,
+            headers,
+            body,
+        } = *self.0;
+        (
+            status,
+            headers,
+            json_body("application/problem+json", &body),
+        )
+            .into_response()
+    }
 }

@@ -1,4 +1,4 @@
-//! `POST /publish`: a message from an administrator, handed on as that of any client.
+//! `POST /publish`: publishes an operator's message and routes it like a client's.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, PayloadFormat, Qos, Utf8};
-use raft_store::{Command, Epoch, Response as Answer, encode_message, model::command};
-use serde::Deserialize;
-use serde_json::json;
+use raft_store::{Command, Epoch, Response as ShardResponse, encode_message, model::command};
 use tokio::time::timeout;
 
-use super::Answers;
-use super::problem::{Problem, ok};
+use super::AdminState;
+use super::problem::Problem;
 use super::request::{BODY_BYTES_MAX, NoParams, Params, read_json};
-use super::sessions::ask;
+use super::response::{Reply, ok};
+use super::sessions::propose;
 use super::subscriptions::topic_name;
 use crate::access::sys_topics;
+use crate::api::messages::{NewMessage, Published};
+use crate::api::problem::ProblemCode;
 use crate::base::clock;
 use crate::base::proto::LivePublish;
 use crate::base::proto::live_item::Kind as ItemKind;
@@ -35,100 +35,87 @@ use crate::delivery::shared::{ShareResult, SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::SharedRoute;
 use crate::delivery::waiter::{CommandWaiter, LiveWaiter};
 
-/// Begins the names under which administrators publish.
+/// The prefix of the client IDs under which the admin API publishes.
 pub(super) const PUBLISHER: &str = "$admin";
-/// Newer than any connection of a client of that name.
+/// An epoch that is newer than that of any connection with the same client ID.
 const NEVER_FENCED: Epoch = Epoch(u64::MAX);
-/// How long everybody concerned may take to have the message.
-const TAKEN_WITHIN: Duration = Duration::from_secs(10);
-/// All that is waited for has this name: there is one message.
+/// How long to wait for all shards and nodes to accept the message.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The tag of all waiters. One is enough, because there is only one message.
 const TAG: u64 = 1;
 
-/// What `POST /publish` takes.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Body {
-    topic: String,
-    payload: Option<String>,
-    payload_base64: Option<String>,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-    message_expiry_interval_s: Option<u32>,
-    content_type: Option<String>,
-    response_topic: Option<String>,
-    correlation_data_base64: Option<String>,
-    #[serde(default)]
-    payload_is_utf8: bool,
-    #[serde(default)]
-    user_properties: Vec<(String, String)>,
-}
-
-/// What became of a message.
+/// The result of routing a message.
 #[derive(Debug, Default)]
 struct Outcome {
     matched: bool,
     refused: bool,
 }
 
-/// Answers `POST /publish`: publishes one message, and says whether anybody gets it.
+/// Handles `POST /publish`: publishes one message, and reports whether any subscription matched.
 pub(super) async fn publish(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
     request: Request,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<Published> {
+    let cluster = state.cluster()?;
     let broker = &cluster.broker;
     let packet_bytes_max =
         usize::try_from(broker.config.mqtt.max_packet_size).unwrap_or(usize::MAX);
-    // In base64 it is a third larger, and as JSON text up to six times.
+    // Base64 enlarges a payload by a third, and JSON escapes by up to six times.
     let body_bytes_max = packet_bytes_max
         .saturating_mul(2)
         .saturating_add(BODY_BYTES_MAX);
-    let body: Body = read_json(request, body_bytes_max).await?;
+    let body: NewMessage = read_json(request, body_bytes_max).await?;
     let message = message(body, broker)?;
     if message.size() > packet_bytes_max {
-        let detail =
-            format!("the message is larger than mqtt.max_packet_size, {packet_bytes_max} bytes");
+        let detail = format!("the message exceeds mqtt.max_packet_size ({packet_bytes_max} bytes)");
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
     }
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    let outcome = hand_on(broker, &local, &message).await?;
+    let outcome = forward(broker, &local, &message).await?;
     if outcome.refused && broker.tells_of_full_queues() {
-        let detail = "a subscriber's queue is full, and it is configured to refuse; others may have the message";
+        let detail = "a subscriber's queue is full and is configured to reject new messages; other \
+                      subscribers may have received the message";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     }
-    Ok(ok(&json!({ "matched": outcome.matched })))
+    ok(Published {
+        matched: outcome.matched,
+    })
 }
 
-/// The message that a request describes, if this node takes it.
-pub(super) fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
+/// Validates a message against this node's configuration, and converts it.
+pub(super) fn message(body: NewMessage, broker: &Broker) -> Result<Message, Problem> {
     let topic = topic_name(&body.topic)?;
     if !sys_topics::is_open(&topic, "") {
         return Err(Problem::bad_request(
-            "only the broker publishes below $SYS/",
+            "cannot publish to $SYS/: these topics are reserved for the broker",
         ));
     }
     let mqtt = &broker.config.mqtt;
     if !mqtt.accepts_topic(topic.as_str()) {
         return Err(Problem::bad_request(
-            "the topic is longer than mqtt.max_topic_length or has more than mqtt.max_topic_levels",
+            "the topic exceeds mqtt.max_topic_length or mqtt.max_topic_levels",
         ));
     }
     if body.retain && !mqtt.retain_available {
-        return Err(Problem::bad_request("mqtt.retain_available is false"));
+        return Err(Problem::bad_request(
+            "retained messages are disabled: mqtt.retain_available is false",
+        ));
     }
     let qos = match body.qos {
         0 => Qos::AtMostOnce,
         1 => Qos::AtLeastOnce,
         2 => Qos::ExactlyOnce,
-        _ => return Err(Problem::bad_request("qos is 0, 1 or 2")),
+        other => {
+            return Err(Problem::bad_request(format!(
+                "invalid qos {other}: expected 0, 1 or 2"
+            )));
+        }
     };
     let payload = match (body.payload, body.payload_base64) {
         (Some(_), Some(_)) => {
             return Err(Problem::bad_request(
-                "give payload or payload_base64, not both",
+                "specify either payload or payload_base64, not both",
             ));
         }
         (Some(text), None) => Bytes::from(text),
@@ -136,8 +123,11 @@ pub(super) fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
         (None, None) => Bytes::new(),
     };
     let text = |text: &str| {
-        Utf8::try_from(text)
-            .map_err(|error| Problem::bad_request(format!("a text is not valid in MQTT: {error}")))
+        Utf8::try_from(text).map_err(|error| {
+            Problem::bad_request(format!(
+                "invalid string in content_type or user_properties: {error}"
+            ))
+        })
     };
     let mut properties = MessageProperties {
         message_expiry_interval: body.message_expiry_interval_s,
@@ -165,36 +155,36 @@ pub(super) fn message(body: Body, broker: &Broker) -> Result<Message, Problem> {
 
 fn decoded(field: &str, base64: &str) -> Result<Bytes, Problem> {
     let bytes = STANDARD.decode(base64).map(Bytes::from);
-    bytes.map_err(|error| Problem::bad_request(format!("{field}: {error}")))
+    bytes.map_err(|error| Problem::bad_request(format!("invalid {field}: {error}")))
 }
 
 fn correlation_data(base64: &str) -> Result<Bytes, Problem> {
     let bytes = decoded("correlation_data_base64", base64)?;
     if bytes.len() > usize::from(u16::MAX) {
         return Err(Problem::bad_request(
-            "correlation_data_base64: at most 65535 bytes",
+            "invalid correlation_data_base64: the limit is 65535 bytes",
         ));
     }
     Ok(bytes)
 }
 
-/// Stores a retained message, then hands it to every shard and node that may have a subscriber, and
-/// to one member of each shared subscription; waits until all have it.
-async fn hand_on(
+/// Stores the message if it is retained, then forwards it to every shard and node that may have a
+/// subscriber and to one member of each shared subscription. Waits until all have accepted it.
+async fn forward(
     broker: &Broker,
     local: &Arc<LocalIncarnation>,
     message: &Message,
 ) -> Result<Outcome, Problem> {
-    // A name that no client has: fences and take-overs of clients are none of its concern.
+    // No client has this ID, so fences and takeovers do not affect the message.
     let name = format!("{PUBLISHER}/{:016x}", rand::random::<u64>());
     let publisher = ClientId::new(&name)
-        .map_err(|error| Problem::unavailable(format!("no publisher: {error}")))?;
+        .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
     let retained_version = if message.retain {
         Some(store(broker, local, &publisher, message).await?)
     } else {
         None
     };
-    // Its mail is bounded by what is waited for; no message is ever put into it.
+    // The mailbox only receives one response per destination, and never a message.
     let limits = LiveLimits {
         messages_max: 1,
         bytes_max: 1,
@@ -209,18 +199,18 @@ async fn hand_on(
         outcome: Outcome::default(),
     };
     sending.send(message, retained_version);
-    let answered = local
+    let settled = local
         .ended
-        .run_until_cancelled(timeout(TAKEN_WITHIN, sending.settle()))
+        .run_until_cancelled(timeout(DELIVERY_TIMEOUT, sending.settle()))
         .await;
     sending.mailbox.abandon();
-    match answered {
+    match settled {
         Some(Ok(())) => Ok(sending.outcome),
         Some(Err(_)) | None => Err(Problem::new(
             StatusCode::GATEWAY_TIMEOUT,
-            "not every subscriber's shard or node answered; some may have the message",
+            "not all shards and nodes responded; some subscribers may have received the message",
         )
-        .with("code", json!("unknown_outcome"))),
+        .code(ProblemCode::UnknownOutcome)),
     }
 }
 
@@ -236,23 +226,24 @@ async fn store(
         message: broker.to_retain(message),
         limits: broker.retained_limits(),
     });
-    let answer = ask(local, broker.shard_of_topic(&message.topic), &command).await?;
-    if let Answer::RetainedSet { version } = answer {
+    let response = propose(local, broker.shard_of_topic(&message.topic), &command).await?;
+    if let ShardResponse::RetainedSet { version } = response {
         return Ok(version);
     }
-    if answer == Answer::RetainedFull {
+    if response == ShardResponse::RetainedFull {
         return Err(Problem::new(
             StatusCode::TOO_MANY_REQUESTS,
-            "limits.retained_max or retained_max_bytes is reached; the message went to nobody",
+            "the message was not published: the cluster has reached limits.retained_max or \
+             limits.retained_max_bytes",
         ));
     }
-    tracing::warn!(?answer, "a retained message was not stored");
+    tracing::warn!(answer = ?response, "failed to store retained message");
     Err(Problem::unavailable(
         "the shard refused to store the message",
     ))
 }
 
-/// A message on its way.
+/// A message in flight, and the number of responses that are still outstanding.
 struct Sending<'a> {
     broker: &'a Broker,
     local: &'a Arc<LocalIncarnation>,
@@ -282,7 +273,7 @@ impl Sending<'_> {
         }
         for node in routes.nodes {
             if node == self.broker.node {
-                self.deliver_here(message, retained_version);
+                self.deliver_locally(message, retained_version);
             } else {
                 self.send_to(node, message, retained_version);
             }
@@ -290,7 +281,7 @@ impl Sending<'_> {
         self.share(message, routes.shared);
     }
 
-    fn deliver_here(&mut self, message: &Message, retained_version: Option<u64>) {
+    fn deliver_locally(&mut self, message: &Message, retained_version: Option<u64>) {
         let live_message = LiveMessage {
             message,
             expires_at: clock::expires_at(message),
@@ -333,7 +324,7 @@ impl Sending<'_> {
 
     fn share(&mut self, message: &Message, groups: Vec<SharedRoute>) {
         for SharedRoute { filter, place } in groups {
-            // Nobody answers for a message at QoS 0.
+            // A QoS 0 message is not acknowledged.
             let waiter = (message.qos != Qos::AtMostOnce).then(|| SharedWaiter {
                 mailbox: Arc::clone(&self.mailbox),
                 tag: TAG,
@@ -349,22 +340,22 @@ impl Sending<'_> {
         }
     }
 
-    /// Waits until all have answered.
+    /// Waits until all destinations have responded.
     async fn settle(&mut self) {
         let mut mail = VecDeque::new();
         while self.awaited > 0 {
             self.mailbox.arrived().await;
             self.mailbox.take(&mut mail);
-            while let Some(piece) = mail.pop_front() {
-                self.note(&piece);
+            while let Some(response) = mail.pop_front() {
+                self.record(&response);
             }
         }
     }
 
-    fn note(&mut self, mail: &Mail) {
+    fn record(&mut self, mail: &Mail) {
         match mail {
             Mail::Answer {
-                response: Answer::Published { matched, rejected },
+                response: ShardResponse::Published { matched, rejected },
                 ..
             } => {
                 self.outcome.matched |= *matched > 0;
@@ -374,7 +365,7 @@ impl Sending<'_> {
                 self.outcome.matched |= *outcome == ShareResult::Placed;
                 self.outcome.refused |= *outcome == ShareResult::Full;
             }
-            // The release follows.
+            // `Mail::Released` follows.
             Mail::Held { .. } => return,
             Mail::Answer { .. }
             | Mail::Received { .. }

@@ -1,8 +1,8 @@
-//! What nodes ask each other so that any of them can answer an operator about the whole cluster.
+//! The RPCs between nodes that let any node report on the whole cluster.
 //!
-//! Sessions need no question: each node holds a replica of every shard. What only one node knows is
-//! asked for: who holds a connection, what subscriptions a transient session has, how a node is. No
-//! client waits for any of this, and a node that does not answer is named by whoever asked it.
+//! Sessions need no RPC, because every node holds a replica of every shard. Only node-local state
+//! is queried: connection details, the subscriptions of transient sessions, and node status. No
+//! MQTT client waits for these calls, and the caller reports the nodes that did not respond.
 
 mod cluster;
 mod node;
@@ -29,17 +29,33 @@ use crate::metrics::count::losses;
 use crate::metrics::history;
 use crate::trace::{self, Trail};
 
-pub(crate) use cluster::{Cluster, Connections, Unreachable};
-pub(crate) use node::of_this_node;
+pub(crate) use cluster::{Cluster, Connections, NodeStatus, Nodes, Unreachable, unreachable_nodes};
 
-/// Answers the peers of one node.
+/// The reason that a leadership transfer failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TransferFailure {
+    #[error("shard {0} does not exist")]
+    UnknownShard(ShardId),
+    #[error("shard {0} has no leader")]
+    NoLeader(ShardId),
+    #[error("node {leader}, the leader of shard {shard}, is not responding")]
+    LeaderUnreachable { leader: NodeId, shard: ShardId },
+    /// This node is the leader, and the transfer failed.
+    #[error(transparent)]
+    Local(#[from] raft_store::TransferError),
+    /// Another node is the leader. The RPC carries its error only as text.
+    #[error("{reason}")]
+    Remote { reason: String },
+}
+
+/// Serves the queries of this node's peers.
 #[derive(Clone, Debug)]
 pub(crate) struct QueryService {
     broker: Arc<Broker>,
 }
 
 impl QueryService {
-    /// The tonic service to mount on the cluster port.
+    /// Returns the tonic service to mount on the cluster port.
     pub(crate) fn server(broker: Arc<Broker>) -> QueryServer<Self> {
         QueryServer::new(Self { broker })
     }
@@ -53,16 +69,7 @@ impl QueryService {
     }
 }
 
-/// What this node says of itself, or what it has counted lately.
-fn document(broker: &Broker, history: bool) -> serde_json::Value {
-    if history {
-        history::describe()
-    } else {
-        of_this_node(broker)
-    }
-}
-
-/// The steps that this node has noted.
+/// Returns the trace steps that this node has recorded.
 fn steps(broker: &Broker, request: &TrailRequest) -> Vec<TrailStep> {
     let trail = Trail::find(&broker.settings(), &request.id);
     trail.map_or_else(Vec::new, |trail| trace::steps(&trail, &request.messages))
@@ -97,8 +104,12 @@ impl Query for QueryService {
     async fn node(&self, request: Request<NodeRequest>) -> Result<Response<NodeReply>, Status> {
         let NodeRequest { cluster, history } = request.into_inner();
         self.admit(&cluster)?;
-        let document = document(&self.broker, history);
-        let document = Bytes::from(document.to_string());
+        let json = if history {
+            serde_json::to_vec(&history::report())
+        } else {
+            serde_json::to_vec(&node::report(&self.broker))
+        };
+        let document = Bytes::from(json.map_err(|error| Status::internal(error.to_string()))?);
         Ok(Response::new(NodeReply { document }))
     }
 
@@ -114,7 +125,7 @@ impl Query for QueryService {
         let (shard, to) = (ShardId(id(shard, "shard")?), NodeId(id(to, "node")?));
         let refused = transfer(&self.broker, shard, to).await.err();
         Ok(Response::new(TransferReply {
-            refused: refused.unwrap_or_default(),
+            refused: refused.map(|error| error.to_string()).unwrap_or_default(),
         }))
     }
 
@@ -158,13 +169,13 @@ impl Query for QueryService {
     }
 }
 
-/// The current incarnation, if it is the one asked about.
+/// Returns the current incarnation if it is the requested one.
 fn local(broker: &Broker, incarnation: Incarnation) -> Option<Arc<LocalIncarnation>> {
     let local = broker.dispatch.incarnation();
     local.filter(|local| local.id.incarnation == incarnation)
 }
 
-/// What this node knows of connections that it holds.
+/// Describes the requested connections that are open on this node.
 fn connections(broker: &Broker, request: &ConnectionsRequest) -> ConnectionsReply {
     let Some(local) = local(broker, Incarnation(request.incarnation)) else {
         return ConnectionsReply::default();
@@ -225,8 +236,8 @@ fn millis_since_1970(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Closes a connection that this node holds: a 5.0 client is told 0x98. False: it is closed
-/// already.
+/// Closes a connection on this node; an MQTT 5.0 client receives reason code 0x98. Returns false if
+/// the connection is already closed.
 fn kick(broker: &Broker, incarnation: Incarnation, connection: ConnectionId) -> bool {
     let mailbox = local(broker, incarnation).and_then(|local| local.registry.mailbox(connection));
     let found = mailbox.is_some();
@@ -236,13 +247,9 @@ fn kick(broker: &Broker, incarnation: Incarnation, connection: ConnectionId) -> 
     found
 }
 
-/// Hands over a shard that this node leads.
-async fn transfer(broker: &Broker, shard: ShardId, to: NodeId) -> Result<(), String> {
-    let Some(shard) = broker.shards.shard(shard) else {
-        return Err(format!("there is no shard {shard}"));
-    };
-    shard
-        .transfer_to(to)
-        .await
-        .map_err(|error| error.to_string())
+/// Transfers the leadership of a shard that this node leads.
+async fn transfer(broker: &Broker, shard: ShardId, to: NodeId) -> Result<(), TransferFailure> {
+    let replica = broker.shards.shard(shard);
+    let replica = replica.ok_or(TransferFailure::UnknownShard(shard))?;
+    Ok(replica.transfer_to(to).await?)
 }

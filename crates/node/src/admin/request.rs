@@ -1,5 +1,5 @@
-//! What a request brings along, read strictly: a parameter that is not known is a mistake of
-//! whoever sent it, not something to pass over.
+//! Extractors for the path, query and body of a request. Parsing is strict: an unknown parameter is
+//! an error, and is never ignored.
 
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
@@ -14,14 +14,14 @@ use serde::de::DeserializeOwned;
 
 use super::problem::Problem;
 
-/// Entries of a page when nobody says how many.
+/// The default number of entries in a page.
 const LIMIT_DEFAULT: usize = 100;
-/// Entries of a page at most.
+/// The maximum number of entries in a page.
 pub(super) const LIMIT_MAX: usize = 1_000;
-/// Bytes of a request's body; `POST /publish` takes more.
+/// The default limit on the size of a request body. Some routes set a higher one.
 pub(super) const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// The parameters after `?`.
+/// The parameters in the query string.
 #[derive(Debug)]
 pub(super) struct Params<T>(pub(super) T);
 
@@ -33,7 +33,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
         let parsed = serde_urlencoded::from_str(query);
         parsed
             .map(Self)
-            .map_err(|error| Problem::bad_request(format!("the parameters after ?: {error}")))
+            .map_err(|error| Problem::bad_request(format!("invalid query parameters: {error}")))
     }
 }
 
@@ -42,7 +42,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
 #[serde(deny_unknown_fields)]
 pub(super) struct NoParams {}
 
-/// A parameter in the path; what is no such thing is not there.
+/// A parameter in the path. A malformed value results in status 404.
 #[derive(Debug)]
 pub(super) struct Name(pub(super) String);
 
@@ -60,12 +60,17 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
 impl Name {
     pub(super) fn client_id(&self) -> Result<ClientId, Problem> {
         ClientId::new(&self.0)
-            .map_err(|error| Problem::not_found(format!("there is no such client id: {error}")))
+            .map_err(|error| Problem::not_found(format!("invalid client ID: {error}")))
     }
 
     pub(super) fn node(&self) -> Result<NodeId, Problem> {
         let node = self.0.parse().map(NodeId);
-        node.map_err(|error| Problem::not_found(format!("a node is named by a number: {error}")))
+        node.map_err(|_error| {
+            Problem::not_found(format!(
+                "invalid node ID {:?}: expected a number up to 65535",
+                self.0
+            ))
+        })
     }
 }
 
@@ -81,7 +86,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// Reads a body of at most so many bytes.
+/// Reads and parses a JSON body of at most `bytes_max` bytes.
 pub(super) async fn read_json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
@@ -94,15 +99,16 @@ pub(super) async fn read_json<T: DeserializeOwned>(
         return Err(too_large(bytes_max));
     }
     let bytes = read_body(body, bytes_max).await?;
-    // A list would be taken for the members of the object in their order.
+    // serde would also accept an array, and assign its elements to the fields in order.
     if bytes.trim_ascii_start().first() != Some(&b'{') {
         return Err(Problem::bad_request("the body must be a JSON object"));
     }
     serde_json::from_slice(&bytes)
-        .map_err(|error| Problem::bad_request(format!("the JSON of the body: {error}")))
+        .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))
 }
 
-/// A browser sends other types across origins without asking.
+/// Requires `application/json`, because browsers send some other types across origins without a
+/// preflight request.
 fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     let content_type = headers
         .get(header::CONTENT_TYPE)
@@ -114,7 +120,7 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     }
     Err(Problem::new(
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        "the body must be JSON, with the header content-type: application/json",
+        "unsupported content type: send the body with Content-Type: application/json",
     ))
 }
 
@@ -122,8 +128,9 @@ async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let mut chunks = body.into_data_stream();
     let mut read = BytesMut::new();
     while let Some(chunk) = chunks.next().await {
-        let chunk =
-            chunk.map_err(|error| Problem::bad_request(format!("the body broke off: {error}")))?;
+        let chunk = chunk.map_err(|error| {
+            Problem::bad_request(format!("cannot read the request body: {error}"))
+        })?;
         if read.len().saturating_add(chunk.len()) > bytes_max {
             return Err(too_large(bytes_max));
         }
@@ -135,17 +142,21 @@ async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
 fn too_large(bytes_max: usize) -> Problem {
     Problem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
-        format!("the body is larger than {bytes_max} bytes"),
+        format!("the request body exceeds the limit of {bytes_max} bytes"),
     )
 }
 
-/// How many entries a page has.
-pub(super) fn limit(asked: Option<u32>) -> Result<usize, Problem> {
-    let Some(asked) = asked else {
+/// Validates the `limit` parameter, and returns the page size.
+pub(super) fn limit(requested: Option<u32>) -> Result<usize, Problem> {
+    let Some(requested) = requested else {
         return Ok(LIMIT_DEFAULT);
     };
-    usize::try_from(asked)
+    usize::try_from(requested)
         .ok()
         .filter(|limit| (1..=LIMIT_MAX).contains(limit))
-        .ok_or_else(|| Problem::bad_request(format!("limit is from 1 to {LIMIT_MAX}")))
+        .ok_or_else(|| {
+            Problem::bad_request(format!(
+                "invalid limit {requested}: expected 1 to {LIMIT_MAX}"
+            ))
+        })
 }

@@ -1,34 +1,34 @@
-//! Retained messages of the whole cluster, in the order of their topics.
+//! `/retained`: lists, reads and clears the cluster's retained messages, in topic order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicFilter, TopicName};
-use raft_store::{Command, Response as Answer, ShardId, model::command};
+use raft_store::{Command, Response as ShardResponse, ShardId, model::command};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 use session::{StoredMessage, remaining_expiry_s};
 
-use super::Answers;
+use super::AdminState;
 use super::cursor;
-use super::problem::{Problem, ok};
+use super::problem::Problem;
 use super::publish::PUBLISHER;
 use super::request::{Name, NoParams, Params, limit};
-use super::sessions::ask;
+use super::response::{Reply, ok};
+use super::sessions::propose;
 use super::subscriptions::topic_name;
 use crate::admin::query::Cluster;
+use crate::api::messages::{self, Cleared, Retained, RetainedMessage, RetainedPage};
 use crate::cluster::broker::Broker;
 
-/// Looks at shards that one request takes, each of which may find nothing.
-const LOOKS_MAX: usize = 256;
-/// Bytes of messages that one look takes from a shard.
-const LOOK_BYTES_MAX: u64 = 1024 * 1024;
-/// Topics that one request clears.
+/// The maximum number of shard reads per request. A read may find no matching message.
+const READS_MAX: usize = 256;
+/// The maximum size of the messages returned by one shard read.
+const READ_BYTES_MAX: u64 = 1024 * 1024;
+/// The maximum number of topics that one request clears.
 const CLEARED_MAX: usize = 10_000;
 
 /// Query of `GET /retained`: `?filter&limit&cursor`.
@@ -40,55 +40,55 @@ pub(super) struct ListParams {
     cursor: Option<String>,
 }
 
-/// `?filter`; it is needed, since it says what is cleared.
+/// Query of `DELETE /retained`. The filter is required, so that nothing is cleared by default.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClearParams {
     filter: String,
 }
 
-/// Behind which topic the next page begins.
+/// The next page starts after this topic.
 #[derive(Debug, Serialize, Deserialize)]
-struct Place {
+struct Cursor {
     topic: String,
 }
 
-/// A message with the shard that it is in.
+/// A retained message and its shard.
 type Found = (ShardId, Arc<StoredMessage>);
 
 /// The retained messages that match a filter, merged over all shards.
-struct Walk<'a> {
+struct Scan<'a> {
     broker: &'a Broker,
     filter: &'a TopicFilter,
     items_max: usize,
-    looks: usize,
-    shards: Vec<Ahead>,
+    reads: usize,
+    shards: Vec<ShardBuffer>,
 }
 
-/// What was read of a shard and not been passed yet.
-struct Ahead {
+/// The messages read from one shard that have not been returned yet.
+struct ShardBuffer {
     shard: ShardId,
     page: VecDeque<Arc<StoredMessage>>,
     after: Option<TopicName>,
     at_end: bool,
 }
 
-/// What a walk meets next.
-enum Step {
+/// The next result of a scan.
+enum ScanResult {
     Message(Found),
-    /// There may be more behind this topic, but the request has looked enough.
-    Enough(Option<TopicName>),
+    /// The request has reached [`READS_MAX`]. More messages may follow this topic.
+    LimitReached(Option<TopicName>),
     End,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Scan<'a> {
     fn new(
         broker: &'a Broker,
         filter: &'a TopicFilter,
         after: Option<&TopicName>,
         items_max: usize,
     ) -> Self {
-        let ahead = |shard| Ahead {
+        let buffer = |shard| ShardBuffer {
             shard: ShardId(shard),
             page: VecDeque::new(),
             after: after.cloned(),
@@ -98,166 +98,169 @@ impl<'a> Walk<'a> {
             broker,
             filter,
             items_max,
-            looks: 0,
-            shards: (0..broker.shards.count()).map(ahead).collect(),
+            reads: 0,
+            shards: (0..broker.shards.count()).map(buffer).collect(),
         }
     }
 
-    fn next(&mut self) -> Step {
+    fn next(&mut self) -> ScanResult {
         if !self.fill() {
-            // Nothing was passed over: what is behind the least of these was not shown.
-            let waiting = self.shards.iter().filter(|ahead| ahead.is_unread());
-            let behind = waiting.map(|ahead| ahead.after.as_ref());
-            let least = behind.min_by(|a, b| {
+            // Resume at the lowest position of the unread shards, so that no message is skipped.
+            let waiting = self.shards.iter().filter(|buffer| buffer.is_unread());
+            let resume_after = waiting.map(|buffer| buffer.after.as_ref());
+            let least = resume_after.min_by(|a, b| {
                 let bytes = |topic: Option<&TopicName>| topic.map(TopicName::to_bytes);
                 bytes(*a).cmp(&bytes(*b))
             });
-            return Step::Enough(least.flatten().cloned());
+            return ScanResult::LimitReached(least.flatten().cloned());
         }
         let first = self
             .shards
             .iter_mut()
-            .filter(|ahead| !ahead.page.is_empty())
+            .filter(|buffer| !buffer.page.is_empty())
             .min_by(|a, b| {
-                let topic = |ahead: &Ahead| {
-                    ahead
+                let topic = |buffer: &ShardBuffer| {
+                    buffer
                         .page
                         .front()
                         .map(|stored| stored.message.topic.to_bytes())
                 };
                 topic(a).cmp(&topic(b))
             });
-        let message = first.and_then(|ahead| Some((ahead.shard, ahead.page.pop_front()?)));
-        message.map_or(Step::End, Step::Message)
+        let message = first.and_then(|buffer| Some((buffer.shard, buffer.page.pop_front()?)));
+        message.map_or(ScanResult::End, ScanResult::Message)
     }
 
-    /// Reads ahead in every shard. False: the request has looked enough.
+    /// Reads ahead in every shard. Returns false if the request has reached [`READS_MAX`].
     fn fill(&mut self) -> bool {
-        for ahead in &mut self.shards {
-            while ahead.is_unread() {
-                if self.looks >= LOOKS_MAX {
+        for buffer in &mut self.shards {
+            while buffer.is_unread() {
+                if self.reads >= READS_MAX {
                     return false;
                 }
-                self.looks = self.looks.saturating_add(1);
-                let Some(shard) = self.broker.shards.shard(ahead.shard) else {
-                    ahead.at_end = true;
+                self.reads = self.reads.saturating_add(1);
+                let Some(shard) = self.broker.shards.shard(buffer.shard) else {
+                    buffer.at_end = true;
                     continue;
                 };
                 let page = shard.with_machine(|machine| {
-                    let after = ahead.after.as_ref();
-                    machine.retained(self.filter, after, self.items_max, LOOK_BYTES_MAX)
+                    let after = buffer.after.as_ref();
+                    machine.retained(self.filter, after, self.items_max, READ_BYTES_MAX)
                 });
-                ahead.at_end = page.continue_after.is_none();
-                ahead.after = page.continue_after;
-                ahead.page = page.messages.into();
+                buffer.at_end = page.continue_after.is_none();
+                buffer.after = page.continue_after;
+                buffer.page = page.messages.into();
             }
         }
         true
     }
 }
 
-impl Ahead {
-    /// The shard has to be looked at.
+impl ShardBuffer {
+    /// Returns whether the shard must be read before the scan can continue.
     fn is_unread(&self) -> bool {
         self.page.is_empty() && !self.at_end
     }
 }
 
-/// Answers `GET /retained`: one page of the retained messages that match a filter.
+/// Handles `GET /retained`.
 pub(super) async fn list(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<RetainedPage> {
+    let cluster = state.cluster()?;
     let limit = limit(params.limit)?;
     let filter = topic_filter(params.filter.as_deref().unwrap_or("#"))?;
-    let place: Option<Place> = cursor::decode(params.cursor.as_deref())?;
-    let after = place.map(|place| topic_name(&place.topic)).transpose()?;
-    let mut walk = Walk::new(&cluster.broker, &filter, after.as_ref(), limit);
+    let position: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
+    let after = position
+        .map(|position| topic_name(&position.topic))
+        .transpose()?;
+    let mut scan = Scan::new(&cluster.broker, &filter, after.as_ref(), limit);
     let mut items = Vec::new();
     let mut last = after.clone();
     let next = loop {
-        match walk.next() {
-            Step::End => break None,
-            Step::Enough(behind) => break behind.or(last),
-            Step::Message(_) if items.len() == limit => break last,
-            Step::Message((shard, stored)) => {
+        match scan.next() {
+            ScanResult::End => break None,
+            ScanResult::LimitReached(resume_after) => break resume_after.or(last),
+            ScanResult::Message(_) if items.len() == limit => break last,
+            ScanResult::Message((shard, stored)) => {
                 last = Some(stored.message.topic.clone());
                 items.push(describe(&cluster.broker, shard, &stored));
             }
         }
     };
-    let mut answer = json!({ "retained": items });
-    if let (Some(topic), Value::Object(answer)) = (next, &mut answer) {
+    let next_cursor = next.and_then(|topic| {
         let topic = topic.as_str().to_owned();
-        let cursor = cursor::encode(&Place { topic });
-        answer.insert("next_cursor".to_owned(), json!(cursor));
-    }
-    Ok(ok(&answer))
+        cursor::encode(&Cursor { topic })
+    });
+    ok(RetainedPage {
+        retained: items,
+        next_cursor,
+    })
 }
 
-/// Answers `GET /retained/{topic}`: one retained message with its payload.
+/// Handles `GET /retained/{topic}`.
 pub(super) async fn one(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<RetainedMessage> {
+    let cluster = state.cluster()?;
     let (shard, stored) = find(cluster, &name)?;
-    let Value::Object(mut document) = describe(&cluster.broker, shard, &stored) else {
-        return Err(Problem::not_found(
-            "there is no retained message on this topic",
-        ));
-    };
-    document.extend(payload(&stored.message.payload));
-    document.insert(
-        "properties".to_owned(),
-        properties(&stored.message.properties),
-    );
-    Ok(ok(&Value::Object(document)))
+    let payload = &stored.message.payload;
+    let text = std::str::from_utf8(payload).ok();
+    ok(RetainedMessage {
+        summary: describe(&cluster.broker, shard, &stored),
+        payload: text.map(str::to_owned),
+        payload_base64: text.is_none().then(|| STANDARD.encode(payload)),
+        properties: properties(&stored.message.properties),
+    })
 }
 
-/// `DELETE /retained/{topic}`: new subscribers do not get it any more; connected ones are told
-/// nothing.
+/// Handles `DELETE /retained/{topic}`. New subscribers no longer receive the message; existing
+/// subscribers are not notified.
 pub(super) async fn clear_one(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<Cleared> {
+    let cluster = state.cluster()?;
     let (shard, stored) = find(cluster, &name)?;
     clear(cluster, shard, stored.message.topic.clone()).await?;
-    Ok(ok(&json!({ "cleared": 1, "more": false })))
+    ok(Cleared {
+        cleared: 1,
+        more: false,
+    })
 }
 
-/// Answers `DELETE /retained?filter=`: clears the retained messages that match.
+/// Handles `DELETE /retained?filter=`: clears the retained messages that match.
 pub(super) async fn clear_matching(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     Params(params): Params<ClearParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<Cleared> {
+    let cluster = state.cluster()?;
     let filter = topic_filter(&params.filter)?;
     let mut cleared = 0_usize;
-    let mut walk = Walk::new(&cluster.broker, &filter, None, CLEARED_MAX.min(1_000));
+    let mut scan = Scan::new(&cluster.broker, &filter, None, CLEARED_MAX.min(1_000));
     let more = loop {
-        match walk.next() {
-            Step::End => break false,
-            Step::Enough(_) => break true,
-            Step::Message(_) if cleared == CLEARED_MAX => break true,
-            Step::Message((shard, stored)) => {
+        match scan.next() {
+            ScanResult::End => break false,
+            ScanResult::LimitReached(_) => break true,
+            ScanResult::Message(_) if cleared == CLEARED_MAX => break true,
+            ScanResult::Message((shard, stored)) => {
                 clear(cluster, shard, stored.message.topic.clone()).await?;
                 cleared = cleared.saturating_add(1);
             }
         }
     };
-    Ok(ok(&json!({ "cleared": cleared, "more": more })))
+    ok(Cleared { cleared, more })
 }
 
 async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<(), Problem> {
     let broker = &cluster.broker;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     let publisher = ClientId::new(PUBLISHER)
-        .map_err(|error| Problem::unavailable(format!("no publisher: {error}")))?;
+        .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
     let command = Command::SetRetained(command::SetRetained {
         client_id: publisher,
         epoch: None,
@@ -270,21 +273,21 @@ async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<()
         },
         limits: broker.retained_limits(),
     });
-    let answer = ask(&local, shard, &command).await?;
-    if matches!(answer, Answer::RetainedSet { .. }) {
+    let response = propose(&local, shard, &command).await?;
+    if matches!(response, ShardResponse::RetainedSet { .. }) {
         return Ok(());
     }
-    tracing::warn!(?answer, "a retained message was not cleared");
+    tracing::warn!(answer = ?response, "failed to clear retained message");
     Err(Problem::unavailable(
         "the shard refused to clear the message",
     ))
 }
 
 fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
-    let absent = || Problem::not_found("there is no retained message on this topic");
-    let no_topic = |error| Problem::not_found(format!("this is no topic name: {error}"));
-    let topic = TopicName::try_from(name.0.as_str()).map_err(no_topic)?;
-    let filter = TopicFilter::try_from(name.0.as_str()).map_err(no_topic)?;
+    let absent = || Problem::not_found(format!("no retained message on topic {:?}", name.0));
+    let invalid = |error| Problem::not_found(format!("invalid topic name {:?}: {error}", name.0));
+    let topic = TopicName::try_from(name.0.as_str()).map_err(invalid)?;
+    let filter = TopicFilter::try_from(name.0.as_str()).map_err(invalid)?;
     let shard = cluster.broker.shard_of_topic(&topic);
     let replica = cluster.broker.shards.shard(shard).ok_or_else(absent)?;
     let page = replica.with_machine(|machine| machine.retained(&filter, None, 1, u64::MAX));
@@ -294,54 +297,46 @@ fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
 
 fn topic_filter(text: &str) -> Result<TopicFilter, Problem> {
     let filter = TopicFilter::try_from(text)
-        .map_err(|error| Problem::bad_request(format!("this is no topic filter: {error}")))?;
+        .map_err(|error| Problem::bad_request(format!("invalid topic filter {text:?}: {error}")))?;
     if filter.is_shared() {
         return Err(Problem::bad_request(
-            "a shared subscription has no retained messages: leave $share/NAME/ out",
+            "shared subscriptions do not receive retained messages: remove $share/NAME/ from the \
+             filter",
         ));
     }
     Ok(filter)
 }
 
-fn describe(broker: &Broker, shard: ShardId, stored: &StoredMessage) -> Value {
+fn describe(broker: &Broker, shard: ShardId, stored: &StoredMessage) -> Retained {
     let now = broker.shards.shard(shard).map(|shard| shard.leader_time());
     let message = &stored.message;
-    json!({
-        "topic": message.topic.as_str(),
-        "qos": qos_number(message.qos),
-        "payload_bytes": message.payload.len(),
-        "expires_in_s": now.and_then(|now| remaining_expiry_s(stored.expires_at, now)),
-        "version": stored.retained_version,
-        "shard": shard.0,
-    })
+    Retained {
+        topic: message.topic.as_str().to_owned(),
+        qos: qos_number(message.qos),
+        payload_bytes: message.payload.len(),
+        expires_in_s: now.and_then(|now| remaining_expiry_s(stored.expires_at, now)),
+        version: stored.retained_version,
+        shard: shard.0,
+    }
 }
 
-/// A payload that is text as such, any other in base64.
-fn payload(payload: &Bytes) -> Map<String, Value> {
-    let mut members = Map::new();
-    match std::str::from_utf8(payload) {
-        Ok(text) => members.insert("payload".to_owned(), json!(text)),
-        Err(_) => members.insert("payload_base64".to_owned(), json!(STANDARD.encode(payload))),
-    };
-    members
+fn properties(properties: &MessageProperties) -> messages::MessageProperties {
+    let text = |text: &codec::Utf8| text.as_str().to_owned();
+    let response_topic = properties.response_topic.as_ref();
+    let correlation_data = properties.correlation_data.as_ref();
+    let user_properties = properties.user_properties.iter();
+    messages::MessageProperties {
+        message_expiry_interval_s: properties.message_expiry_interval,
+        content_type: properties.content_type.as_ref().map(text),
+        response_topic: response_topic.map(|topic| topic.as_str().to_owned()),
+        correlation_data_base64: correlation_data.map(|data| STANDARD.encode(data)),
+        user_properties: user_properties
+            .map(|(name, value)| (text(name), text(value)))
+            .collect(),
+    }
 }
 
-fn properties(properties: &MessageProperties) -> Value {
-    let user: Vec<[&str; 2]> = properties
-        .user_properties
-        .iter()
-        .map(|(name, value)| [name.as_str(), value.as_str()])
-        .collect();
-    json!({
-        "message_expiry_interval_s": properties.message_expiry_interval,
-        "content_type": properties.content_type.as_ref().map(codec::Utf8::as_str),
-        "response_topic": properties.response_topic.as_ref().map(TopicName::as_str),
-        "correlation_data_base64": properties.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
-        "user_properties": user,
-    })
-}
-
-/// 0, 1 or 2.
+/// Returns the QoS level as 0, 1 or 2.
 pub(super) fn qos_number(qos: Qos) -> u8 {
     qos as u8
 }

@@ -1,5 +1,5 @@
-//! Every route, with who may use it. `docs/api/openapi.yaml` describes the same ones: a test
-//! compares.
+//! The route table, with the role that each route requires. A test checks that
+//! `docs/api/openapi.yaml` describes the same routes.
 
 use std::sync::Arc;
 
@@ -11,15 +11,15 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 
 use super::authorization::{Access, Gate, guard};
 use super::problem::Problem;
-use super::token::Role;
 use super::{
-    Answers, alerts, backup, clients, cluster, comparison, config, dashboard, events, import,
+    AdminState, alerts, backup, clients, cluster, comparison, config, dashboard, events, import,
     members, probes, publish, retained, rules, sessions, subscriptions, trace, users,
 };
+use crate::api::users::Role;
 
-type State = Arc<Answers>;
+type State = Arc<AdminState>;
 
-/// One method of one path.
+/// The handler for one method and path.
 struct Route {
     method: Method,
     path: &'static str,
@@ -72,7 +72,7 @@ fn open<H: Handler<T, State>, T: 'static>(path: &'static str, handler: H) -> Rou
     Route::new(&Method::GET, path, Access::Open, handler)
 }
 
-/// All of them, as OpenAPI writes paths.
+/// Returns all routes, with paths in OpenAPI syntax.
 fn routes() -> Vec<Route> {
     let mut routes = vec![
         open("/livez", probes::live),
@@ -81,18 +81,18 @@ fn routes() -> Vec<Route> {
         Route::new(&Method::GET, "/metrics", Access::Metrics, probes::metrics),
         open("/version", probes::version),
     ];
-    routes.extend(reading());
-    routes.extend(changing());
+    routes.extend(read_routes());
+    routes.extend(write_routes());
     routes
 }
 
-fn reading() -> Vec<Route> {
+fn read_routes() -> Vec<Route> {
     vec![
         get("/api/v1/me", dashboard::me),
         get("/api/v1/cluster", cluster::cluster),
         get("/api/v1/shards", cluster::shards),
         get("/api/v1/nodes/{id}", cluster::node),
-        get("/api/v1/nodes/{id}/history", cluster::counted_lately),
+        get("/api/v1/nodes/{id}/history", cluster::node_history),
         get(
             "/api/v1/nodes/{id}/quorum-critical",
             cluster::quorum_critical,
@@ -119,7 +119,7 @@ fn reading() -> Vec<Route> {
     ]
 }
 
-fn changing() -> Vec<Route> {
+fn write_routes() -> Vec<Route> {
     let (post, delete, put) = (&Method::POST, &Method::DELETE, &Method::PUT);
     vec![
         operate(post, "/api/v1/cluster/leaders/transfer", cluster::transfer),
@@ -154,33 +154,32 @@ fn changing() -> Vec<Route> {
     ]
 }
 
-/// The service of the port.
-pub(super) fn router(answers: &Arc<Answers>) -> Router {
+/// Builds the router for the admin port.
+pub(super) fn router(state: &Arc<AdminState>) -> Router {
     let mut router = Router::new();
     for route in routes() {
         let gate = Gate {
-            guard: Arc::clone(&answers.guard),
+            guard: Arc::clone(&state.guard),
             access: route.access,
             is_change: route.method != Method::GET,
         };
         let handler = route.handler.layer(from_fn_with_state(gate, guard));
-        // A topic has slashes, which people do not escape.
+        // A topic contains slashes, which users should not have to escape.
         let path = route.path.replace("{topic}", "{*topic}");
         router = router.route(&path, handler);
     }
-    if answers.has_page {
+    if state.has_dashboard {
         router = router
             .route("/", axum::routing::get(dashboard::index))
             .route("/page/{name}", axum::routing::get(dashboard::file));
     }
     router
-        .fallback(|| async { Problem::not_found("there is no such route") })
+        .fallback(|| async { Problem::not_found("route not found") })
         .method_not_allowed_fallback(|| async {
-            let detail =
-                "this route does not take this method; the header Allow names those it takes";
+            let detail = "method not allowed: the Allow header lists the methods of this route";
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail)
         })
-        .with_state(Arc::clone(answers))
+        .with_state(Arc::clone(state))
 }
 
 #[cfg(test)]
@@ -191,7 +190,7 @@ mod tests {
 
     const OPENAPI: &str = include_str!("../../../../docs/api/openapi.yaml");
 
-    /// The methods of the paths in the file, which has a path at two spaces and a method at four.
+    /// Returns the paths and methods in the file, relying on their indentation of 2 and 4 spaces.
     fn described() -> BTreeSet<(String, String)> {
         let mut described = BTreeSet::new();
         let mut path = None;
@@ -220,11 +219,11 @@ mod tests {
         let missing: Vec<_> = routed.difference(&described).collect();
         let unknown: Vec<_> = described.difference(&routed).collect();
         assert!(missing.is_empty(), "not described: {missing:?}");
-        assert!(unknown.is_empty(), "described, but not there: {unknown:?}");
+        assert!(unknown.is_empty(), "described, but not routed: {unknown:?}");
     }
 
     #[test]
-    fn nothing_that_changes_something_is_open_or_for_viewers() {
+    fn every_write_route_requires_at_least_the_operator_role() {
         for route in routes() {
             if route.method != Method::GET {
                 let (path, access) = (route.path, route.access);

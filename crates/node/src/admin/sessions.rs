@@ -1,35 +1,39 @@
-//! One session: what is stored of it, what waits in it, and its end.
+//! `/sessions/{id}`: inspects a session and its messages, and deletes it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::response::Response;
 use codec::ClientId;
 use raft_store::{
-    Command, Connect, Ending, Holder, Response as Answer, SessionView, ShardId, model::command,
+    Command, Connect, Ending, Holder, Response as ShardResponse, SessionView, ShardId,
+    model::command,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use session::{DeliveryPhase, DeliveryRecord, SessionLimits};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::Answers;
-use super::clients::{close, find, lost, stored};
+use super::AdminState;
+use super::clients::{close, find, losses_of};
 use super::cursor;
-use super::problem::{Problem, ok};
+use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
+use super::response::{Reply, ok};
 use super::retained::qos_number;
 use crate::admin::query::Cluster;
+use crate::api::problem::ProblemCode;
+use crate::api::sessions::{
+    Delivery, DeliveryState, InFlightPage, QueuePage, Session, SessionDetails, SessionEnded,
+};
 use crate::cluster::broker::Broker;
 use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::waiter::CommandWaiter;
 
-/// A shard that takes longer to answer has no leader.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// A shard that does not respond within this time is assumed to have no leader.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Query for one page of a list: `?limit&cursor`.
 #[derive(Debug, Deserialize)]
@@ -39,89 +43,115 @@ pub(super) struct PageParams {
     cursor: Option<String>,
 }
 
-/// The next page begins at this position.
+/// The next page starts at this position.
 #[derive(Debug, Serialize, Deserialize)]
-struct Place {
+struct Cursor {
     position: u64,
 }
 
-/// Answers `GET /sessions/{id}`: one client's session.
+/// Selects the deliveries to list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Listing {
+    Queued,
+    InFlight,
+}
+
+/// One page of either listing.
+#[derive(Debug, Default)]
+struct Deliveries {
+    is_stored: bool,
+    items: Vec<Delivery>,
+    next_cursor: Option<String>,
+}
+
+/// Handles `GET /sessions/{id}`.
 pub(super) async fn one(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<SessionDetails> {
+    let cluster = state.cluster()?;
     let (shard, view) = find(cluster, &name)?;
     let connections = cluster.connections(view.holder, false).await;
     let connection = connections.found.values().next();
-    Ok(ok(&json!({
-        "client_id": view.client_id.as_str(),
-        "user": view.owner.as_ref().map(codec::Utf8::as_str),
-        "shard": shard.0,
-        "connected": view.holder.is_some(),
-        "node": view.holder.map(|holder| holder.node.0),
-        "stored": view.stored.as_ref().map(stored),
-        "losses": lost(&view, connection),
-    })))
+    ok(SessionDetails {
+        client_id: view.client_id.as_str().to_owned(),
+        user: view.owner.as_ref().map(|owner| owner.as_str().to_owned()),
+        shard: shard.0,
+        connected: view.holder.is_some(),
+        node: view.holder.map(|holder| holder.node.0),
+        stored: view.stored.as_ref().map(Session::from),
+        losses: Some(losses_of(&view, connection)),
+    })
 }
 
-/// `GET /sessions/{id}/queue`: what waits behind the window.
+/// Handles `GET /sessions/{id}/queue`: lists the messages that wait for the in-flight window.
 pub(super) async fn queue(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     Params(params): Params<PageParams>,
-) -> Result<Response, Problem> {
-    deliveries(answers.cluster()?, &name, &params, "queue").await
+) -> Reply<QueuePage> {
+    let page = deliveries(state.cluster()?, &name, &params, Listing::Queued).await?;
+    ok(QueuePage {
+        stored: page.is_stored,
+        queue: page.items,
+        next_cursor: page.next_cursor,
+    })
 }
 
-/// `GET /sessions/{id}/inflight`: what the client has not acknowledged.
+/// Handles `GET /sessions/{id}/inflight`: lists the messages that the client has not acknowledged.
 pub(super) async fn in_flight(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     Params(params): Params<PageParams>,
-) -> Result<Response, Problem> {
-    deliveries(answers.cluster()?, &name, &params, "inflight").await
+) -> Reply<InFlightPage> {
+    let page = deliveries(state.cluster()?, &name, &params, Listing::InFlight).await?;
+    ok(InFlightPage {
+        stored: page.is_stored,
+        inflight: page.items,
+        next_cursor: page.next_cursor,
+    })
 }
 
 async fn deliveries(
     cluster: &Cluster,
     name: &Name,
     params: &PageParams,
-    which: &'static str,
-) -> Result<Response, Problem> {
+    listing: Listing,
+) -> Result<Deliveries, Problem> {
     let limit = limit(params.limit)?;
-    let place: Option<Place> = cursor::decode(params.cursor.as_deref())?;
+    let start: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let (shard, view) = find(cluster, name)?;
     if view.stored.is_none() {
-        // What it has is in the memory of its node, and gone with the connection.
-        return Ok(ok(&json!({ "stored": false, which: [] })));
+        // The messages of a transient session exist only in the memory of its node.
+        return Ok(Deliveries::default());
     }
-    let from = place.map_or(0, |place| place.position);
+    let from = start.map_or(0, |start| start.position);
     let broker = Arc::clone(&cluster.broker);
     let client_id = view.client_id;
-    // Contents may be on disk only.
+    // Message contents may have to be read from disk.
     let read = tokio::task::spawn_blocking(move || {
-        read_deliveries(&broker, (shard, &client_id), from, (limit, which))
+        read_deliveries(&broker, shard, &client_id, from, limit, listing)
     });
     let (items, next) = read
         .await
-        .map_err(|error| Problem::unavailable(format!("the node stops: {error}")))?;
-    let mut answer = json!({ "stored": true, which: items });
-    if let (Some(position), Value::Object(answer)) = (next, &mut answer) {
-        let cursor = cursor::encode(&Place { position });
-        answer.insert("next_cursor".to_owned(), json!(cursor));
-    }
-    Ok(ok(&answer))
+        .map_err(|error| Problem::unavailable(format!("the node is stopping: {error}")))?;
+    Ok(Deliveries {
+        is_stored: true,
+        items,
+        next_cursor: next.and_then(|position| cursor::encode(&Cursor { position })),
+    })
 }
 
-/// Up to `limit` deliveries of one kind, and where the next ones begin.
+/// Returns up to `limit` deliveries, and the position at which the next page starts.
 fn read_deliveries(
     broker: &Broker,
-    (shard, client_id): (ShardId, &ClientId),
+    shard: ShardId,
+    client_id: &ClientId,
     mut from: u64,
-    (limit, which): (usize, &str),
-) -> (Vec<Value>, Option<u64>) {
+    limit: usize,
+    listing: Listing,
+) -> (Vec<Delivery>, Option<u64>) {
     let mut items = Vec::new();
     let Some(shard) = broker.shards.shard(shard) else {
         return (items, None);
@@ -133,14 +163,14 @@ fn read_deliveries(
         let Some((last, _)) = page.last() else {
             return (items, None);
         };
-        let behind = last.saturating_add(1);
+        let next = last.saturating_add(1);
         for (position, record) in page {
             let is_queued = matches!(record.phase, DeliveryPhase::Queued);
-            if is_queued && which == "inflight" {
-                // Whatever is queued comes behind what is in flight.
+            if is_queued && listing == Listing::InFlight {
+                // Queued messages always follow those in flight.
                 return (items, None);
             }
-            if is_queued != (which == "queue") {
+            if !is_queued && listing == Listing::Queued {
                 continue;
             }
             if items.len() == limit {
@@ -153,7 +183,7 @@ fn read_deliveries(
             };
             items.push(delivery(position, &record, message.as_deref()));
         }
-        from = behind;
+        from = next;
     }
 }
 
@@ -161,44 +191,50 @@ fn delivery(
     position: u64,
     record: &DeliveryRecord,
     message: Option<&session::StoredMessage>,
-) -> Value {
+) -> Delivery {
     let (state, packet_id) = match record.phase {
-        DeliveryPhase::Queued => ("queued", None),
-        DeliveryPhase::AwaitPuback { packet_id } => ("awaiting_puback", Some(packet_id)),
-        DeliveryPhase::AwaitPubrec { packet_id } => ("awaiting_pubrec", Some(packet_id)),
-        DeliveryPhase::AwaitPubcomp { packet_id, .. } => ("awaiting_pubcomp", Some(packet_id)),
+        DeliveryPhase::Queued => (DeliveryState::Queued, None),
+        DeliveryPhase::AwaitPuback { packet_id } => {
+            (DeliveryState::AwaitingPuback, Some(packet_id))
+        }
+        DeliveryPhase::AwaitPubrec { packet_id } => {
+            (DeliveryState::AwaitingPubrec, Some(packet_id))
+        }
+        DeliveryPhase::AwaitPubcomp { packet_id, .. } => {
+            (DeliveryState::AwaitingPubcomp, Some(packet_id))
+        }
     };
-    json!({
-        "position": position,
-        "state": state,
-        "packet_id": packet_id.map(|packet_id| packet_id.get()),
-        "qos": qos_number(record.qos),
-        "retain": record.retain,
-        "share": record.share.as_ref().map(|share| share.as_str()),
-        "topic": message.map(|stored| stored.message.topic.as_str()),
-        "payload_bytes": message.map(|stored| stored.message.payload.len()),
-    })
+    Delivery {
+        position,
+        state,
+        packet_id: packet_id.map(|packet_id| packet_id.get()),
+        qos: qos_number(record.qos),
+        retain: record.retain,
+        share: record.share.as_ref().map(|share| share.as_str().to_owned()),
+        topic: message.map(|stored| stored.message.topic.as_str().to_owned()),
+        payload_bytes: message.map(|stored| stored.message.payload.len()),
+    }
 }
 
-/// `DELETE /sessions/{id}`: closes the connection if there is one, and ends the session with all
-/// that waits in it.
+/// Handles `DELETE /sessions/{id}`: closes the connection, if any, and ends the session, which
+/// discards its messages.
 ///
-/// This node opens the session as a client with Clean Start would, and leaves it at once: so
-/// everything that depends on the end of a session, its will above all, happens as the standard has
-/// it.
+/// This node opens the session as a client with Clean Start would, and disconnects immediately.
+/// Everything that depends on the end of a session, in particular its Will Message, therefore
+/// follows the MQTT standard.
 pub(super) async fn purge(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<SessionEnded> {
+    let cluster = state.cluster()?;
     let (shard, view) = find(cluster, &name)?;
     if let Some(holder) = view.holder {
         close(cluster, &view, holder).await?;
     }
     let broker = &cluster.broker;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    // Nobody reads it: what the shard sends to this connection before it is closed again is
+    // The mailbox is never read: anything that the shard sends to this short-lived connection is
     // dropped.
     let limits = LiveLimits {
         messages_max: 1,
@@ -211,7 +247,7 @@ pub(super) async fn purge(
     local.registry.close(connection);
     mailbox.abandon();
     ended?;
-    Ok(ok(&json!({ "ended": true })))
+    ok(SessionEnded { ended: true })
 }
 
 async fn end_session(
@@ -229,12 +265,12 @@ async fn end_session(
         receive_maximum: 1,
         limits: SessionLimits::default(),
         will: None,
-        // In the name of whoever it belongs to: nobody else may end it.
+        // Connect as the session's owner, because no other user may end it.
         owner: view.owner.clone(),
     }));
-    let answer = ask(local, shard, &connect).await?;
-    let Answer::Connected { epoch, .. } = answer else {
-        tracing::warn!(?answer, "a session was not ended");
+    let response = propose(local, shard, &connect).await?;
+    let ShardResponse::Connected { epoch, .. } = response else {
+        tracing::warn!(answer = ?response, "failed to end session");
         return Err(Problem::unavailable("the shard refused to end the session"));
     };
     let disconnect = Command::Disconnect(command::Disconnect {
@@ -243,26 +279,27 @@ async fn end_session(
         session_expiry_interval_s: None,
         ending: Ending::Normal,
     });
-    ask(local, shard, &disconnect).await.map(drop)
+    propose(local, shard, &disconnect).await.map(drop)
 }
 
-/// The answer of a shard to a command of this incarnation, in order and once.
-pub(super) async fn ask(
+/// Proposes a command as this incarnation, which applies it in order and exactly once, and returns
+/// the shard's response.
+pub(super) async fn propose(
     local: &LocalIncarnation,
     shard: ShardId,
     command: &Command,
-) -> Result<Answer, Problem> {
-    let (sender, answer) = oneshot::channel();
+) -> Result<ShardResponse, Problem> {
+    let (sender, receiver) = oneshot::channel();
     local.propose(shard, command, CommandWaiter::Task(sender));
-    let answered = local
+    let received = local
         .ended
-        .run_until_cancelled(timeout(ANSWER_WITHIN, answer))
+        .run_until_cancelled(timeout(PROPOSAL_TIMEOUT, receiver))
         .await;
-    match answered {
-        Some(Ok(Ok(answer))) => Ok(answer),
+    match received {
+        Some(Ok(Ok(response))) => Ok(response),
         Some(Ok(Err(_)) | Err(_)) | None => Err(Problem::unavailable(format!(
-            "shard {shard} did not answer; what was asked for may still happen"
+            "shard {shard} did not respond; the request may still take effect"
         ))
-        .with("code", json!("unknown_outcome"))),
+        .code(ProblemCode::UnknownOutcome)),
     }
 }

@@ -1,32 +1,34 @@
-//! Subscriptions of all clients: those in the shards, and those that end with their connection.
+//! Lists subscriptions: those of persistent sessions from the shards, and those of transient
+//! sessions from the nodes that hold their connections.
 
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
 use codec::{ClientId, TopicFilter, TopicName};
 use raft_store::{Machine, SubscriberView};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::Answers;
-use super::client_scan::Walk;
+use super::AdminState;
+use super::client_scan::Scan;
 use super::clients::{find, incomplete};
 use super::cursor;
-use super::problem::{Problem, ok};
+use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
+use super::response::{Reply, ok};
 use super::retained::qos_number;
 use crate::admin::query::{Cluster, Connections};
+use crate::api::sessions::{Subscription, SubscriptionPage};
 use crate::base::pattern::is_like;
-use crate::base::proto::query::Subscription;
+use crate::base::proto::query;
 
-/// Clients whose subscriptions are gathered before their nodes are asked.
+/// The number of clients that are collected before their nodes are queried.
 const GATHERED_MAX: usize = 256;
-/// Clients that one request looks at.
-const LOOKED_AT_MAX: usize = 50_000;
-/// Subscriptions of one look at a shard, after which it goes on with its entries.
-const LOOK_MAX: usize = 2_000;
-const LOOKED_AT_ONCE: usize = 256;
+/// The maximum number of clients that one request scans.
+const SCANNED_MAX: usize = 50_000;
+/// The maximum number of subscriptions read while a shard is locked.
+const READ_SUBSCRIPTIONS_MAX: usize = 2_000;
+/// The number of clients after which a scan yields to other tasks.
+const SCANNED_PER_YIELD: usize = 256;
 
 /// Query of `GET /subscriptions`: `?topic&client&limit&cursor`.
 #[derive(Debug, Deserialize)]
@@ -38,7 +40,7 @@ pub(super) struct ListParams {
     cursor: Option<String>,
 }
 
-/// `?topic&limit&cursor`; the topic is needed.
+/// Query of `GET /topics/match`: `?topic&limit&cursor`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MatchParams {
@@ -47,22 +49,22 @@ pub(super) struct MatchParams {
     cursor: Option<String>,
 }
 
-/// Behind which subscription the next page begins: all of `after` are passed, and of `client_id`
-/// those up to `filter`.
+/// The next page starts after the client `after`, and skips the subscriptions of `client_id` up to
+/// and including `filter`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Place {
+struct Cursor {
     after: Option<String>,
     client_id: Option<String>,
     filter: Option<String>,
 }
 
-/// Which subscriptions are wanted.
-struct Wanted {
+/// Selects subscriptions by topic and client ID.
+struct Selector {
     topic: Option<TopicName>,
     client: Option<String>,
 }
 
-impl Wanted {
+impl Selector {
     fn client(&self, client_id: &ClientId) -> bool {
         let pattern = self.client.as_deref();
         pattern.is_none_or(|pattern| is_like(pattern, client_id.as_str()))
@@ -74,15 +76,16 @@ impl Wanted {
     }
 }
 
-/// Whether a filter matches a topic (section 4.7); a shared one by what follows its ShareName.
+/// Returns whether a filter matches a topic (MQTT section 4.7). For a shared subscription, the part
+/// after the ShareName is matched.
 pub(super) fn matches(filter: &TopicFilter, topic: &TopicName) -> bool {
     if let Some((_, inner)) = filter.share() {
         return matches(&inner, topic);
     }
     let mut topic_levels = topic.levels();
-    for (place, level) in filter.levels().enumerate() {
+    for (depth, level) in filter.levels().enumerate() {
         // [MQTT-4.7.2-1]
-        let is_hidden = place == 0 && topic.starts_with_dollar();
+        let is_hidden = depth == 0 && topic.starts_with_dollar();
         match level {
             "#" => return !is_hidden,
             "+" if is_hidden => return false,
@@ -101,44 +104,44 @@ pub(super) fn matches(filter: &TopicFilter, topic: &TopicName) -> bool {
     topic_levels.next().is_none()
 }
 
-/// Answers `GET /subscriptions`: one page of the cluster's subscriptions.
+/// Handles `GET /subscriptions`.
 pub(super) async fn list(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
-) -> Result<Response, Problem> {
-    let wanted = Wanted {
+) -> Reply<SubscriptionPage> {
+    let selector = Selector {
         topic: params.topic.as_deref().map(topic_name).transpose()?,
         client: params.client,
     };
     let limit = limit(params.limit)?;
-    page(answers.cluster()?, &wanted, limit, params.cursor.as_deref()).await
+    page(state.cluster()?, &selector, limit, params.cursor.as_deref()).await
 }
 
-/// `GET /topics/match`: who would get a message on a topic.
+/// Handles `GET /topics/match`: lists the subscriptions that match a topic.
 pub(super) async fn matching(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     Params(params): Params<MatchParams>,
-) -> Result<Response, Problem> {
-    let wanted = Wanted {
+) -> Reply<SubscriptionPage> {
+    let selector = Selector {
         topic: Some(topic_name(&params.topic)?),
         client: None,
     };
     let limit = limit(params.limit)?;
-    page(answers.cluster()?, &wanted, limit, params.cursor.as_deref()).await
+    page(state.cluster()?, &selector, limit, params.cursor.as_deref()).await
 }
 
 pub(super) fn topic_name(text: &str) -> Result<TopicName, Problem> {
     TopicName::try_from(text)
-        .map_err(|error| Problem::bad_request(format!("this is no topic name: {error}")))
+        .map_err(|error| Problem::bad_request(format!("invalid topic name {text:?}: {error}")))
 }
 
-/// Answers `GET /sessions/{id}/subscriptions`: the subscriptions of one session.
+/// Handles `GET /sessions/{id}/subscriptions`.
 pub(super) async fn of_session(
-    State(answers): State<Arc<Answers>>,
+    State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
-) -> Result<Response, Problem> {
-    let cluster = answers.cluster()?;
+) -> Reply<SubscriptionPage> {
+    let cluster = state.cluster()?;
     let (shard, view) = find(cluster, &name)?;
     let stored =
         cluster.broker.shards.shard(shard).and_then(|shard| {
@@ -149,7 +152,7 @@ pub(super) async fn of_session(
             let subscriptions = stored
                 .iter()
                 .map(|(filter, subscription)| of_stored(&view.client_id, filter, subscription));
-            (subscriptions.collect::<Vec<_>>(), json!([]))
+            (subscriptions.collect::<Vec<_>>(), Vec::new())
         }
         None => {
             let connections = cluster.connections(view.holder, true).await;
@@ -164,45 +167,52 @@ pub(super) async fn of_session(
             (subscriptions.collect(), incomplete(&connections))
         }
     };
-    Ok(ok(&json!({
-        "subscriptions": subscriptions,
-        "incomplete": incomplete,
-    })))
+    ok(SubscriptionPage {
+        subscriptions,
+        incomplete,
+        next_cursor: None,
+    })
 }
 
-/// Looks at a shard, with all subscriptions of each client; `matches` is asked outside of its lock.
-fn look(machine: &Machine, after: Option<&ClientId>, max: usize) -> Vec<SubscriberView> {
-    machine.subscribers_after(after, max, LOOK_MAX)
+/// Reads clients with all of their subscriptions. Matching is done later, outside the shard's lock.
+fn read_shard(machine: &Machine, after: Option<&ClientId>, max: usize) -> Vec<SubscriberView> {
+    machine.subscribers_after(after, max, READ_SUBSCRIPTIONS_MAX)
 }
 
-/// One page in the order of client ids, and of filters for each.
+/// Returns one page, ordered by client ID and then by filter.
 async fn page(
     cluster: &Cluster,
-    wanted: &Wanted,
+    selector: &Selector,
     limit: usize,
     cursor: Option<&str>,
-) -> Result<Response, Problem> {
-    let place: Place = cursor::decode(cursor)?.unwrap_or_default();
+) -> Reply<SubscriptionPage> {
+    let position: Cursor = cursor::decode(cursor)?.unwrap_or_default();
     let client_id = |text: Option<String>| text.map(|text| Name(text).client_id()).transpose();
-    let mut after = client_id(place.after.clone())?;
+    let mut after = client_id(position.after.clone())?;
     let client_id: fn(&SubscriberView) -> &ClientId = |view| &view.client_id;
-    let mut walk = Walk::new(&cluster.broker, look, client_id, after.as_ref(), limit);
+    let mut scan = Scan::new(
+        &cluster.broker,
+        read_shard,
+        client_id,
+        after.as_ref(),
+        limit,
+    );
     let mut page = Page {
         limit,
-        resume: place,
+        resume: position,
         items: Vec::new(),
         incomplete: Connections::default(),
         next: None,
     };
-    let mut looked_at = 0_usize;
+    let mut scanned = 0_usize;
     loop {
         let mut gathered = Vec::new();
         while gathered.len() < GATHERED_MAX.min(limit)
-            && looked_at < LOOKED_AT_MAX
-            && let Some((_, view)) = walk.next()
+            && scanned < SCANNED_MAX
+            && let Some((_, view)) = scan.next()
         {
-            looked_at = looked_at.saturating_add(1);
-            if looked_at.is_multiple_of(LOOKED_AT_ONCE) {
+            scanned = scanned.saturating_add(1);
+            if scanned.is_multiple_of(SCANNED_PER_YIELD) {
                 tokio::task::yield_now().await;
             }
             gathered.push(view);
@@ -210,44 +220,43 @@ async fn page(
         let Some(last) = gathered.last().map(|view| view.client_id.clone()) else {
             break;
         };
-        gathered.retain(|view| wanted.client(&view.client_id));
-        if !page.add(cluster, wanted, after, gathered).await {
+        gathered.retain(|view| selector.client(&view.client_id));
+        if !page.add(cluster, selector, after, gathered).await {
             break;
         }
         after = Some(last);
-        if looked_at >= LOOKED_AT_MAX {
-            page.next = Some(Place {
+        if scanned >= SCANNED_MAX {
+            page.next = Some(Cursor {
                 after: after.map(|after| after.as_str().to_owned()),
-                ..Place::default()
+                ..Cursor::default()
             });
             break;
         }
     }
-    let mut answer =
-        json!({ "subscriptions": page.items, "incomplete": incomplete(&page.incomplete) });
-    if let (Some(next), Value::Object(answer)) = (&page.next, &mut answer) {
-        answer.insert("next_cursor".to_owned(), json!(cursor::encode(next)));
-    }
-    Ok(ok(&answer))
+    ok(SubscriptionPage {
+        subscriptions: page.items,
+        incomplete: incomplete(&page.incomplete),
+        next_cursor: page.next.as_ref().and_then(cursor::encode),
+    })
 }
 
-/// A page in the making.
+/// A page that is being built.
 struct Page {
     limit: usize,
-    /// Of this client only what is behind this filter.
-    resume: Place,
-    items: Vec<Value>,
+    /// The position at which the previous page ended.
+    resume: Cursor,
+    items: Vec<Subscription>,
     incomplete: Connections,
-    next: Option<Place>,
+    next: Option<Cursor>,
 }
 
 impl Page {
-    /// Adds the subscriptions of these clients, the first of which comes behind `after`. False: the
-    /// page is full.
+    /// Adds the subscriptions of these clients, the first of which follows `after`. Returns false
+    /// if the page is full.
     async fn add(
         &mut self,
         cluster: &Cluster,
-        wanted: &Wanted,
+        selector: &Selector,
         mut after: Option<ClientId>,
         views: Vec<SubscriberView>,
     ) -> bool {
@@ -258,25 +267,24 @@ impl Page {
         let connections = cluster.connections(transient, true).await;
         self.incomplete.incomplete.extend(&connections.incomplete);
         for view in views {
-            let of_client = subscriptions(&view, wanted, &connections);
-            for (filter, item) in of_client {
-                if self.is_passed(&view.client_id, &filter) {
+            for item in subscriptions(&view, selector, &connections) {
+                if self.is_before_cursor(&view.client_id, &item.filter) {
                     continue;
                 }
                 if self.items.len() == self.limit {
                     let last = self.items.last();
-                    let text = |name: &str| Some(last?.get(name)?.as_str()?.to_owned());
-                    let (client_id, filter) = (text("client_id"), text("filter"));
+                    let client_id = last.map(|last| last.client_id.clone());
+                    let filter = last.map(|last| last.filter.clone());
                     self.next = Some(if client_id.as_deref() == Some(view.client_id.as_str()) {
-                        Place {
+                        Cursor {
                             after: after.map(|after| after.as_str().to_owned()),
                             client_id,
                             filter,
                         }
                     } else {
-                        Place {
+                        Cursor {
                             after: client_id,
-                            ..Place::default()
+                            ..Cursor::default()
                         }
                     });
                     return false;
@@ -288,8 +296,8 @@ impl Page {
         true
     }
 
-    /// It was in an earlier page.
-    fn is_passed(&self, client_id: &ClientId, filter: &str) -> bool {
+    /// Returns whether an earlier page contained this subscription.
+    fn is_before_cursor(&self, client_id: &ClientId, filter: &str) -> bool {
         self.resume.client_id.as_deref() == Some(client_id.as_str())
             && self
                 .resume
@@ -299,36 +307,31 @@ impl Page {
     }
 }
 
-/// The wanted subscriptions of one client, in the order of their filters.
+/// Returns the selected subscriptions of one client, ordered by filter.
 fn subscriptions(
     view: &SubscriberView,
-    wanted: &Wanted,
+    selector: &Selector,
     connections: &Connections,
-) -> Vec<(String, Value)> {
-    if let Some(stored) = &view.stored {
-        let wanted = stored.iter().filter(|(filter, _)| wanted.filter(filter));
-        let mut items: Vec<_> = wanted
-            .map(|(filter, subscription)| {
-                let item = of_stored(&view.client_id, filter, subscription);
-                (filter.as_str().to_owned(), item)
+) -> Vec<Subscription> {
+    let mut items: Vec<Subscription> = if let Some(stored) = &view.stored {
+        stored
+            .iter()
+            .filter(|(filter, _)| selector.filter(filter))
+            .map(|(filter, subscription)| of_stored(&view.client_id, filter, subscription))
+            .collect()
+    } else {
+        view.holder
+            .and_then(|holder| connections.found.get(&holder))
+            .into_iter()
+            .flat_map(|found| &found.subscriptions)
+            .filter(|live| {
+                TopicFilter::try_from(live.filter.as_str())
+                    .is_ok_and(|filter| selector.filter(&filter))
             })
-            .collect();
-        items.sort_by(|(a, _), (b, _)| a.cmp(b));
-        return items;
-    }
-    let found = view
-        .holder
-        .and_then(|holder| connections.found.get(&holder));
-    let live = found.map(|found| found.subscriptions.as_slice());
-    let mut items: Vec<(String, Value)> = live
-        .unwrap_or_default()
-        .iter()
-        .filter(|live| {
-            TopicFilter::try_from(live.filter.as_str()).is_ok_and(|filter| wanted.filter(&filter))
-        })
-        .map(|live| (live.filter.clone(), of_live(&view.client_id, live)))
-        .collect();
-    items.sort_by(|(a, _), (b, _)| a.cmp(b));
+            .map(|live| of_live(&view.client_id, live))
+            .collect()
+    };
+    items.sort_by(|a, b| a.filter.cmp(&b.filter));
     items
 }
 
@@ -336,31 +339,31 @@ fn of_stored(
     client_id: &ClientId,
     filter: &TopicFilter,
     subscription: &session::Subscription,
-) -> Value {
+) -> Subscription {
     let options = subscription.options;
-    json!({
-        "client_id": client_id.as_str(),
-        "filter": filter.as_str(),
-        "qos": qos_number(options.qos),
-        "no_local": options.no_local,
-        "retain_as_published": options.retain_as_published,
-        "retain_handling": options.retain_handling as u8,
-        "identifier": subscription.identifier.map(|identifier| identifier.get()),
-        "stored": true,
-    })
+    Subscription {
+        client_id: client_id.as_str().to_owned(),
+        filter: filter.as_str().to_owned(),
+        qos: qos_number(options.qos).into(),
+        no_local: options.no_local,
+        retain_as_published: options.retain_as_published,
+        retain_handling: (options.retain_handling as u8).into(),
+        identifier: subscription.identifier.map(|identifier| identifier.get()),
+        stored: true,
+    }
 }
 
-fn of_live(client_id: &ClientId, live: &Subscription) -> Value {
-    json!({
-        "client_id": client_id.as_str(),
-        "filter": live.filter,
-        "qos": live.qos,
-        "no_local": live.no_local,
-        "retain_as_published": live.retain_as_published,
-        "retain_handling": live.retain_handling,
-        "identifier": (live.identifier != 0).then_some(live.identifier),
-        "stored": false,
-    })
+fn of_live(client_id: &ClientId, live: &query::Subscription) -> Subscription {
+    Subscription {
+        client_id: client_id.as_str().to_owned(),
+        filter: live.filter.clone(),
+        qos: live.qos,
+        no_local: live.no_local,
+        retain_as_published: live.retain_as_published,
+        retain_handling: live.retain_handling,
+        identifier: (live.identifier != 0).then_some(live.identifier),
+        stored: false,
+    }
 }
 
 #[cfg(test)]
@@ -368,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_match_as_the_standard_has_it() {
+    fn filters_match_as_the_standard_specifies() {
         for (filter, topic, expected) in [
             ("a/b", "a/b", true),
             ("a/b", "a/b/c", false),

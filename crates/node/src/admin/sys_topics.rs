@@ -1,7 +1,8 @@
-//! `$SYS/`: statistics as retained messages, under mosquitto's names where they mean the same.
+//! `$SYS/`: statistics as retained messages, under Mosquitto's topic names where the meaning is the
+//! same.
 //!
-//! The leader of shard 0 asks all nodes, sums up and publishes what has changed, at QoS 0. Clients
-//! may publish there only what [`is_open`] says.
+//! The leader of shard 0 queries all nodes, sums their counters, and publishes the values that have
+//! changed at QoS 0. `access::sys_topics` defines which of these topics clients may publish to.
 
 mod load;
 
@@ -23,17 +24,17 @@ use crate::cluster::statistics::{self, Stored};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::registry::LiveMessage;
 
-/// Only the broker publishes below this.
+/// The topic prefix reserved for the broker.
 const PREFIX: &str = "$SYS/";
-/// Whose messages they are; no client is told.
+/// The internal client ID of the publisher, which is never sent to clients.
 const PUBLISHER: &str = "$SYS";
-/// Newer than any connection of a client of that name.
+/// An epoch that is newer than that of any connection with the same client ID.
 const NEVER_FENCED: Epoch = Epoch(u64::MAX);
 
-/// What is said: payload by topic.
+/// The payloads to publish, by topic.
 type Texts = BTreeMap<String, String>;
 
-/// Publishes for ever, while this node leads shard 0.
+/// Publishes the statistics periodically whenever this node leads shard 0.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let config = &broker.config.sys_topics;
     if !config.enabled {
@@ -51,7 +52,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             loads = Loads::default();
             continue;
         }
-        let nodes = ask_all(&broker).await;
+        let nodes = query_all(&broker).await;
         let Some(local) = broker.serving() else {
             continue;
         };
@@ -59,19 +60,19 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let mut texts = Texts::new();
         describe(&broker, &nodes, &mut texts);
         loads.describe(&mut texts);
-        let is_news =
+        let has_changed =
             |topic: &str, text: &str| published.get(topic).is_none_or(|last| last != text);
-        texts.retain(|topic, text| is_news(topic, text));
+        texts.retain(|topic, text| has_changed(topic, text));
         for (topic, text) in publish(&broker, &local, texts).await {
             published.insert(topic, text);
         }
     }
 }
 
-/// What each node tells; those that do not answer are missing.
-async fn ask_all(broker: &Broker) -> BTreeMap<NodeId, StatisticsReply> {
+/// Collects the statistics of all nodes that respond.
+async fn query_all(broker: &Broker) -> BTreeMap<NodeId, StatisticsReply> {
     let mut nodes = BTreeMap::from([(broker.node, statistics::of_this_node(broker))]);
-    let asked =
+    let queries =
         broker
             .visibility
             .clients(broker)
@@ -83,11 +84,16 @@ async fn ask_all(broker: &Broker) -> BTreeMap<NodeId, StatisticsReply> {
                 let reply = timeout(broker.lease.duration(), client.statistics(request)).await;
                 Some((peer, reply.ok()?.ok()?.into_inner()))
             });
-    nodes.extend(futures::future::join_all(asked).await.into_iter().flatten());
+    nodes.extend(
+        futures::future::join_all(queries)
+            .await
+            .into_iter()
+            .flatten(),
+    );
     nodes
 }
 
-/// The sums over all nodes that answered.
+/// Sums the statistics of the given nodes.
 fn sum(nodes: &BTreeMap<NodeId, StatisticsReply>) -> StatisticsReply {
     let mut sum = StatisticsReply::default();
     for node in nodes.values() {
@@ -121,51 +127,51 @@ fn describe(broker: &Broker, nodes: &BTreeMap<NodeId, StatisticsReply>, texts: &
         leaderless,
     } = statistics::stored(broker);
     let sum = sum(nodes);
-    let mut say = |topic: String, text: String| {
+    let mut add = |topic: String, text: String| {
         texts.insert(format!("{PREFIX}{topic}"), text);
     };
-    say(
+    add(
         "broker/version".to_owned(),
         format!("holdfast {}", version::VERSION),
     );
-    say(
+    add(
         "broker/clients/disconnected".to_owned(),
         disconnected.to_string(),
     );
-    say("broker/clients/total".to_owned(), sessions.to_string());
+    add("broker/clients/total".to_owned(), sessions.to_string());
     let all_subscriptions = subscriptions.saturating_add(sum.transient_subscriptions);
-    say(
+    add(
         "broker/subscriptions/count".to_owned(),
         all_subscriptions.to_string(),
     );
-    say(
+    add(
         "broker/retained messages/count".to_owned(),
         retained.to_string(),
     );
     for (topic, text) in of_nodes(&sum) {
-        say(format!("broker/{topic}"), text);
+        add(format!("broker/{topic}"), text);
     }
-    say(
+    add(
         "cluster/name".to_owned(),
         broker.config.cluster.name.clone(),
     );
-    say("cluster/nodes".to_owned(), nodes.len().to_string());
-    say(
+    add("cluster/nodes".to_owned(), nodes.len().to_string());
+    add(
         "cluster/leaderless_shards".to_owned(),
         leaderless.to_string(),
     );
     for member in broker.members().members.keys() {
         let up = u8::from(nodes.contains_key(member));
-        say(format!("node/{member}/up"), up.to_string());
+        add(format!("node/{member}/up"), up.to_string());
     }
     for (node, statistics) in nodes {
         for (topic, text) in of_nodes(statistics) {
-            say(format!("node/{node}/{topic}"), text);
+            add(format!("node/{node}/{topic}"), text);
         }
     }
 }
 
-/// What is told of one node, and of all together.
+/// Returns the topics that exist both per node and for the whole cluster.
 fn of_nodes(statistics: &StatisticsReply) -> [(&'static str, String); 9] {
     [
         ("uptime", format!("{} seconds", statistics.uptime_s)),
@@ -189,7 +195,7 @@ fn of_nodes(statistics: &StatisticsReply) -> [(&'static str, String); 9] {
     ]
 }
 
-/// Stores and hands on. Returns what is stored.
+/// Stores and forwards the messages. Returns those that were stored.
 async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec<(String, String)> {
     let Ok(client_id) = ClientId::new(PUBLISHER) else {
         return Vec::new();
@@ -225,16 +231,16 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
                 })
             })
             .collect();
-        let answers = match broker.propose_idempotent(shard, &commands).await {
-            Ok(answers) => answers,
+        let responses = match broker.propose_idempotent(shard, &commands).await {
+            Ok(responses) => responses,
             Err(error) => {
-                tracing::debug!(%shard, %error, "statistics not stored, trying again later");
+                tracing::debug!(%shard, %error, "failed to store $SYS statistics; will retry");
                 continue;
             }
         };
-        for ((name, text, message), answer) in messages.into_iter().zip(answers.iter()) {
-            if let Response::RetainedSet { version } = answer {
-                hand_on(broker, local, &client_id, &message, *version);
+        for ((name, text, message), response) in messages.into_iter().zip(responses.iter()) {
+            if let Response::RetainedSet { version } = response {
+                forward(broker, local, &client_id, &message, *version);
                 stored.push((name, text));
             }
         }
@@ -242,8 +248,8 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
     stored
 }
 
-/// To connected sessions on all nodes. Nothing waits for it.
-fn hand_on(
+/// Forwards a message to the connected sessions on all nodes, without waiting for delivery.
+fn forward(
     broker: &Broker,
     local: &LocalIncarnation,
     publisher: &ClientId,
@@ -282,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_over_the_nodes_that_answer() {
+    fn sums_cover_the_nodes_that_respond() {
         let node = |bytes_sent, uptime_s| StatisticsReply {
             bytes_sent,
             uptime_s,

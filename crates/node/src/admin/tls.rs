@@ -1,6 +1,7 @@
-//! One connection of the admin port, in the clear or encrypted.
+//! A connection to the admin port, with or without TLS.
 //!
-//! The handshake is a part of the first read, so that whoever is slow at it holds up nobody else.
+//! The handshake runs as part of the first read, so that a slow client does not block the accept
+//! loop.
 
 use std::io;
 use std::pin::Pin;
@@ -13,15 +14,15 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-/// What bytes are read from and written to.
+/// The byte stream of one connection.
 pub(super) enum Stream {
     /// HTTP, which is not encrypted.
     Plain(TcpStream),
-    /// HTTPS, before its first byte.
+    /// HTTPS, before the TLS handshake has completed.
     Handshake(Box<Accept<TcpStream>>),
     /// HTTPS, after the TLS handshake.
     Encrypted(Box<TlsStream<TcpStream>>),
-    /// There was no handshake.
+    /// The TLS handshake failed.
     Failed,
 }
 
@@ -30,17 +31,20 @@ impl Stream {
         Self::Handshake(Box::new(TlsAcceptor::from(config).accept(stream)))
     }
 
-    /// Whatever carries the bytes, once the handshake is over.
-    fn poll_carrier(
+    /// Completes the handshake, if necessary, and returns the stream to read from and write to.
+    fn poll_transport(
         &mut self,
         context: &mut Context<'_>,
-    ) -> Poll<io::Result<Pin<&mut dyn Carrier>>> {
+    ) -> Poll<io::Result<Pin<&mut dyn Transport>>> {
         if let Self::Handshake(accept) = self {
             match ready!(Pin::new(&mut **accept).poll(context)) {
                 Ok(stream) => *self = Self::Encrypted(Box::new(stream)),
                 Err(error) => {
                     *self = Self::Failed;
-                    tracing::info!(%error, "no TLS handshake on the admin port: is it asked with https://?");
+                    tracing::info!(
+                        %error,
+                        "TLS handshake failed on the admin port; the client must use https://"
+                    );
                     return Poll::Ready(Err(error));
                 }
             }
@@ -53,10 +57,10 @@ impl Stream {
     }
 }
 
-/// What HTTP runs on, in the clear or encrypted.
-trait Carrier: AsyncRead + AsyncWrite + Unpin {}
+/// A plain or encrypted stream that carries HTTP.
+trait Transport: AsyncRead + AsyncWrite + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Carrier for S {}
+impl<S: AsyncRead + AsyncWrite + Unpin> Transport for S {}
 
 impl AsyncRead for Stream {
     fn poll_read(
@@ -64,7 +68,7 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_carrier(context))?.poll_read(context, buffer)
+        ready!(self.poll_transport(context))?.poll_read(context, buffer)
     }
 }
 
@@ -74,18 +78,18 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_carrier(context))?.poll_write(context, bytes)
+        ready!(self.poll_transport(context))?.poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_carrier(context))?.poll_flush(context)
+        ready!(self.poll_transport(context))?.poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if matches!(*self, Self::Handshake(_) | Self::Failed) {
-            // There is nothing to finish, and nobody to wait for.
+            // There is no TLS session to close.
             return Poll::Ready(Ok(()));
         }
-        ready!(self.poll_carrier(context))?.poll_shutdown(context)
+        ready!(self.poll_transport(context))?.poll_shutdown(context)
     }
 }

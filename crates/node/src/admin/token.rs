@@ -1,10 +1,10 @@
-//! `admin.token_file`: who may use the admin API, and as what.
+//! `admin.token_file`: the tokens that grant access to the admin API, and their roles.
 //!
-//! One token a line: `ROLE TOKEN [NAME]`, where TOKEN is the token itself or `$sha256$` and the hex
-//! digits of its SHA-256. Empty lines and what follows a `#` mean nothing. NAME is what the audit
-//! log calls whoever uses the token; without one, `ROLE-LINE`.
+//! Each line has the form `ROLE TOKEN [NAME]`, where TOKEN is either the token itself or `$sha256$`
+//! followed by its SHA-256 digest in hex. Empty lines and `#` comments are ignored. NAME identifies
+//! the caller in the audit log, and defaults to `ROLE-LINE`.
 //!
-//! Only digests are kept. A token is compared with all of them in constant time.
+//! Only digests are kept in memory. A token is compared with all of them in constant time.
 
 use std::fmt;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,45 +14,14 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use crate::access::credentials::CredentialsFile;
+use crate::api::users::{Caller, Role};
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
 /// A shorter token could be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
-/// What begins the digest of a token in place of a token.
+/// Marks a digest that is given instead of a token.
 const DIGEST_PREFIX: &str = "$sha256$";
-
-/// What the holder of a token may do; each role may do what those before it may.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Role {
-    /// Look, and change nothing.
-    Viewer,
-    /// Run the cluster: close connections, publish, drain, move leaderships.
-    Operator,
-    /// Everything: also configuration, log level, and what destroys sessions.
-    Admin,
-}
-
-impl Role {
-    const ALL: [Self; 3] = [Self::Viewer, Self::Operator, Self::Admin];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Admin => "admin",
-        }
-    }
-}
-
-/// Who sent a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Caller {
-    /// As the audit log has it.
-    pub(crate) name: String,
-    /// What the caller may do.
-    pub(crate) role: Role,
-}
 
 struct Token {
     digest: [u8; 32],
@@ -70,10 +39,10 @@ impl fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    /// Reads a file, and warns when others than its owner and group can read it.
+    /// Reads a token file, and logs a warning if it is world-readable.
     ///
     /// # Errors
-    /// The file is not there, or a line of it is wrong.
+    /// The file is unreadable, has no tokens, or has an invalid line.
     pub(crate) fn read(path: &Path) -> Result<Self, CredentialsError> {
         let file = CredentialsFile {
             key: "admin.token_file",
@@ -84,7 +53,7 @@ impl Tokens {
         if mode & 0o004 != 0 {
             tracing::warn!(
                 path = %path.display(), mode = format!("{:o}", mode & 0o777),
-                "every user of this machine can read admin.token_file: chmod 640 it"
+                "admin.token_file is world-readable; restrict it with chmod 640"
             );
         }
         Self::parse(&file, &text)
@@ -97,12 +66,13 @@ impl Tokens {
             tokens.push(token);
         }
         if tokens.is_empty() {
-            return Err(file.wrong("there is no token in it; write a line such as: admin TOKEN"));
+            return Err(file.wrong("the file contains no tokens; add a line such as: admin TOKEN"));
         }
         Ok(Self(tokens))
     }
 
-    /// Whose token it is. Takes the same time wherever the token is in the file, and if it is not.
+    /// Returns the holder of a token. The time taken does not depend on whether or where the token
+    /// is in the file.
     pub(crate) fn caller(&self, token: &str) -> Option<&Caller> {
         let digest = digest_of(token);
         let mut found = None;
@@ -118,21 +88,21 @@ impl Tokens {
 fn parse_line(line: usize, text: &str) -> Result<Token, &'static str> {
     let mut words = text_file::without_comment(text).split_whitespace();
     let role = words.next().unwrap_or_default();
-    let role = Role::ALL
+    let role = [Role::Viewer, Role::Operator, Role::Admin]
         .into_iter()
         .find(|known| known.name().eq_ignore_ascii_case(role))
-        .ok_or("expected viewer, operator or admin, then the token")?;
+        .ok_or("expected viewer, operator or admin, followed by the token")?;
     let token = words.next().ok_or("the token is missing after the role")?;
     let name = words
         .next()
         .map_or_else(|| format!("{}-{line}", role.name()), str::to_owned);
     if words.next().is_some() {
-        return Err("expected ROLE TOKEN [NAME], and nothing after the name");
+        return Err("expected ROLE TOKEN [NAME], but found more text after the name");
     }
     let digest = match digest_in(token) {
         Some(hex) => digest_from_hex(hex).ok_or("expected 64 hex digits after $sha256$")?,
         None if token.len() < TOKEN_BYTES_MIN => {
-            return Err("the token is shorter than 16 characters, which could be guessed");
+            return Err("the token is too short: use at least 16 characters");
         }
         None => digest_of(token),
     };
@@ -140,7 +110,7 @@ fn parse_line(line: usize, text: &str) -> Result<Token, &'static str> {
     Ok(Token { digest, caller })
 }
 
-/// The hex digits, where a digest stands in the place of a token.
+/// Returns the hex digits if `token` is a digest instead of a token.
 pub(crate) fn digest_in(token: &str) -> Option<&str> {
     let (prefix, digits) = token.split_at_checked(DIGEST_PREFIX.len())?;
     prefix.eq_ignore_ascii_case(DIGEST_PREFIX).then_some(digits)
@@ -175,14 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_or_its_digest_names_its_holder() {
+    fn a_token_or_its_digest_identifies_its_holder() {
         let digest: String = digest_of("the token of the viewer")
             .iter()
             .map(|byte| format!("{byte:02x}"))
             .collect();
-        let text = format!(
-            "# who may do what\n\nadmin 0123456789abcdef\nviewer $sha256${digest} grafana\n"
-        );
+        let text =
+            format!("# admin tokens\n\nadmin 0123456789abcdef\nviewer $sha256${digest} grafana\n");
         let tokens = parse(&text).unwrap();
         let admin = tokens.caller("0123456789abcdef").unwrap();
         assert_eq!((admin.name.as_str(), admin.role), ("admin-3", Role::Admin));
@@ -195,20 +164,24 @@ mod tests {
             "grafana"
         );
         let tokens = parse(&text.replace("the token", "x")).unwrap();
-        assert_eq!(tokens.caller(&digest), None, "a digest is no token");
+        assert_eq!(
+            tokens.caller(&digest),
+            None,
+            "a digest is not accepted as a token"
+        );
         assert_eq!(tokens.0[1].caller.name, "grafana");
     }
 
     #[test]
-    fn a_wrong_line_is_named_and_never_shown() {
+    fn an_invalid_line_is_reported_by_number_and_never_quoted() {
         for (text, expected) in [
-            ("", "tokens: there is no token in it"),
+            ("", "tokens: the file contains no tokens"),
             (
                 "root 0123456789abcdef",
                 "tokens:1: expected viewer, operator or admin",
             ),
             ("\nadmin", "tokens:2: the token is missing"),
-            ("admin 0123456789abcde", "tokens:1: the token is shorter"),
+            ("admin 0123456789abcde", "tokens:1: the token is too short"),
             ("admin $sha256$12 x", "tokens:1: expected 64 hex digits"),
             (
                 "admin 0123456789abcdef two names",
@@ -224,6 +197,12 @@ mod tests {
 
     #[test]
     fn roles_include_those_before_them() {
-        assert!(Role::Viewer < Role::Operator && Role::Operator < Role::Admin);
+        let roles = [Role::Viewer, Role::Operator, Role::Admin];
+        for (rank, role) in roles.into_iter().enumerate() {
+            for (required_rank, required) in roles.into_iter().enumerate() {
+                assert_eq!(role.includes(required), rank >= required_rank);
+            }
+            assert!(!Role::Unknown.includes(role) && !role.includes(Role::Unknown));
+        }
     }
 }

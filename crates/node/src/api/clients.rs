@@ -1,7 +1,5 @@
 //! Clients and their connections: `/clients`.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::sessions::Session;

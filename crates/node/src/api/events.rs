@@ -4,9 +4,13 @@
 //! alone do not identify the event, and the CLI prints them verbatim, so [`Event`] is only
 //! serialized.
 
+use std::time::SystemTime;
+
 use serde::Serialize;
 
 use super::nodes::DrainStage;
+use crate::base::events::{self, EncodedEvent};
+use crate::base::timestamp::rfc_3339;
 
 /// A change in the cluster, as observed by one node.
 #[derive(Clone, Debug, Serialize)]
@@ -50,9 +54,33 @@ pub(crate) enum Event {
     },
 }
 
+/// The content of the `data` line.
+#[derive(Serialize)]
+struct Stamped<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<String>,
+    #[serde(flatten)]
+    event: &'a Event,
+}
+
 impl Event {
+    /// Sends the event to all subscribers, with the current time.
+    pub(crate) fn emit(&self) {
+        events::broadcast(|| self.encode(Some(SystemTime::now())));
+    }
+
+    /// Serializes the event, with `at` as its timestamp.
+    pub(crate) fn encode(&self, at: Option<SystemTime>) -> EncodedEvent {
+        let at = at.map(rfc_3339);
+        EncodedEvent {
+            name: self.name(),
+            // Serializing strings and numbers cannot fail.
+            json: serde_json::to_string(&Stamped { at, event: self }).unwrap_or_default(),
+        }
+    }
+
     /// Returns the name for the `event` line.
-    pub(crate) fn name(&self) -> &'static str {
+    fn name(&self) -> &'static str {
         match self {
             Self::LeaderChanged { .. } => "leader_changed",
             Self::NodeUp { .. } => "node_up",

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use serde::de::value::{self, StrDeserializer};
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /trace`. Exactly one of `client` and `topic` is required.
@@ -80,6 +81,14 @@ pub(crate) enum StepKind {
     /// A value from a later release.
     #[serde(untagged)]
     Unknown(String),
+}
+
+impl From<String> for StepKind {
+    /// Parses the name that nodes exchange, which is also the JSON spelling.
+    fn from(name: String) -> Self {
+        let known = Self::deserialize(StrDeserializer::<value::Error>::new(&name));
+        known.unwrap_or(Self::Unknown(name))
+    }
 }
 
 impl fmt::Display for StepKind {

@@ -1,45 +1,37 @@
-//! What happens in the cluster that an operator may want to see at once, as this node sees it.
+//! The broadcast channel behind `GET /events`. The events are defined in `api::events`.
 //!
-//! Nothing is kept: who does not listen misses it, and who listens too slowly is told how much it
-//! missed. A process is one node, so there is one stream.
+//! Events are not stored: a subscriber receives only those emitted while it is subscribed, and a
+//! slow subscriber is notified of how many it missed. A process runs one node, so the channel is
+//! global.
 
 use std::sync::LazyLock;
-use std::time::SystemTime;
 
-use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
-use crate::base::timestamp::rfc_3339;
+/// The number of events that a slow subscriber may lag before it misses some.
+const LAG_MAX: usize = 256;
 
-/// Events that a slow listener may be behind.
-const BEHIND_MAX: usize = 256;
-
-/// Something that happened in the cluster, as `GET /events` tells it.
+/// An event that is ready to be sent to subscribers.
 #[derive(Clone, Debug)]
-pub(crate) struct Event {
-    /// What kind, in snake case.
-    pub(crate) kind: &'static str,
-    /// `at` and what the kind has.
-    pub(crate) fields: Value,
+pub(crate) struct EncodedEvent {
+    /// The name of the event, in snake case.
+    pub(crate) name: &'static str,
+    /// The fields of the event, as a JSON object.
+    pub(crate) json: String,
 }
 
-static STREAM: LazyLock<broadcast::Sender<Event>> =
-    LazyLock::new(|| broadcast::Sender::new(BEHIND_MAX));
+static CHANNEL: LazyLock<broadcast::Sender<EncodedEvent>> =
+    LazyLock::new(|| broadcast::Sender::new(LAG_MAX));
 
-/// Everything from now on.
-pub(crate) fn listen() -> broadcast::Receiver<Event> {
-    STREAM.subscribe()
+/// Returns a receiver for all future events.
+pub(crate) fn subscribe() -> broadcast::Receiver<EncodedEvent> {
+    CHANNEL.subscribe()
 }
 
-/// Tells those who listen, if anybody does.
-pub(crate) fn note(kind: &'static str, fields: impl FnOnce() -> Value) {
-    if STREAM.receiver_count() == 0 {
-        return;
+/// Sends an event to all subscribers. `encode` is not called if there are none.
+pub(crate) fn broadcast(encode: impl FnOnce() -> EncodedEvent) {
+    if CHANNEL.receiver_count() > 0 {
+        // An error means that the last subscriber has just disconnected.
+        drop(CHANNEL.send(encode()));
     }
-    let mut fields = fields();
-    if let Value::Object(fields) = &mut fields {
-        fields.insert("at".to_owned(), json!(rfc_3339(SystemTime::now())));
-    }
-    // An error means that the last listener has just gone.
-    drop(STREAM.send(Event { kind, fields }));
 }

@@ -1,21 +1,16 @@
-//! What was built, for `holdfast version`, `/version` and `holdfast_build_info`.
+//! Build information for `holdfast version`, `/version` and `holdfast_build_info`.
 
-/// Version of the broker.
+/// The version of the broker.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The commit it was built from: that of the checkout, or what `HOLDFAST_REVISION` said.
+/// The commit that the binary was built from: the checkout's, or the value of `HOLDFAST_REVISION`.
 pub(crate) const REVISION: &str = match option_env!("HOLDFAST_REVISION") {
     Some(revision) => revision,
     None => "unknown",
 };
 
-/// The compiler that built it, as `build.rs` found it.
+/// The compiler version, as detected by `build.rs`.
 pub(crate) const RUSTC: &str = match option_env!("HOLDFAST_RUSTC") {
     Some(rustc) => rustc,
     None => "unknown rustc",
 };
-
-/// All three as one JSON object.
-pub(crate) fn as_json() -> serde_json::Value {
-    serde_json::json!({ "version": VERSION, "revision": REVISION, "rustc": RUSTC })
-}

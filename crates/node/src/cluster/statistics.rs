@@ -1,4 +1,4 @@
-//! What a node counts of itself for `$SYS/`: the sums behind some of the metrics, since it started.
+//! Node and cluster statistics for `$SYS/` and the admin API. Counters start with the process.
 
 use raft_store::ShardId;
 
@@ -7,7 +7,7 @@ use crate::base::proto::StatisticsReply;
 use crate::cluster::broker::Broker;
 use crate::metrics::sums::SUMS;
 
-/// What this node tells of itself.
+/// Returns the statistics of this node.
 pub(crate) fn of_this_node(broker: &Broker) -> StatisticsReply {
     let closed = SUMS.connections_closed.get();
     let opened = SUMS.connections_opened.get();
@@ -30,7 +30,7 @@ pub(crate) fn of_this_node(broker: &Broker) -> StatisticsReply {
     }
 }
 
-/// What the replicas of this node say of the whole cluster.
+/// Cluster-wide totals, according to this node's replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stored {
     /// Sessions, connected or not.
@@ -41,11 +41,11 @@ pub(crate) struct Stored {
     pub(crate) subscriptions: u64,
     /// Number of retained messages.
     pub(crate) retained: u64,
-    /// Shards of which no leader is known here.
+    /// Shards whose leader this node does not know.
     pub(crate) leaderless: u64,
 }
 
-/// Reads all replicas of this node.
+/// Sums the totals of all local replicas.
 pub(crate) fn stored(broker: &Broker) -> Stored {
     let mut stored = Stored::default();
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);

@@ -1,34 +1,26 @@
-//! What this node has counted lately, for charts that do not begin when somebody looks.
+//! Recent samples of this node's counters, so that dashboard charts have data when they are opened.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
+use crate::api::UnknownFields;
+use crate::api::nodes::{NodeHistory, Sample};
 use crate::base::ticks;
 use crate::metrics::sums::SUMS;
 
-/// How often a sample is taken: fine enough for a chart of some hundred points.
-const EVERY: Duration = Duration::from_secs(5);
-/// A quarter of an hour.
+/// The interval between samples, which is fine enough for a chart with a few hundred points.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of samples in 15 minutes.
 const SAMPLES_MAX: usize = 180;
 
 static SAMPLES: LazyLock<Mutex<VecDeque<Sample>>> = LazyLock::new(Mutex::default);
 
-/// Sums since the node started; connections are those open then.
-#[derive(Clone, Copy, Debug, Default)]
-struct Sample {
-    connections: u64,
-    messages_received: u64,
-    messages_sent: u64,
-    messages_dropped: u64,
-}
-
-/// Takes a sample now and then, for ever.
+/// Takes a sample periodically. Never returns.
 pub(crate) async fn keep() {
-    let mut tick = ticks::every(EVERY);
+    let mut tick = ticks::every(SAMPLE_INTERVAL);
     loop {
         tick.tick().await;
         let closed = SUMS.connections_closed.get();
@@ -37,6 +29,7 @@ pub(crate) async fn keep() {
             messages_received: SUMS.publishes_received.get(),
             messages_sent: SUMS.publishes_sent.get(),
             messages_dropped: SUMS.messages_dropped.get(),
+            other: UnknownFields::new(),
         };
         let mut samples = SAMPLES.lock();
         if samples.len() >= SAMPLES_MAX {
@@ -46,16 +39,11 @@ pub(crate) async fn keep() {
     }
 }
 
-/// The samples as the API has them, the oldest first.
-pub(crate) fn describe() -> Value {
-    let samples = SAMPLES.lock();
-    let samples = samples.iter().map(|sample| {
-        json!({
-            "connections": sample.connections,
-            "messages_received": sample.messages_received,
-            "messages_sent": sample.messages_sent,
-            "messages_dropped": sample.messages_dropped,
-        })
-    });
-    json!({ "every_s": EVERY.as_secs(), "samples": samples.collect::<Vec<_>>() })
+/// Returns the samples, oldest first.
+pub(crate) fn report() -> NodeHistory {
+    NodeHistory {
+        every_s: Some(SAMPLE_INTERVAL.as_secs()),
+        samples: Some(SAMPLES.lock().iter().cloned().collect()),
+        other: UnknownFields::new(),
+    }
 }

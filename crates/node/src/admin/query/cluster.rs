@@ -1,4 +1,4 @@
-//! One node asks all the others.
+//! The client side of the queries: sends a request to one or all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raft_store::{ConnectionId, Holder, Incarnation, NodeId, PeerChannel, PerPeer, ShardId};
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::node::idle_node;
-use super::{connections, document, kick, steps, transfer};
+use super::{TransferFailure, connections, kick, steps, transfer};
+use crate::api::nodes::{Node, NodeHistory};
 use crate::base::proto::query::query_client::QueryClient;
 use crate::base::proto::query::{
     Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest, LastEnd, NodeRequest,
@@ -17,43 +18,77 @@ use crate::base::proto::query::{
 };
 use crate::cluster::broker::Broker;
 use crate::delivery::recent_disconnects;
+use crate::metrics::history;
 
-/// A peer that takes longer counts as not answering.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// A hand-over of a leadership may take five seconds.
-const HANDED_OVER_WITHIN: Duration = Duration::from_secs(8);
+/// A peer that does not respond within this time counts as unreachable.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than the five seconds that a leadership transfer may take.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The members of the cluster, to be asked.
+/// Queries the members of the cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    /// This node, which is asked without the network.
+    /// This node, which is queried directly instead of over the network.
     pub(crate) broker: Arc<Broker>,
     peers: PerPeer<QueryClient<PeerChannel>>,
 }
 
-/// What was found out about connections.
+/// The status of every member.
+pub(crate) type Nodes = BTreeMap<NodeId, NodeStatus>;
+
+/// The result of a status query to one member.
+#[derive(Debug)]
+pub(crate) enum NodeStatus {
+    Reported(Box<Node>),
+    /// The process runs, but does not participate in the cluster and sends no report.
+    Idle {
+        reason: String,
+    },
+    Unreachable,
+}
+
+impl NodeStatus {
+    /// Returns the node's report, if it sent one.
+    pub(crate) fn report(&self) -> Option<&Node> {
+        match self {
+            Self::Reported(report) => Some(report),
+            Self::Idle { .. } | Self::Unreachable => None,
+        }
+    }
+}
+
+/// Returns the IDs of the members that did not respond.
+pub(crate) fn unreachable_nodes(nodes: &Nodes) -> Vec<u16> {
+    nodes
+        .iter()
+        .filter(|(_, status)| matches!(status, NodeStatus::Unreachable))
+        .map(|(node, _)| node.0)
+        .collect()
+}
+
+/// The result of a query for connections.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    /// The connections that are open, by who holds them.
+    /// The open connections, by holder.
     pub(crate) found: BTreeMap<Holder, Connection>,
-    /// Nodes that hold some of them and did not answer.
+    /// Nodes that hold some of the connections and did not respond.
     pub(crate) incomplete: BTreeSet<NodeId>,
 }
 
-/// What the nodes have noted of messages.
+/// The trace steps collected from all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
     pub(crate) steps: Vec<(NodeId, TrailStep)>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     pub(crate) incomplete: BTreeSet<NodeId>,
 }
 
-/// A node that did not answer.
+/// The node did not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unreachable(pub(crate) NodeId);
 
 impl Cluster {
-    /// Connects to nobody yet.
+    /// Creates the client. It connects to each peer on first use.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let peers = PerPeer::new(broker.shards.dialer(), |_, channel| {
             QueryClient::new(channel)
@@ -70,7 +105,7 @@ impl Cluster {
         client.ok_or(Unreachable(node))
     }
 
-    /// What the nodes that hold these connections know of them.
+    /// Fetches the details of connections from the nodes that hold them.
     pub(crate) async fn connections(
         &self,
         holders: impl IntoIterator<Item = Holder>,
@@ -84,7 +119,7 @@ impl Cluster {
                 .or_default()
                 .push(holder.connection.0);
         }
-        let asked = by_incarnation
+        let queries = by_incarnation
             .into_iter()
             .map(|((node, incarnation), ids)| {
                 let request = ConnectionsRequest {
@@ -94,13 +129,13 @@ impl Cluster {
                     subscriptions,
                 };
                 async move {
-                    let answer = self.ask_connections(node, request).await;
-                    (node, incarnation, answer)
+                    let response = self.fetch_connections(node, request).await;
+                    (node, incarnation, response)
                 }
             });
         let mut result = Connections::default();
-        for (node, incarnation, answer) in join_all(asked).await {
-            let Ok(found) = answer else {
+        for (node, incarnation, response) in join_all(queries).await {
+            let Ok(found) = response else {
                 result.incomplete.insert(node);
                 continue;
             };
@@ -116,7 +151,7 @@ impl Cluster {
         result
     }
 
-    async fn ask_connections(
+    async fn fetch_connections(
         &self,
         node: NodeId,
         request: ConnectionsRequest,
@@ -125,16 +160,16 @@ impl Cluster {
             return Ok(connections(&self.broker, &request).connections);
         }
         let mut peer = self.peer(node)?;
-        match timeout(ANSWER_WITHIN, peer.connections(request)).await {
+        match timeout(RESPONSE_TIMEOUT, peer.connections(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().connections),
             Ok(Err(_)) | Err(_) => Err(Unreachable(node)),
         }
     }
 
-    /// Where and how a client's last connection ended, as far as nodes remember it.
+    /// Returns where and how a client's last connection ended, if any node still has a record.
     pub(crate) async fn last_end(&self, client_id: &str) -> Option<(NodeId, LastEnd)> {
         let members = self.broker.members();
-        let asked = members.members.keys().map(|node| async move {
+        let queries = members.members.keys().map(|node| async move {
             let end = if *node == self.broker.node {
                 recent_disconnects::of_client(client_id)
             } else {
@@ -143,29 +178,29 @@ impl Cluster {
                     cluster: self.name(),
                     client_id: client_id.to_owned(),
                 };
-                let answer = timeout(ANSWER_WITHIN, peer.ended(request)).await;
-                answer.ok()?.ok()?.into_inner().end
+                let response = timeout(RESPONSE_TIMEOUT, peer.ended(request)).await;
+                response.ok()?.ok()?.into_inner().end
             };
             Some((*node, end?))
         });
-        let ends = join_all(asked).await.into_iter().flatten();
+        let ends = join_all(queries).await.into_iter().flatten();
         ends.max_by_key(|(_, end)| end.at_ms)
     }
 
-    /// The steps of a trail, and those of further messages, from all nodes.
+    /// Collects the steps of a trace, and those of the additional `messages`, from all nodes.
     pub(crate) async fn steps(&self, id: &str, messages: Vec<u64>) -> Steps {
         let members = self.broker.members();
-        let asked = members.members.keys().map(|node| {
+        let queries = members.members.keys().map(|node| {
             let request = TrailRequest {
                 cluster: self.name(),
                 id: id.to_owned(),
                 messages: messages.clone(),
             };
-            async move { (*node, self.ask_steps(*node, request).await) }
+            async move { (*node, self.fetch_steps(*node, request).await) }
         });
         let mut found = Steps::default();
-        for (node, answer) in join_all(asked).await {
-            match answer {
+        for (node, response) in join_all(queries).await {
+            match response {
                 Ok(steps) => found
                     .steps
                     .extend(steps.into_iter().map(|step| (node, step))),
@@ -175,7 +210,7 @@ impl Cluster {
         found
     }
 
-    async fn ask_steps(
+    async fn fetch_steps(
         &self,
         node: NodeId,
         request: TrailRequest,
@@ -184,13 +219,13 @@ impl Cluster {
             return Ok(steps(&self.broker, &request));
         }
         let mut peer = self.peer(node)?;
-        match timeout(ANSWER_WITHIN, peer.trail(request)).await {
+        match timeout(RESPONSE_TIMEOUT, peer.trail(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().steps),
             Ok(Err(_)) | Err(_) => Err(Unreachable(node)),
         }
     }
 
-    /// Closes a connection wherever it is. `Ok(false)`: it is closed already.
+    /// Closes a connection on whichever node holds it. Returns false if it is already closed.
     pub(crate) async fn kick(&self, holder: Holder) -> Result<bool, Unreachable> {
         if holder.node == self.broker.node {
             return Ok(kick(&self.broker, holder.incarnation, holder.connection));
@@ -201,90 +236,109 @@ impl Cluster {
             connection: holder.connection.0,
         };
         let mut peer = self.peer(holder.node)?;
-        match timeout(ANSWER_WITHIN, peer.kick(request)).await {
+        match timeout(RESPONSE_TIMEOUT, peer.kick(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().found),
             Ok(Err(_)) | Err(_) => Err(Unreachable(holder.node)),
         }
     }
 
-    /// What each member says of itself; `None`: it does not answer. Of one that takes no part: why.
-    pub(crate) async fn nodes(&self) -> BTreeMap<NodeId, Option<serde_json::Value>> {
+    /// Queries the status of all members concurrently.
+    pub(crate) async fn nodes(&self) -> Nodes {
         let members = self.broker.members();
-        let asked = members.members.keys().map(|node| async move {
-            let document = match self.node(*node, false).await {
-                Ok(document) => Some(document),
-                Err(Unreachable(_)) => self.idle(*node).await.map(|reason| idle_node(&reason)),
-            };
-            (*node, document)
-        });
-        join_all(asked).await.into_iter().collect()
+        let members = members.members.keys();
+        let queries = members.map(|node| async move { (*node, self.status(*node).await) });
+        join_all(queries).await.into_iter().collect()
     }
 
-    /// Why a member takes no part, if that is what it says.
-    pub(crate) async fn idle(&self, node: NodeId) -> Option<String> {
+    /// Queries the status of one member.
+    pub(crate) async fn status(&self, node: NodeId) -> NodeStatus {
+        if let Ok(report) = self.node(node).await {
+            return NodeStatus::Reported(Box::new(report));
+        }
+        match self.idle_reason(node).await {
+            Some(reason) => NodeStatus::Idle { reason },
+            None => NodeStatus::Unreachable,
+        }
+    }
+
+    /// Returns why a member is not participating, if it reports that it is idle.
+    async fn idle_reason(&self, node: NodeId) -> Option<String> {
         let shards = &self.broker.shards;
-        let answer =
+        let response =
             shards
                 .dialer()
                 .identify(node, Some(shards.replica_of(node)), shards.history());
-        let who = answer.await.who.ok()?;
+        let who = response.await.who.ok()?;
         (who.node == node && !who.idle.is_empty()).then_some(who.idle)
     }
 
-    /// What one member says of itself; `history`: what it has counted lately.
-    pub(crate) async fn node(
-        &self,
-        node: NodeId,
-        history: bool,
-    ) -> Result<serde_json::Value, Unreachable> {
+    /// Returns the status report of one member.
+    pub(crate) async fn node(&self, node: NodeId) -> Result<Node, Unreachable> {
         if node == self.broker.node {
-            return Ok(document(&self.broker, history));
+            return Ok(super::node::report(&self.broker));
         }
         let request = NodeRequest {
             cluster: self.name(),
-            history,
+            history: false,
         };
+        self.fetch_report(node, request).await
+    }
+
+    /// Returns the recent samples of one member.
+    pub(crate) async fn node_history(&self, node: NodeId) -> Result<NodeHistory, Unreachable> {
+        if node == self.broker.node {
+            return Ok(history::report());
+        }
+        let request = NodeRequest {
+            cluster: self.name(),
+            history: true,
+        };
+        self.fetch_report(node, request).await
+    }
+
+    async fn fetch_report<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: NodeRequest,
+    ) -> Result<T, Unreachable> {
         let mut peer = self.peer(node)?;
-        let answer = timeout(ANSWER_WITHIN, peer.node(request)).await;
-        let Ok(Ok(reply)) = answer else {
+        let Ok(Ok(reply)) = timeout(RESPONSE_TIMEOUT, peer.node(request)).await else {
             return Err(Unreachable(node));
         };
         serde_json::from_slice(&reply.into_inner().document).map_err(|error| {
-            tracing::warn!(peer = %node, %error, "a node described itself in words not known here");
+            tracing::warn!(peer = %node, %error, "cannot parse peer status");
             Unreachable(node)
         })
     }
 
-    /// Has the leader of a shard hand it over. `Err`: why it did not, for people.
-    pub(crate) async fn transfer(&self, shard: ShardId, to: NodeId) -> Result<(), String> {
+    /// Requests that the leader of a shard transfer the leadership to `to`.
+    pub(crate) async fn transfer(&self, shard: ShardId, to: NodeId) -> Result<(), TransferFailure> {
         let leader = self
             .broker
             .shards
             .shard(shard)
-            .and_then(|shard| shard.leader());
-        let Some(leader) = leader else {
-            return Err(format!("shard {shard} has no leader"));
-        };
+            .and_then(|shard| shard.leader())
+            .ok_or(TransferFailure::NoLeader(shard))?;
         if leader == self.broker.node {
             return transfer(&self.broker, shard, to).await;
         }
-        let silent = || format!("node {leader}, which leads shard {shard}, does not answer");
-        let mut peer = self.peer(leader).map_err(|Unreachable(_)| silent())?;
+        let unreachable = || TransferFailure::LeaderUnreachable { leader, shard };
+        let mut peer = self.peer(leader).map_err(|Unreachable(_)| unreachable())?;
         let request = TransferRequest {
             cluster: self.name(),
             shard: u32::from(shard.0),
             to: u32::from(to.0),
         };
-        match timeout(HANDED_OVER_WITHIN, peer.transfer(request)).await {
+        match timeout(TRANSFER_TIMEOUT, peer.transfer(request)).await {
             Ok(Ok(reply)) => match reply.into_inner().refused {
-                refused if refused.is_empty() => Ok(()),
-                refused => Err(refused),
+                reason if reason.is_empty() => Ok(()),
+                reason => Err(TransferFailure::Remote { reason }),
             },
-            Ok(Err(_)) | Err(_) => Err(silent()),
+            Ok(Err(_)) | Err(_) => Err(unreachable()),
         }
     }
 
-    /// Has a node begin to drain itself. `Ok(Some(_))`: why it does not, for people.
+    /// Requests that a node start draining. Returns the reason if the node refuses.
     pub(crate) async fn drain(
         &self,
         node: NodeId,
@@ -301,7 +355,7 @@ impl Cluster {
             force,
         };
         let mut peer = self.peer(node)?;
-        match timeout(ANSWER_WITHIN, peer.drain(request)).await {
+        match timeout(RESPONSE_TIMEOUT, peer.drain(request)).await {
             Ok(Ok(reply)) => {
                 let refused = reply.into_inner().refused;
                 Ok((!refused.is_empty()).then_some(refused))
@@ -310,7 +364,7 @@ impl Cluster {
         }
     }
 
-    /// Calls the drain of a node off.
+    /// Cancels the drain of a node.
     pub(crate) async fn undrain(&self, node: NodeId) -> Result<(), Unreachable> {
         if node == self.broker.node {
             self.broker.undrain();
@@ -320,7 +374,7 @@ impl Cluster {
             cluster: self.name(),
         };
         let mut peer = self.peer(node)?;
-        match timeout(ANSWER_WITHIN, peer.undrain(request)).await {
+        match timeout(RESPONSE_TIMEOUT, peer.undrain(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Unreachable(node)),
         }

@@ -1,142 +1,152 @@
-//! What a node says of itself, as JSON: the one form in which nodes tell each other and the admin
-//! API tells people, so that a newer node's further members get through an older one.
+//! Builds this node's status report. The same JSON is sent to peers and returned by the admin API,
+//! so that an older node can relay the additional fields of a newer one.
 
 use std::time::{Duration, SystemTime};
 
 use raft_store::ShardStatus;
-use serde_json::{Value, json};
 
+use crate::api::UnknownFields;
+use crate::api::nodes::{Certificate, Disk, DrainStage, Memory, Node, ReplicaHash, ReplicaStatus};
+use crate::api::probes::Check;
 use crate::base::clock;
 use crate::base::memory;
 use crate::base::timestamp::rfc_3339;
 use crate::base::version;
 use crate::cluster::broker::Broker;
-use crate::cluster::health::MEMBERSHIP;
+use crate::cluster::drain::Stage;
+use crate::cluster::health::CheckReport;
 use crate::cluster::statistics;
 use crate::config::Config;
 use crate::metrics;
 use crate::metrics::count::losses;
 
-/// Describes this node as it is now.
-pub(crate) fn of_this_node(broker: &Broker) -> Value {
+/// Returns the current status of this node.
+pub(super) fn report(broker: &Broker) -> Node {
     let uptime = clock::now().saturating_sub(broker.started);
-    let checks: Vec<Value> = broker
-        .health
-        .reports()
-        .into_iter()
-        .map(|report| {
-            json!({
-                "name": report.name,
-                "ok": report.ok,
-                "since": rfc_3339(report.since),
-                "reason": report.reason,
-            })
-        })
-        .collect();
-    let shards: Vec<Value> = broker
+    let checks = broker.health.reports().into_iter().map(Check::from);
+    let shards = broker
         .shards
         .iter()
-        .map(|shard| of_shard(&shard.status()))
-        .collect();
+        .map(|shard| replica_status(&shard.status()));
     let local = broker.dispatch.incarnation();
-    let counted = statistics::of_this_node(broker);
-    json!({
-        "id": broker.node.0,
-        "name": broker.config.node.name,
-        "address": address(broker),
-        "version": version::VERSION,
-        "revision": version::REVISION,
-        "uptime_s": uptime.as_secs(),
-        "life": local.map(|local| local.id.incarnation.0),
-        "ready": broker.health.is_ready(),
-        "has_lease": broker.lease.is_held(),
-        "drain": broker.drain.stage().name(),
-        "quorum_critical": broker.quorum_critical(),
-        "checks": checks,
-        "shards": shards,
-        "connections": counted.connections,
-        "packets_received": counted.packets_received,
-        "packets_sent": counted.packets_sent,
-        "bytes_received": counted.bytes_received,
-        "bytes_sent": counted.bytes_sent,
-        "messages_received": counted.publishes_received,
-        "messages_sent": counted.publishes_sent,
-        "messages_dropped": counted.messages_dropped,
-        "losses": losses::worst(),
-        "memory": {
-            "used_bytes": metrics::resident_bytes(),
-            "available_bytes": memory::available_bytes(),
+    let counters = statistics::of_this_node(broker);
+    Node {
+        id: broker.node.0,
+        name: broker.config.node.name.clone(),
+        address: address(broker),
+        version: version::VERSION.to_owned(),
+        revision: version::REVISION.to_owned(),
+        uptime_s: uptime.as_secs(),
+        life: local.map(|local| local.id.incarnation.0),
+        ready: broker.health.is_ready(),
+        has_lease: broker.lease.is_held(),
+        drain: broker.drain.stage().into(),
+        quorum_critical: broker.quorum_critical(),
+        checks: checks.collect(),
+        shards: shards.collect(),
+        connections: counters.connections,
+        packets_received: counters.packets_received,
+        packets_sent: counters.packets_sent,
+        bytes_received: counters.bytes_received,
+        bytes_sent: counters.bytes_sent,
+        messages_received: Some(counters.publishes_received),
+        messages_sent: Some(counters.publishes_sent),
+        messages_dropped: counters.messages_dropped,
+        losses: Some(losses::worst()),
+        memory: Memory {
+            used_bytes: metrics::resident_bytes(),
+            available_bytes: memory::available_bytes(),
+            other: UnknownFields::new(),
         },
-        "disk": disk(&broker.config),
-        "certificates": certificates(broker),
-    })
+        disk: disk(&broker.config),
+        certificates: certificates(broker),
+        other: UnknownFields::new(),
+    }
 }
 
-/// `cluster.advertise`, which is the own entry in `cluster.peers` unless it is set.
+impl From<CheckReport> for Check {
+    fn from(report: CheckReport) -> Self {
+        Self {
+            name: report.name.to_owned(),
+            ok: report.ok,
+            since: rfc_3339(report.since),
+            reason: report.reason,
+            other: UnknownFields::new(),
+        }
+    }
+}
+
+impl From<Stage> for DrainStage {
+    fn from(stage: Stage) -> Self {
+        match stage {
+            Stage::Serving => Self::Serving,
+            Stage::Announced => Self::Announced,
+            Stage::Closed => Self::Closed,
+            Stage::Leaving { .. } | Stage::AtOnce => Self::Leaving,
+            Stage::Drained => Self::Drained,
+        }
+    }
+}
+
+/// Returns `cluster.advertise` if it is set, and otherwise this node's address in the member list.
 fn address(broker: &Broker) -> Option<String> {
     let advertised = broker.config.cluster.advertise.as_ref();
     let listed = || broker.address_of(broker.node);
     advertised.map(ToString::to_string).or_else(listed)
 }
 
-/// What is known of a node that takes no part in its cluster.
-pub(super) fn idle_node(reason: &str) -> Value {
-    let check = json!({ "name": MEMBERSHIP, "ok": false, "reason": reason });
-    json!({ "ready": false, "checks": [check] })
-}
-
-/// The certificates in use; `expires_in_s` is below 0 once one has expired.
-fn certificates(broker: &Broker) -> Vec<Value> {
+fn certificates(broker: &Broker) -> Vec<Certificate> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let certificates = broker.tls.expiries();
     certificates
         .map(|(listener, expires)| {
-            let since = Duration::from_secs(u64::try_from(expires).unwrap_or(0));
-            json!({
-                "listener": listener,
-                "not_after": rfc_3339(SystemTime::UNIX_EPOCH + since),
-                "expires_in_s": expires.saturating_sub(now),
-            })
+            let since_epoch = Duration::from_secs(u64::try_from(expires).unwrap_or(0));
+            Certificate {
+                listener: listener.to_owned(),
+                not_after: rfc_3339(SystemTime::UNIX_EPOCH + since_epoch),
+                expires_in_s: expires.saturating_sub(now),
+                other: UnknownFields::new(),
+            }
         })
         .collect()
 }
 
-fn of_shard(status: &ShardStatus) -> Value {
-    let lag: serde_json::Map<String, Value> = status
-        .lag_entries
-        .iter()
-        .map(|(node, lag)| (node.to_string(), json!(lag)))
-        .collect();
-    json!({
-        "shard": status.shard.0,
-        "term": status.term,
-        "leader": status.leader.map(|node| node.0),
-        "preferred_leader": status.preferred_leader.map(|node| node.0),
-        "voters": status.voters.iter().map(|node| node.0).collect::<Vec<_>>(),
-        "applied_index": status.applied_index,
-        "commit_index": status.commit_index,
-        "first_log_index": status.first_log_index,
-        "lag_entries": lag,
-        "checked": status.compared.as_ref().map(|look| json!({
-            "index": look.index,
-            "hash": look.hash.map(|hash| format!("{hash:016x}")),
-            "is_final": look.is_final,
-        })),
-    })
+fn replica_status(status: &ShardStatus) -> ReplicaStatus {
+    let lag_entries = status.lag_entries.iter().map(|(node, lag)| (node.0, *lag));
+    let last_hash = status.compared.as_ref().map(|last| ReplicaHash {
+        index: last.index,
+        hash: last.hash.map(|hash| format!("{hash:016x}")),
+        is_final: last.is_final,
+        other: UnknownFields::new(),
+    });
+    ReplicaStatus {
+        shard: status.shard.0,
+        term: status.term,
+        leader: status.leader.map(|node| node.0),
+        preferred_leader: status.preferred_leader.map(|node| node.0),
+        voters: status.voters.iter().map(|node| node.0).collect(),
+        applied_index: status.applied_index,
+        commit_index: status.commit_index,
+        first_log_index: status.first_log_index,
+        lag_entries: lag_entries.collect(),
+        checked: Some(last_hash),
+        other: UnknownFields::new(),
+    }
 }
 
-/// The file system of the data folder; `null` when it cannot be asked.
-fn disk(config: &Config) -> Value {
+/// Describes the file system of the data directory, if it can be queried.
+fn disk(config: &Config) -> Option<Disk> {
     match rustix::fs::statvfs(&config.node.data_dir) {
-        Ok(file_system) => json!({
-            "free_bytes": file_system.f_bavail.saturating_mul(file_system.f_frsize),
-            "total_bytes": file_system.f_blocks.saturating_mul(file_system.f_frsize),
-            "limit_bytes": config.storage.min_free_disk,
+        Ok(file_system) => Some(Disk {
+            free_bytes: file_system.f_bavail.saturating_mul(file_system.f_frsize),
+            total_bytes: file_system.f_blocks.saturating_mul(file_system.f_frsize),
+            limit_bytes: Some(config.storage.min_free_disk),
+            other: UnknownFields::new(),
         }),
         Err(error) => {
-            tracing::debug!(%error, "the file system of the data folder cannot be asked");
-            Value::Null
+            tracing::debug!(%error, "cannot query the file system of the data directory");
+            None
         }
     }
 }

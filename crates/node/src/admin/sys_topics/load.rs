@@ -1,12 +1,12 @@
-//! `$SYS/broker/load/…`: moving averages, per minute, over the last 1, 5 and 15 minutes, as
-//! mosquitto and the load average of Unix weigh them.
+//! `$SYS/broker/load/…`: per-minute rates as moving averages over 1, 5 and 15 minutes, weighted
+//! exponentially as in Mosquitto and the Unix load average.
 
 use std::time::Duration;
 
 use super::{PREFIX, Texts};
 use crate::base::proto::StatisticsReply;
 
-/// Averages over one span, per minute, of what is in [`NAMES`].
+/// The average per-minute rates over one period, in the order of [`NAMES`].
 type Rates = [f64; NAMES.len()];
 
 const NAMES: [&str; 7] = [
@@ -21,7 +21,7 @@ const NAMES: [&str; 7] = [
 
 const SPANS: [(&str, f64); 3] = [("1min", 1.0), ("5min", 5.0), ("15min", 15.0)];
 
-/// All averages; they begin at 0.
+/// All moving averages, which start at 0.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     last: Option<(Duration, [u64; NAMES.len()])>,
@@ -29,8 +29,8 @@ pub(super) struct Loads {
 }
 
 impl Loads {
-    /// Sums at a time of the process clock. Sums that became less are of a node that is gone:
-    /// nothing.
+    /// Adds the totals at time `now` of the process clock. A total that decreased, because a node
+    /// is gone, counts as no activity.
     pub(super) fn add(&mut self, now: Duration, sum: &StatisticsReply) {
         let sums = [
             sum.connections_opened,
@@ -49,11 +49,11 @@ impl Loads {
             return;
         }
         for ((_, span), rates) in SPANS.iter().zip(&mut self.rates) {
-            let keeps = (-minutes / span).exp();
+            let decay = (-minutes / span).exp();
             for ((rate, sum), last) in rates.iter_mut().zip(sums).zip(last) {
                 // Exact up to 2^53 within one interval.
                 let per_minute = sum.saturating_sub(last) as f64 / minutes;
-                *rate = keeps.mul_add(*rate, (1.0 - keeps) * per_minute);
+                *rate = decay.mul_add(*rate, (1.0 - decay) * per_minute);
             }
         }
     }
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_that_became_less_counts_as_nothing() {
+    fn a_total_that_decreases_counts_as_no_activity() {
         let mut loads = Loads::default();
         for (second, bytes_sent) in [(0, 900), (10, 100)] {
             let sum = StatisticsReply {

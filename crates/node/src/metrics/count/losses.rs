@@ -1,53 +1,54 @@
-//! Whose messages are lost or refused: numbers per client, and a line in the log.
+//! Per-client counts of dropped and refused messages, and rate-limited log lines about them.
 //!
-//! Metrics have no names of clients, so this is where an operator finds the one that lags, or may
-//! not do what it tries. Kept in memory since the process began, of a bounded number of clients. A
-//! process is one node; of a full queue all nodes know, for every replica sees it.
+//! Metrics have no client ID label, so this is where an operator finds the client that is too slow
+//! or not authorized. The counts are kept in memory since the process started, for a bounded number
+//! of clients. Every node counts the losses from a full queue, because every replica observes them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::api::nodes::ClientLosses;
+use crate::api::{self, UnknownFields};
 use crate::base::proto::query::Losses;
 use crate::base::timestamp::rfc_3339;
 use crate::metrics::causes::LossCause;
 use crate::trace;
 pub(crate) use crate::trace::Direction;
 
-/// Clients that are remembered; then the half that lost least is forgotten.
+/// The maximum number of tracked clients. At the limit, the half with the fewest losses is evicted.
 const CLIENTS_MAX: usize = 4_096;
-/// Between two lines about one client.
-const LINE_EVERY: Duration = Duration::from_secs(60);
-/// Lines about all clients in that time: rules that are wrong for a whole fleet must not drown the
-/// log.
+/// The minimum interval between two log lines about one client.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of lines per [`LOG_INTERVAL`] for all clients, so that an ACL error that
+/// affects a whole fleet does not flood the log.
 const LINES_MAX: u32 = 100;
-/// Characters of a topic that are remembered.
+/// The number of characters of a topic that are stored.
 const TOPIC_CHARS_MAX: usize = 128;
-/// Who has lost nothing for so long is no alert.
+/// A client raises an alert for this long after its last loss.
 const RECENT: Duration = Duration::from_secs(300);
-/// Clients that a node names in its alerts.
+/// The maximum number of clients in a node's alerts.
 const WORST_MAX: usize = 5;
 
-/// A message that does not reach a client, or that a client published in vain.
+/// A message to a client that was dropped, or a message from a client that was refused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loss<'a> {
     pub(crate) client_id: &'a str,
-    /// Who the client has shown to be.
+    /// The authenticated user, if there is one.
     pub(crate) user: Option<&'a str>,
-    /// Topic of the message; "": not known.
+    /// The topic of the message; empty if it is unknown.
     pub(crate) topic: &'a str,
-    /// As in the metric.
+    /// The cause, which is also the metric's label.
     pub(crate) reason: LossCause,
     pub(crate) direction: Direction,
 }
 
-/// What one client has lost since a process began.
 impl Losses {
-    /// As another node has it: it may have seen more. What both saw is counted once.
+    /// Merges the counts of another node, which may have observed more. Losses that both nodes
+    /// observed are counted once.
     pub(crate) fn merge(&mut self, other: Self) {
         let (dropped, refused) = (
             self.dropped.max(other.dropped),
@@ -58,18 +59,19 @@ impl Losses {
         }
         (self.dropped, self.refused) = (dropped, refused);
     }
+}
 
-    /// For people and programs that ask.
-    pub(crate) fn describe(&self) -> Value {
-        let is_any = self.last_at_ms > 0;
-        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(self.last_at_ms);
-        json!({
-            "dropped": self.dropped,
-            "refused": self.refused,
-            "last_reason": is_any.then_some(&self.last_reason),
-            "last_topic": is_any.then_some(&self.last_topic),
-            "last_at": is_any.then(|| rfc_3339(at)),
-        })
+impl From<&Losses> for api::clients::Losses {
+    fn from(losses: &Losses) -> Self {
+        let is_any = losses.last_at_ms > 0;
+        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(losses.last_at_ms);
+        Self {
+            dropped: losses.dropped,
+            refused: losses.refused,
+            last_reason: is_any.then(|| losses.last_reason.clone()),
+            last_topic: is_any.then(|| losses.last_topic.clone()),
+            last_at: is_any.then(|| rfc_3339(at)),
+        }
     }
 }
 
@@ -77,41 +79,41 @@ impl Losses {
 struct Entry {
     losses: Losses,
     user: Option<String>,
-    /// When this node last wrote a line about it; `None`: others do.
-    told: Option<Instant>,
-    /// Messages lost since that line.
-    untold: u64,
+    /// When this node last logged the client; `None` if other nodes are responsible for that.
+    logged_at: Option<Instant>,
+    /// The number of messages lost since that log line.
+    unlogged: u64,
     last: Instant,
 }
 
 #[derive(Debug, Default)]
 struct Table {
     clients: BTreeMap<String, Entry>,
-    /// Lines in the time that began then.
+    /// The start of the current [`LOG_INTERVAL`], and the number of lines since then.
     lines: Option<(Instant, u32)>,
 }
 
-/// What the line about a client says besides the loss.
+/// The log line that is due after a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Line {
-    /// So many messages since the last one.
+    /// A line about the client, with the number of messages lost since the previous one.
     Of(u64),
-    /// There are too many clients to name them all.
+    /// A line stating that too many clients are affected to log each one.
     TooMany,
 }
 
 static TABLE: LazyLock<Mutex<Table>> = LazyLock::new(Mutex::default);
 
 impl Table {
-    /// Counts it. `tells`: it is for this node to write a line, if one is due.
-    fn note(&mut self, loss: &Loss<'_>, tells: bool, now: Instant) -> Option<Line> {
+    /// Counts a loss. If `should_log` is set, returns the log line that is due, if any.
+    fn record(&mut self, loss: &Loss<'_>, should_log: bool, now: Instant) -> Option<Line> {
         if !self.clients.contains_key(loss.client_id) {
-            self.make_room();
+            self.evict_if_full();
             let entry = Entry {
                 losses: Losses::default(),
                 user: loss.user.map(str::to_owned),
-                told: None,
-                untold: 0,
+                logged_at: None,
+                unlogged: 0,
                 last: now,
             };
             self.clients.insert(loss.client_id.to_owned(), entry);
@@ -135,21 +137,21 @@ impl Table {
         let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         *last_at_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         entry.last = now;
-        if !tells {
+        if !should_log {
             return None;
         }
-        entry.untold = entry.untold.saturating_add(1);
-        let is_due = |told: Instant| now.duration_since(told) >= LINE_EVERY;
-        if !entry.told.is_none_or(is_due) {
+        entry.unlogged = entry.unlogged.saturating_add(1);
+        let is_due = |logged_at: Instant| now.duration_since(logged_at) >= LOG_INTERVAL;
+        if !entry.logged_at.is_none_or(is_due) {
             return None;
         }
-        entry.told = Some(now);
-        let messages = std::mem::take(&mut entry.untold);
-        let (began, lines) = self
+        entry.logged_at = Some(now);
+        let messages = std::mem::take(&mut entry.unlogged);
+        let (started, lines) = self
             .lines
-            .filter(|(began, _)| !is_due(*began))
+            .filter(|(started, _)| !is_due(*started))
             .unwrap_or((now, 0));
-        self.lines = Some((began, lines.saturating_add(1)));
+        self.lines = Some((started, lines.saturating_add(1)));
         match lines {
             0..LINES_MAX => Some(Line::Of(messages)),
             LINES_MAX => Some(Line::TooMany),
@@ -157,7 +159,7 @@ impl Table {
         }
     }
 
-    fn make_room(&mut self) {
+    fn evict_if_full(&mut self) {
         if self.clients.len() < CLIENTS_MAX {
             return;
         }
@@ -168,14 +170,14 @@ impl Table {
         self.clients.retain(|_, entry| sum(entry) > median);
     }
 
-    /// The clients that lost most, of those that lost something lately and about whom this node
-    /// writes.
+    /// Returns the clients with the most losses, among those with a recent loss that this node is
+    /// responsible for logging.
     fn worst(&self, now: Instant) -> Vec<(&String, &Entry)> {
         let is_recent = |entry: &Entry| now.duration_since(entry.last) < RECENT;
         let mut worst: Vec<_> = self
             .clients
             .iter()
-            .filter(|(_, entry)| entry.told.is_some() && is_recent(entry))
+            .filter(|(_, entry)| entry.logged_at.is_some() && is_recent(entry))
             .collect();
         let sum = |entry: &Entry| entry.losses.dropped.saturating_add(entry.losses.refused);
         worst.sort_by_key(|(_, entry)| std::cmp::Reverse(sum(entry)));
@@ -184,10 +186,10 @@ impl Table {
     }
 }
 
-/// Remembers whose message it was. `tells`: this node writes the line about it, once a minute and
-/// client.
-pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
-    if tells {
+/// Records a loss for its client. If `should_log` is set, this node also traces the loss and
+/// logs it, at most once per minute and client.
+pub(crate) fn note(loss: &Loss<'_>, should_log: bool) {
+    if should_log {
         trace::lost(
             loss.direction,
             loss.client_id,
@@ -197,7 +199,7 @@ pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
     }
     let line = {
         let mut table = TABLE.lock();
-        table.note(loss, tells, Instant::now())
+        table.record(loss, should_log, Instant::now())
     };
     let Loss {
         client_id,
@@ -215,7 +217,7 @@ pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
                 topic,
                 reason,
                 messages,
-                "messages to a client dropped"
+                "dropped messages to a client"
             );
         }
         (Some(Line::Of(messages)), Direction::FromClient) => {
@@ -225,34 +227,32 @@ pub(crate) fn note(loss: &Loss<'_>, tells: bool) {
                 topic,
                 reason,
                 messages,
-                "messages of a client refused"
+                "refused messages from a client"
             );
         }
         (Some(Line::TooMany), _) => tracing::warn!(
             clients = LINES_MAX,
-            "more clients lose messages than are named in a minute"
+            "too many clients are losing messages; suppressing further lines for up to a minute"
         ),
         (None, _) => {}
     }
 }
 
-/// What this node knows of a client; nothing lost: zeros.
+/// Returns the losses that this node has recorded for a client; all zero if there are none.
 pub(crate) fn of_client(client_id: &str) -> Losses {
     let table = TABLE.lock();
     let entry = table.clients.get(client_id);
     entry.map(|entry| entry.losses.clone()).unwrap_or_default()
 }
 
-/// The clients that an operator should look at, the worst first.
-pub(crate) fn worst() -> Vec<Value> {
+/// Returns the clients to raise alerts for, worst first.
+pub(crate) fn worst() -> Vec<ClientLosses> {
     let table = TABLE.lock();
-    let describe = |(client_id, entry): (&String, &Entry)| {
-        let mut described = entry.losses.describe();
-        if let Value::Object(members) = &mut described {
-            members.insert("client_id".to_owned(), json!(client_id));
-            members.insert("user".to_owned(), json!(entry.user));
-        }
-        described
+    let describe = |(client_id, entry): (&String, &Entry)| ClientLosses {
+        client_id: client_id.clone(),
+        user: entry.user.clone(),
+        losses: (&entry.losses).into(),
+        other: UnknownFields::new(),
     };
     table
         .worst(Instant::now())
@@ -276,16 +276,22 @@ mod tests {
     }
 
     #[test]
-    fn a_client_has_one_line_a_minute() {
+    fn a_client_is_logged_once_per_minute() {
         let mut table = Table::default();
         let start = Instant::now();
-        assert_eq!(table.note(&loss("a", "t"), true, start), Some(Line::Of(1)));
-        assert_eq!(table.note(&loss("a", "t"), true, start), None);
-        // Another node writes about this one.
-        assert_eq!(table.note(&loss("b", "t"), false, start), None);
+        assert_eq!(
+            table.record(&loss("a", "t"), true, start),
+            Some(Line::Of(1))
+        );
+        assert_eq!(table.record(&loss("a", "t"), true, start), None);
+        // Another node logs this client.
+        assert_eq!(table.record(&loss("b", "t"), false, start), None);
         assert_eq!(table.worst(start).len(), 1);
-        let later = start + LINE_EVERY;
-        assert_eq!(table.note(&loss("a", "t"), true, later), Some(Line::Of(2)));
+        let later = start + LOG_INTERVAL;
+        assert_eq!(
+            table.record(&loss("a", "t"), true, later),
+            Some(Line::Of(2))
+        );
         assert_eq!(table.clients["a"].losses.dropped, 3);
         assert!(table.worst(later + RECENT).is_empty());
     }
@@ -295,12 +301,12 @@ mod tests {
         let mut table = Table::default();
         let start = Instant::now();
         for _ in 0..3 {
-            table.note(&loss("worst", "t"), true, start);
+            table.record(&loss("worst", "t"), true, start);
         }
         let long = "é".repeat(70_000);
         let mut lines = Vec::new();
         for client in 0..3 * CLIENTS_MAX {
-            lines.extend(table.note(&loss(&client.to_string(), &long), true, start));
+            lines.extend(table.record(&loss(&client.to_string(), &long), true, start));
             assert!(table.clients.len() <= CLIENTS_MAX);
         }
         assert_eq!(lines.len(), usize::try_from(LINES_MAX).unwrap());
