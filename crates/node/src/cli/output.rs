@@ -1,6 +1,48 @@
-//! Tables for people: columns as wide as what is in them.
+//! Output of commands: JSON documents, lines of text and tables.
 
-/// The lines of a table; every row has as many cells as there are headings.
+use std::fmt::Display;
+use std::io::{self, Write as _};
+
+use serde::Serialize;
+
+/// The table cell for a missing value.
+pub(super) const MISSING: &str = "-";
+
+/// The format of a command's standard output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OutputFormat {
+    /// Human-readable text and tables.
+    Text,
+    /// One JSON document per line.
+    Json,
+}
+
+/// Prints a line to standard output. Write errors, such as a closed pipe, are ignored.
+pub(crate) fn print_line(line: &str) {
+    writeln!(io::stdout(), "{line}").ok();
+}
+
+/// Prints `document` as one line of JSON.
+pub(super) fn print_json(document: &impl Serialize) {
+    print_line(&to_json(document));
+}
+
+/// Prints `document` with `--json`, and `text` otherwise.
+pub(super) fn print_result(format: OutputFormat, document: &impl Serialize, text: &str) {
+    match format {
+        OutputFormat::Json => print_json(document),
+        OutputFormat::Text => print_line(text),
+    }
+}
+
+/// Serializes `document` with its keys in alphabetical order.
+pub(super) fn to_json(document: &impl Serialize) -> String {
+    // Cannot fail: the documents contain only strings, numbers, and maps keyed by those.
+    let sorted = serde_json::to_value(document).unwrap_or_default();
+    sorted.to_string()
+}
+
+/// Formats a table with left-aligned columns. Every row must have one cell per heading.
 pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize, heading: &str| {
         let cells = rows.iter().filter_map(|row| row.get(column));
@@ -30,22 +72,23 @@ pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     lines.join("\n")
 }
 
-/// A value of an answer as a cell; `-` where there is none.
-pub(super) fn cell(value: Option<&serde_json::Value>) -> String {
-    match value {
-        None | Some(serde_json::Value::Null) => "-".to_owned(),
-        Some(serde_json::Value::String(text)) => text.clone(),
-        Some(serde_json::Value::Bool(true)) => "yes".to_owned(),
-        Some(serde_json::Value::Bool(false)) => "no".to_owned(),
-        Some(other) => other.to_string(),
-    }
+/// Formats an optional value as a table cell.
+pub(super) fn cell(value: Option<impl Display>) -> String {
+    value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
-/// A number of bytes as people read it.
-pub(super) fn bytes(value: Option<&serde_json::Value>) -> String {
-    let Some(bytes) = value.and_then(serde_json::Value::as_u64) else {
-        return "-".to_owned();
-    };
+/// Formats a boolean as a table cell.
+pub(super) fn yes_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
+}
+
+/// Formats a list as a table cell, separated by spaces.
+pub(super) fn words(list: &[String]) -> String {
+    cell((!list.is_empty()).then(|| list.join(" ")))
+}
+
+/// Formats a size in the largest binary unit that it reaches, such as `1.5 KiB`.
+pub(super) fn size(bytes: u64) -> String {
     let units = [(1_u64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     for (unit, name) in units {
         if bytes >= unit {
@@ -56,10 +99,15 @@ pub(super) fn bytes(value: Option<&serde_json::Value>) -> String {
     format!("{bytes} B")
 }
 
+/// Formats a count with a regular noun, such as `1 session` or `2 sessions`.
+pub(crate) fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    let plural = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -72,12 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_for_people() {
-        assert_eq!(cell(Some(&json!(null))), "-");
-        assert_eq!(cell(Some(&json!(true))), "yes");
-        assert_eq!(cell(Some(&json!("x"))), "x");
-        assert_eq!(bytes(Some(&json!(1536))), "1.5 KiB");
-        assert_eq!(bytes(Some(&json!(5))), "5 B");
-        assert_eq!(bytes(None), "-");
+    fn cells_are_human_readable() {
+        assert_eq!(cell(None::<u16>), "-");
+        assert_eq!(cell(Some("x")), "x");
+        assert_eq!(yes_no(true), "yes");
+        assert_eq!(words(&[]), "-");
+        assert_eq!(size(1536), "1.5 KiB");
+        assert_eq!(size(5), "5 B");
+        assert_eq!(counted(1, "shard"), "1 shard");
+        assert_eq!(counted(0, "shard"), "0 shards");
     }
 }

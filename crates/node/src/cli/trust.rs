@@ -1,31 +1,36 @@
-//! Whose certificates the commands trust when they ask a node over TLS.
+//! The CAs that commands trust when they connect over TLS.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use crate::error::StartError;
-use crate::transport::trust;
+use crate::transport::trust::{self, CaSource, TrustError};
 
-/// Who signs the certificates of nodes.
+/// The options for verifying the certificate of a node.
 #[derive(Debug, Clone, Args)]
 pub(super) struct TrustArguments {
-    /// PEM file with the authorities to trust instead of the system's, for https, mqtts and wss.
-    #[arg(long, value_name = "FILE", env = "HOLDFAST_CA_FILE")]
+    /// PEM file of CAs to trust instead of the system trust store, for `https`, `mqtts` and `wss`.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HOLDFAST_CA_FILE",
+        help_heading = "TLS options"
+    )]
     ca_file: Option<PathBuf>,
 }
 
 impl TrustArguments {
-    /// The authorities, at least one.
-    pub(super) fn authorities(&self) -> Result<Vec<CertificateDer<'static>>, StartError> {
-        trust::authorities("--ca-file", self.ca_file.as_deref())
+    pub(super) fn ca(&self) -> CaSource<'_> {
+        CaSource {
+            setting: "--ca-file",
+            file: self.ca_file.as_deref(),
+        }
     }
 
-    /// TLS as a client.
-    pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, StartError> {
-        trust::client_config(self.authorities()?, None)
+    /// Builds a TLS client configuration without a client certificate.
+    pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, TrustError> {
+        trust::client_config(self.ca(), None)
     }
 }
