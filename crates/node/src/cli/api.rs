@@ -1,136 +1,287 @@
-//! Asks the admin port of a node: what most commands do.
+//! The client of the admin API, which most commands use.
 
 use std::io::{BufRead as _, BufReader};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
-use ureq::http::Response;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::typestate::WithBody;
 use ureq::{Agent, RequestBuilder};
 
+use super::error::Rejection;
+use super::output::to_json;
 use super::trust::TrustArguments;
+use super::{CliError, UsageError};
 use crate::admin::digest_in;
+use crate::api::Empty;
+use crate::api::problem::{ProblemCode, ProblemDetails};
 use crate::base::text_file;
-use crate::error::StartError;
-use crate::transport::trust::{advice, provider};
+use crate::transport::trust::{HttpLimits, http_agent};
 
-/// A request that a node takes longer for is given up; a node itself gives up after 30 s.
-const ANSWER_WITHIN: Duration = Duration::from_secs(40);
-const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
-/// Bytes of an answer; a page has at most 1,000 entries, a retained message at most a packet.
-const ANSWER_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Entries of a page at most.
-const PAGE: usize = 1_000;
-/// What stands for itself in a part of a path or a parameter.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
+const HEADING: &str = "Admin API options";
+const LIMITS: HttpLimits = HttpLimits {
+    // Longer than the 30 s after which the node itself times out a request.
+    timeout: Duration::from_secs(40),
+    connect_timeout: Some(Duration::from_secs(5)),
+    redirects_max: 10,
+};
+/// Maximum size of a response. A page has at most 1,000 entries, and a retained message is at most
+/// one packet.
+const RESPONSE_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// The characters to escape in a path segment or query value: all but the unreserved ones.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'~');
 
-/// Which node is asked, and as whom.
+type HttpResponse = http::Response<ureq::Body>;
+
+/// The options that select a node's admin port and the credentials for it.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct ApiArguments {
-    /// Admin port of any node; https:// where `admin.cert` is set.
+pub(super) struct ApiArguments {
+    /// Admin URL of any node; use `https://` if `admin.cert` is set.
     #[arg(
         long,
         value_name = "URL",
         env = "HOLDFAST_URL",
-        default_value = "http://127.0.0.1:8080"
+        default_value = "http://127.0.0.1:8080",
+        help_heading = HEADING
     )]
     url: String,
+    /// File containing the admin token, alone or as a `ROLE TOKEN` line of `admin.token_file`.
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_TOKEN_FILE", help_heading = HEADING)]
+    token_file: Option<PathBuf>,
     #[command(flatten)]
     trust: TrustArguments,
-    /// File with the token: the token alone, or a line `ROLE TOKEN` of admin.token_file.
-    #[arg(long, value_name = "FILE", env = "HOLDFAST_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
 }
 
-/// A node's admin port.
+/// A client of one node's admin port. All methods block.
 pub(super) struct Api {
     agent: Agent,
     url: String,
     token: Option<String>,
 }
 
-/// What there is to say of a list besides its entries.
-pub(super) struct Listed {
-    /// Nodes that did not answer.
-    pub(super) incomplete: Vec<Value>,
-    /// Where the entries go on that were not asked for; `None`: these were all.
-    pub(super) next_cursor: Option<String>,
+/// A response that has been read but not parsed.
+pub(super) struct Response {
+    url: String,
+    pub(super) status: u16,
+    pub(super) body: String,
 }
 
-/// What a node answered.
-pub(super) struct Answer {
-    pub(super) status: u16,
-    pub(super) text: String,
+/// A parsed value together with its original JSON. It serializes as the original, so that `--json`
+/// output includes the fields that this release does not know.
+#[derive(Debug)]
+pub(super) struct Document<T> {
+    pub(super) parsed: T,
+    pub(super) raw: Value,
 }
 
 impl ApiArguments {
-    pub(super) fn api(&self) -> Result<Api, StartError> {
+    pub(super) fn api(&self) -> Result<Api, CliError> {
         let token = self.token_file.as_deref().map(read_token).transpose()?;
-        let mut agent = Agent::config_builder();
-        if self.url.starts_with("https://") {
-            let authorities = self.trust.authorities()?;
-            let authorities: Vec<Certificate<'static>> = authorities
-                .iter()
-                .map(|authority| Certificate::from_der(authority).to_owned())
-                .collect();
-            let tls = TlsConfig::builder()
-                .root_certs(RootCerts::new_with_certs(&authorities))
-                .unversioned_rustls_crypto_provider(provider());
-            agent = agent.tls_config(tls.build());
-        }
-        let agent = agent
-            .timeout_connect(Some(CONNECTED_WITHIN))
-            .timeout_global(Some(ANSWER_WITHIN))
-            .http_status_as_error(false)
-            // The port is asked as it is named, whatever proxy is meant for the world outside.
-            .proxy(None)
-            .build()
-            .into();
         Ok(Api {
-            agent,
+            agent: http_agent(&self.url, self.trust.ca(), LIMITS)?,
             url: self.url.trim_end_matches('/').to_owned(),
             token,
         })
     }
 }
 
-fn read_token(path: &Path) -> Result<String, StartError> {
-    let name = path.display();
-    let text = text_file::read(path)
-        .map_err(|error| StartError::failed(format!("cannot read {name}"), error))?;
-    token_in(&text).ok_or_else(|| {
-        StartError::Usage(format!(
-            "{name}: there is no token in it; a digest ($sha256$…) is not enough to show who you are"
-        ))
-    })
+impl Api {
+    pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        self.get_unparsed(path)?.parse()
+    }
+
+    /// Sends a `GET`, and returns the response regardless of its status and format.
+    pub(super) fn get_unparsed(&self, path: &str) -> Result<Response, CliError> {
+        let request = self.authorize(self.agent.get(self.url_of(path)));
+        self.read(path, request.call())
+    }
+
+    pub(super) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        let request = self.authorize(self.agent.delete(self.url_of(path)));
+        self.read(path, request.call())?.parse()
+    }
+
+    pub(super) fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, CliError> {
+        let sent = self.send(self.agent.post(self.url_of(path)), body);
+        self.read(path, sent)?.parse()
+    }
+
+    pub(super) fn put<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, CliError> {
+        let sent = self.send(self.agent.put(self.url_of(path)), body);
+        self.read(path, sent)?.parse()
+    }
+
+    /// Sends a `GET` without a timeout, and calls `on_line` for each line of the response as it
+    /// arrives.
+    pub(super) fn stream_lines(
+        &self,
+        path: &str,
+        mut on_line: impl FnMut(&str) -> Result<(), serde_json::Error>,
+    ) -> Result<(), CliError> {
+        let request = self.agent.get(self.url_of(path)).config();
+        let request = self.authorize(request.timeout_global(None).build());
+        let mut response = self.expect_ok(path, request.call())?;
+        for line in BufReader::new(response.body_mut().as_reader()).lines() {
+            let line = line.map_err(|error| self.unreachable(error.into()))?;
+            on_line(&line).map_err(|source| self.invalid_response(path, source))?;
+        }
+        Ok(())
+    }
+
+    /// Sends a `POST` with a preference (RFC 7240). Reading the response has no timeout.
+    pub(super) fn download(&self, path: &str, preference: &str) -> Result<HttpResponse, CliError> {
+        let request = self.agent.post(self.url_of(path)).config();
+        let request = request.timeout_global(None).build();
+        let sent = self.send(request.header("prefer", preference), &Empty {});
+        self.expect_ok(path, sent)
+    }
+
+    pub(super) fn invalid_response(&self, path: &str, source: serde_json::Error) -> CliError {
+        let url = self.url_of(path);
+        CliError::InvalidResponse { url, source }
+    }
+
+    fn url_of(&self, path: &str) -> String {
+        format!("{}{path}", self.url)
+    }
+
+    fn authorize<B>(&self, request: RequestBuilder<B>) -> RequestBuilder<B> {
+        match &self.token {
+            Some(token) => request.header("authorization", format!("Bearer {token}")),
+            None => request,
+        }
+    }
+
+    fn send(
+        &self,
+        request: RequestBuilder<WithBody>,
+        body: &impl Serialize,
+    ) -> Result<HttpResponse, ureq::Error> {
+        let request = request.header("content-type", "application/json");
+        self.authorize(request).send(to_json(body))
+    }
+
+    /// Returns a response with status 200 unread, and converts any other into an error.
+    fn expect_ok(
+        &self,
+        path: &str,
+        sent: Result<HttpResponse, ureq::Error>,
+    ) -> Result<HttpResponse, CliError> {
+        match sent {
+            Ok(response) if response.status() == 200 => Ok(response),
+            other => Err(self.read(path, other)?.into_error()),
+        }
+    }
+
+    fn read(
+        &self,
+        path: &str,
+        sent: Result<HttpResponse, ureq::Error>,
+    ) -> Result<Response, CliError> {
+        let unreachable = |error| self.unreachable(error);
+        let mut response = sent.map_err(unreachable)?;
+        let status = response.status().as_u16();
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
+        Ok(Response {
+            url: self.url_of(path),
+            status,
+            body: body.read_to_string().map_err(unreachable)?,
+        })
+    }
+
+    fn unreachable(&self, source: ureq::Error) -> CliError {
+        let url = self.url.clone();
+        CliError::Unreachable { url, source }
+    }
 }
 
-/// The first token of a file.
-fn token_in(text: &str) -> Option<String> {
-    let mut tokens = text_file::lines(text).filter_map(|(_, line)| {
-        let mut words = line.split_whitespace();
-        let first = words.next()?;
-        Some(words.next().unwrap_or(first))
-    });
-    tokens
-        .find(|token| digest_in(token).is_none())
-        .map(str::to_owned)
+impl Response {
+    #[cfg(test)]
+    pub(super) fn new(status: u16, body: impl ToString) -> Self {
+        Self {
+            url: "http://node".to_owned(),
+            status,
+            body: body.to_string(),
+        }
+    }
+
+    /// Parses the body of a successful response.
+    ///
+    /// # Errors
+    /// The status is not 2xx, or the body is not a `T`.
+    pub(super) fn parse<T: DeserializeOwned>(self) -> Result<T, CliError> {
+        if !self.is_success() {
+            return Err(self.into_error());
+        }
+        let url = self.url;
+        serde_json::from_str(&self.body).map_err(|source| CliError::InvalidResponse { url, source })
+    }
+
+    fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    fn into_error(self) -> CliError {
+        let status = self.status;
+        let problem = serde_json::from_str::<Box<ProblemDetails>>(&self.body).ok();
+        match problem.filter(|_| !self.is_success()) {
+            Some(problem) if problem.code == Some(ProblemCode::NoQuorum) => {
+                CliError::NoQuorum(Rejection { status, problem })
+            }
+            Some(problem) => CliError::Rejected(Rejection { status, problem }),
+            None => CliError::UnexpectedStatus {
+                url: self.url,
+                status,
+            },
+        }
+    }
 }
 
-/// A part of a path, or a parameter.
+impl<T> Deref for Document<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.parsed
+    }
+}
+
+impl<T> Serialize for Document<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.raw.serialize(serializer)
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Document<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let raw = Value::deserialize(deserializer)?;
+        let parsed = T::deserialize(&raw).map_err(D::Error::custom)?;
+        Ok(Self { parsed, raw })
+    }
+}
+
+/// Percent-encodes a path segment or a query value.
 pub(super) fn escaped(text: &str) -> String {
-    utf8_percent_encode(text, PLAIN).to_string()
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// `?a=b&c=d` of the parameters that are given.
+/// Builds the query string `?a=b&c=d` from the parameters that have a value.
 pub(super) fn query(parameters: &[(&str, Option<String>)]) -> String {
     let mut query = String::new();
     for (name, value) in parameters {
@@ -144,197 +295,43 @@ pub(super) fn query(parameters: &[(&str, Option<String>)]) -> String {
     query
 }
 
-impl Api {
-    /// What the node answers to `GET`, as JSON.
-    pub(super) fn get(&self, path: &str) -> Result<Value, StartError> {
-        carried_out(&self.look(path)?)
-    }
-
-    /// What the node answers to `GET`, whatever it is.
-    pub(super) fn look(&self, path: &str) -> Result<Answer, StartError> {
-        let mut request = self.agent.get(format!("{}{path}", self.url));
-        if let Some(authorization) = self.authorization() {
-            request = request.header("authorization", authorization);
-        }
-        self.read(request.call())
-    }
-
-    pub(super) fn delete(&self, path: &str) -> Result<Value, StartError> {
-        let mut request = self.agent.delete(format!("{}{path}", self.url));
-        if let Some(authorization) = self.authorization() {
-            request = request.header("authorization", authorization);
-        }
-        carried_out(&self.read(request.call())?)
-    }
-
-    pub(super) fn post(&self, path: &str, body: &Value) -> Result<Value, StartError> {
-        self.send(self.agent.post(format!("{}{path}", self.url)), body)
-    }
-
-    pub(super) fn put(&self, path: &str, body: &Value) -> Result<Value, StartError> {
-        self.send(self.agent.put(format!("{}{path}", self.url)), body)
-    }
-
-    fn send(&self, request: RequestBuilder<WithBody>, body: &Value) -> Result<Value, StartError> {
-        let mut request = request.header("content-type", "application/json");
-        if let Some(authorization) = self.authorization() {
-            request = request.header("authorization", authorization);
-        }
-        carried_out(&self.read(request.send(body.to_string()))?)
-    }
-
-    /// The lines of an answer as they come, for as long as the node sends any.
-    pub(super) fn follow(&self, path: &str, mut each: impl FnMut(&str)) -> Result<(), StartError> {
-        let request = self.agent.get(format!("{}{path}", self.url)).config();
-        let mut request = request.timeout_global(None).build();
-        if let Some(authorization) = self.authorization() {
-            request = request.header("authorization", authorization);
-        }
-        let mut response = request.call().map_err(|error| self.unreachable(&error))?;
-        if response.status() != 200 {
-            return carried_out(&self.read(Ok(response))?).map(drop);
-        }
-        for line in BufReader::new(response.body_mut().as_reader()).lines() {
-            each(&line.map_err(|error| self.unreachable(&error))?);
-        }
-        Ok(())
-    }
-
-    /// Sends a `POST` with a preference (RFC 7240). Reading the response has no timeout.
-    pub(super) fn download(
-        &self,
-        path: &str,
-        preference: &str,
-    ) -> Result<Response<ureq::Body>, StartError> {
-        let request = self.agent.post(format!("{}{path}", self.url)).config();
-        let mut request = request
-            .timeout_global(None)
-            .build()
-            .header("prefer", preference)
-            .header("content-type", "application/json");
-        if let Some(authorization) = self.authorization() {
-            request = request.header("authorization", authorization);
-        }
-        let sent = request.send("{}");
-        let response = sent.map_err(|error| self.unreachable(&error))?;
-        let status = response.status().as_u16();
-        if status == 200 {
-            return Ok(response);
-        }
-        carried_out(&self.read(Ok(response))?)?;
-        let problem = format!("unexpected status {status}: is this an admin port?");
-        Err(StartError::Refused(problem))
-    }
-
-    /// All entries of a list from `cursor` on, page by page; each is handed to `each` as it comes.
-    pub(super) fn pages(
-        &self,
-        path: &str,
-        parameters: &[(&str, Option<String>)],
-        (key, max, cursor): (&str, usize, Option<String>),
-        mut each: impl FnMut(&Value),
-    ) -> Result<Listed, StartError> {
-        let mut listed = Listed {
-            incomplete: Vec::new(),
-            next_cursor: cursor,
-        };
-        let mut left = max;
-        loop {
-            let mut parameters = parameters.to_vec();
-            parameters.push(("limit", Some(left.min(PAGE).to_string())));
-            parameters.push(("cursor", listed.next_cursor.take()));
-            let page = self.get(&format!("{path}{}", query(&parameters)))?;
-            let entries = page.get(key).and_then(Value::as_array);
-            for entry in entries.into_iter().flatten() {
-                each(entry);
-                left = left.saturating_sub(1);
-            }
-            let silent = page.get("incomplete").and_then(Value::as_array);
-            for node in silent.into_iter().flatten() {
-                if !listed.incomplete.contains(node) {
-                    listed.incomplete.push(node.clone());
-                }
-            }
-            let next = page.get("next_cursor").and_then(Value::as_str);
-            listed.next_cursor = next.map(str::to_owned);
-            if next.is_none() || left == 0 {
-                return Ok(listed);
-            }
-        }
-    }
-
-    fn unreachable(&self, error: &impl std::error::Error) -> StartError {
-        let text = error.to_string();
-        StartError::Unreachable {
-            url: self.url.clone(),
-            source: format!("{text}{}", advice(&text)).into(),
-        }
-    }
-
-    fn authorization(&self) -> Option<String> {
-        self.token.as_ref().map(|token| format!("Bearer {token}"))
-    }
-
-    fn read(
-        &self,
-        answered: Result<Response<ureq::Body>, ureq::Error>,
-    ) -> Result<Answer, StartError> {
-        let unreachable = |error: ureq::Error| self.unreachable(&error);
-        let mut response = answered.map_err(unreachable)?;
-        let status = response.status().as_u16();
-        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let text = body.read_to_string().map_err(unreachable)?;
-        Ok(Answer { status, text })
-    }
+fn read_token(path: &Path) -> Result<String, CliError> {
+    let text = text_file::read(path).map_err(|error| CliError::read(path, error))?;
+    let path = path.to_owned();
+    Ok(first_token(&text).ok_or(UsageError::NoToken { path })?)
 }
 
-/// The JSON of an answer, if the node did what it was asked.
-pub(super) fn carried_out(answer: &Answer) -> Result<Value, StartError> {
-    let document: Option<Value> = serde_json::from_str(&answer.text).ok();
-    let Some(document) = document else {
-        let problem = format!(
-            "status {}, and no JSON: is this an admin port?",
-            answer.status
-        );
-        return Err(StartError::Refused(problem));
-    };
-    if (200..300).contains(&answer.status) {
-        return Ok(document);
-    }
-    let text = |member: &str| document.get(member).and_then(Value::as_str);
-    let detail = text("detail").unwrap_or("refused");
-    let problem = match document.get("failed").and_then(Value::as_array) {
-        Some(failed) => {
-            let reasons = failed
-                .iter()
-                .filter_map(|failed| failed.get("reason")?.as_str());
-            format!("{detail}: {}", reasons.collect::<Vec<_>>().join("; "))
-        }
-        None if answer.status == 401 => {
-            format!("{detail} (status 401): give one with --token-file or HOLDFAST_TOKEN_FILE")
-        }
-        None => format!("{detail} (status {})", answer.status),
-    };
-    Err(match text("code") {
-        Some("no_quorum") => StartError::NoQuorum(problem),
-        Some(_) | None => StartError::Refused(problem),
-    })
+/// Returns the first token of a token file that is not a digest.
+fn first_token(text: &str) -> Option<String> {
+    let mut tokens = text_file::lines(text).filter_map(|(_, line)| {
+        let mut words = line.split_whitespace();
+        let first = words.next()?;
+        Some(words.next().unwrap_or(first))
+    });
+    tokens
+        .find(|token| digest_in(token).is_none())
+        .map(str::to_owned)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::config::LogLevel;
 
-    #[test]
-    fn a_token_is_read_from_either_kind_of_file() {
-        assert_eq!(token_in("abc\n").as_deref(), Some("abc"));
-        let file = "# ours\n\nviewer $sha256$00 grafana\nadmin secret root\n";
-        assert_eq!(token_in(file).as_deref(), Some("secret"));
-        assert_eq!(token_in("# nothing\n"), None);
+    fn error_of(status: u16, body: &str) -> CliError {
+        Response::new(status, body).parse::<LogLevel>().unwrap_err()
     }
 
     #[test]
-    fn parameters_are_escaped_and_left_out_when_absent() {
+    fn a_token_is_read_from_either_kind_of_file() {
+        assert_eq!(first_token("abc\n").as_deref(), Some("abc"));
+        let file = "# ours\n\nviewer $sha256$00 grafana\nadmin secret root\n";
+        assert_eq!(first_token(file).as_deref(), Some("secret"));
+        assert_eq!(first_token("# nothing\n"), None);
+    }
+
+    #[test]
+    fn parameters_are_escaped_and_omitted_when_absent() {
         let parameters = [
             ("a", Some("x/ &".to_owned())),
             ("b", None),
@@ -345,17 +342,29 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_refuses_has_its_own_exit_code() {
-        let answer = |status, text: &str| Answer {
-            status,
-            text: text.to_owned(),
-        };
-        let no_quorum = answer(503, r#"{"code":"no_quorum","detail":"none"}"#);
-        assert_eq!(carried_out(&no_quorum).unwrap_err().exit_code(), 4);
-        let absent = answer(404, r#"{"detail":"no such client"}"#);
-        let error = carried_out(&absent).unwrap_err();
-        assert_eq!(error.exit_code(), 1);
-        assert_eq!(error.to_string(), "no such client (status 404)");
-        assert!(carried_out(&answer(200, "<html>")).is_err());
+    fn the_problem_code_determines_the_exit_code() {
+        let no_quorum = error_of(503, r#"{"code":"no_quorum","detail":"none"}"#);
+        assert_eq!(no_quorum.exit_code(), 4);
+        let absent = error_of(404, r#"{"detail":"no such client"}"#);
+        assert_eq!(absent.exit_code(), 1);
+        assert_eq!(absent.to_string(), "no such client (status 404)");
+        assert_eq!(error_of(502, "<html>").exit_code(), 1);
+    }
+
+    #[test]
+    fn a_successful_response_that_does_not_parse_is_an_error() {
+        for body in ["<html>", "{}", r#"{"level":1}"#] {
+            let error = error_of(200, body);
+            assert!(matches!(error, CliError::InvalidResponse { .. }), "{body}");
+            assert_eq!(error.exit_code(), 1);
+        }
+    }
+
+    #[test]
+    fn json_output_keeps_the_fields_of_a_newer_server() {
+        let body = r#"{"added":{"later":[1]},"level":"info"}"#;
+        let document: Document<LogLevel> = Response::new(200, body).parse().unwrap();
+        assert_eq!(document.level, "info");
+        assert_eq!(to_json(&document), body);
     }
 }

@@ -1,161 +1,173 @@
-//! `holdfast compare`: whether the nodes have the same data.
+//! `holdfast compare`: verifies that all replicas of each shard hold the same data.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::api::{Api, ApiArguments};
-use super::output::{cell, table};
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::ApiArguments;
+use super::duration::seconds;
+use super::output::{OutputFormat, cell, print_result, table};
+use super::{CliError, Failure, example};
+use crate::api::Empty;
+use crate::api::shards::{ComparisonResult, ComparisonStarted, Shards};
 
-/// How often the nodes are asked how far they are.
-const LOOK_PERIOD: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Flags of `holdfast compare`.
+/// Arguments of `holdfast compare`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast compare"))]
-pub(crate) struct CompareArguments {
+pub(super) struct CompareArguments {
     #[command(flatten)]
     api: ApiArguments,
-    /// Give up after so many seconds. Each node reads its whole data, 32 MB in a second.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
+    /// Maximum time to wait for the result.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds)]
     wait: u32,
 }
 
-/// Carries out `holdfast compare`.
+/// The `--json` output of `holdfast compare`.
+#[derive(Serialize)]
+struct Report<'a> {
+    copies: &'a [ReplicaResult],
+}
+
+/// The result of the last comparison for one node's replica of one shard.
+#[derive(Debug, Serialize)]
+struct ReplicaResult {
+    shard: u16,
+    node: u16,
+    /// The highest log index at which any replica of the shard was hashed.
+    index: u64,
+    hash: Option<String>,
+    result: ComparisonResult,
+}
+
+/// Runs `holdfast compare`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses, or the copies differ.
-pub(crate) fn compare(
-    arguments: &CompareArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+/// A request fails, the comparison times out, or the replicas differ.
+pub(super) fn compare(arguments: &CompareArguments, format: OutputFormat) -> Result<(), CliError> {
     let api = arguments.api.api()?;
-    let before = looks(&api)?;
-    api.post("/api/v1/shards/compare", &json!({}))?;
-    let until = Instant::now() + Duration::from_secs(arguments.wait.into());
-    let found = loop {
-        let found = looks(&api)?;
-        if is_complete(&before, &found) {
-            break found;
+    let fetch = || api.get("/api/v1/shards").map(replica_results);
+    let before = fetch()?;
+    api.post::<ComparisonStarted>("/api/v1/shards/compare", &Empty {})?;
+    let timeout_s = arguments.wait;
+    let deadline = Instant::now() + Duration::from_secs(timeout_s.into());
+    let results = loop {
+        let results = fetch()?;
+        if is_complete(&before, &results) {
+            break results;
         }
-        if Instant::now() >= until {
-            let problem =
-                "some nodes have not read all of their data yet: GET /shards shows how it goes on";
-            return Err(StartError::Refused(problem.to_owned()));
+        if Instant::now() >= deadline {
+            return Err(Failure::ComparisonTimeout { timeout_s }.into());
         }
-        sleep(LOOK_PERIOD);
+        sleep(POLL_INTERVAL);
     };
-    tell(&found, format);
-    if found.iter().any(|look| look.result == "different") {
-        let problem = "the nodes do not have the same data: `holdfast alerts` says which";
-        return Err(StartError::Refused(problem.to_owned()));
-    }
-    Ok(())
+    print_result(format, &Report { copies: &results }, &describe(&results));
+    Ok(verdict(&results)?)
 }
 
-/// Whether a new comparison has ended on every replica, including all that responded `before`.
-fn is_complete(before: &[Look], found: &[Look]) -> bool {
-    let has_new_result = |old: &Look| {
-        let mut found = found.iter();
-        found.any(|look| look.shard == old.shard && look.node == old.node && look.index > old.index)
+/// Returns whether a new comparison has finished on every replica, including all that responded
+/// `before`.
+fn is_complete(before: &[ReplicaResult], now: &[ReplicaResult]) -> bool {
+    let has_new_result = |old: &ReplicaResult| {
+        let mut now = now.iter();
+        now.any(|new| new.shard == old.shard && new.node == old.node && new.index > old.index)
     };
-    before.iter().all(has_new_result) && found.iter().all(|look| look.result != "reading")
+    let is_reading = |replica: &ReplicaResult| replica.result == ComparisonResult::Reading;
+    before.iter().all(has_new_result) && !now.iter().any(is_reading)
 }
 
-/// What one node has of one shard.
-struct Look {
-    shard: Value,
-    node: Value,
-    /// The newest entry at which any node looked.
-    index: u64,
-    hash: Value,
-    result: String,
+/// Fails if a replica differs, or has a result that this release cannot interpret.
+fn verdict(results: &[ReplicaResult]) -> Result<(), Failure> {
+    results
+        .iter()
+        .try_for_each(|replica| match &replica.result {
+            ComparisonResult::Same | ComparisonResult::Missed | ComparisonResult::Reading => Ok(()),
+            ComparisonResult::Different => Err(Failure::ReplicasDiffer),
+            ComparisonResult::Unknown(result) => Err(Failure::UnknownComparisonResult {
+                result: result.clone(),
+            }),
+        })
 }
 
-fn looks(api: &Api) -> Result<Vec<Look>, StartError> {
-    let answer = api.get("/api/v1/shards")?;
-    let list = |of: &Value, name: &str| {
-        of.get(name)
-            .and_then(Value::as_array)
-            .cloned()
-            .unwrap_or_default()
-    };
-    let mut looks = Vec::new();
-    for shard in list(&answer, "shards") {
-        let replicas = list(&shard, "replicas");
-        let of = |replica: &Value, name: &str| {
-            replica
-                .pointer(&format!("/checked/{name}"))
-                .cloned()
-                .unwrap_or_default()
-        };
-        let indices = replicas
-            .iter()
-            .filter_map(|replica| of(replica, "index").as_u64());
-        let index = indices.max().unwrap_or(0);
-        looks.extend(replicas.iter().map(|replica| {
-            Look {
-                shard: shard.get("shard").cloned().unwrap_or_default(),
-                node: replica.get("node").cloned().unwrap_or_default(),
+fn replica_results(response: Shards) -> Vec<ReplicaResult> {
+    let mut results = Vec::new();
+    for shard in response.shards {
+        let replicas = shard.replicas.iter();
+        let indexes = replicas.filter_map(|replica| Some(replica.checked.as_ref()?.index));
+        let index = indexes.max().unwrap_or(0);
+        for replica in shard.replicas {
+            let (hash, result) = match replica.checked {
+                Some(checked) => (checked.hash, checked.result),
+                None => (None, ComparisonResult::Missed),
+            };
+            results.push(ReplicaResult {
+                shard: shard.summary.shard,
+                node: replica.node,
                 index,
-                hash: of(replica, "hash"),
-                result: of(replica, "result")
-                    .as_str()
-                    .unwrap_or("missed")
-                    .to_owned(),
-            }
-        }));
+                hash,
+                result,
+            });
+        }
     }
-    Ok(looks)
+    results
 }
 
-fn tell(looks: &[Look], format: AnswerFormat) {
-    if format == AnswerFormat::Json {
-        let copies = looks.iter().map(|look| {
-            json!({
-                "shard": look.shard,
-                "node": look.node,
-                "index": look.index,
-                "hash": look.hash,
-                "result": look.result,
-            })
-        });
-        let copies: Vec<Value> = copies.collect();
-        return say(&json!({ "copies": copies }).to_string());
-    }
-    let rows = looks.iter().map(|look| {
+fn describe(results: &[ReplicaResult]) -> String {
+    let rows = results.iter().map(|replica| {
         vec![
-            cell(Some(&look.shard)),
-            cell(Some(&look.node)),
-            look.index.to_string(),
-            cell(Some(&look.hash)),
-            look.result.clone(),
+            replica.shard.to_string(),
+            replica.node.to_string(),
+            replica.index.to_string(),
+            cell(replica.hash.as_ref()),
+            replica.result.to_string(),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
-    say(&table(
-        &["SHARD", "NODE", "AT ENTRY", "HASH", "RESULT"],
-        &rows,
-    ));
+    table(&["SHARD", "NODE", "INDEX", "HASH", "RESULT"], &rows)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::{Value, json};
 
-    fn shard(index: u64, results: &[&str]) -> Vec<Look> {
-        let look = |(node, result): (u16, &&str)| Look {
-            shard: json!(0),
-            node: json!(node),
-            index,
-            hash: Value::Null,
-            result: (*result).to_owned(),
+    use super::*;
+    use crate::cli::api::Response;
+
+    /// Parses a `GET /shards` response with one shard, and one replica per `checked` value.
+    fn parse(checked: impl IntoIterator<Item = Value>) -> Result<Vec<ReplicaResult>, CliError> {
+        let replica = |(node, checked): (u16, Value)| {
+            json!({
+                "node": node, "checked": checked, "applied_index": 9, "commit_index": 9,
+                "first_log_index": 1, "lag_entries": { "2": 0 },
+            })
         };
-        (1..).zip(results).map(look).collect()
+        let replicas: Vec<Value> = (1..).zip(checked).map(replica).collect();
+        let shard = json!({ "shard": 0, "term": 1, "voters": [1], "replicas": replicas });
+        let response = Response::new(200, json!({ "shards": [shard] }));
+        response.parse().map(replica_results)
+    }
+
+    fn shard(index: u64, results: &[&str]) -> Vec<ReplicaResult> {
+        let checked = |result| json!({ "index": index, "hash": null, "result": result });
+        parse(results.iter().map(checked)).unwrap()
+    }
+
+    #[test]
+    fn a_response_with_a_renamed_result_field_is_an_error() {
+        let checked = json!({ "index": 9, "hash": "00", "outcome": "different" });
+        let error = parse([checked]).unwrap_err();
+        assert!(matches!(error, CliError::InvalidResponse { .. }), "{error}");
+        assert_eq!(error.exit_code(), 1);
+    }
+
+    #[test]
+    fn a_different_or_unknown_result_fails_the_command() {
+        assert!(verdict(&shard(9, &["same", "missed"])).is_ok());
+        assert!(verdict(&shard(9, &["same", "different"])).is_err());
+        assert!(verdict(&shard(9, &["same", "diverged"])).is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `holdfast config`: looks at a configuration, or writes an example of one.
+//! `holdfast config`: creates, validates, prints and reloads a configuration.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
@@ -6,51 +6,56 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use raft_store::storage::directory_sync::sync_parent;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::api::ApiArguments;
+use super::api::{ApiArguments, Document};
+use super::output::{OutputFormat, print_json, print_line, print_result};
 use super::run::SourceArguments;
-use super::{AnswerFormat, example, say};
+use super::{CliError, UsageError, example};
 use crate::access::AccessPolicy;
 use crate::admin::Tokens;
+use crate::api::Empty;
+use crate::api::config::ConfigReloaded;
 use crate::config::{self, Printed};
-use crate::error::StartError;
 use crate::server::peer_security;
 use crate::transport::TlsStore;
 
-/// What `config init` writes: everything that is not a comment is the default.
+/// The file that `config init` writes. Every value that is not commented out is the default.
 const EXAMPLE: &str = include_str!("example.toml");
 
-/// Flags of `holdfast config`.
+/// Arguments of `holdfast config`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast config check --config holdfast.toml"))]
-pub(crate) struct ConfigArguments {
+pub(super) struct ConfigArguments {
     #[command(subcommand)]
     command: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Write a commented example; a file that is there already is left alone.
+    /// Write a commented example configuration.
     #[command(after_help = example("holdfast config init ./holdfast.toml"))]
     Init {
-        /// The file to write.
+        /// File to create; an existing file is never overwritten.
         #[arg(default_value = "holdfast.toml")]
         file: PathBuf,
     },
-    /// Say whether the configuration is right, and every line that is not.
+    /// Validate a configuration without starting a node.
+    ///
+    /// Reports every invalid setting with its location. Also loads the credential files and
+    /// certificates that the configuration refers to.
     #[command(after_help = example("holdfast config check --config holdfast.toml"))]
     Check(SourceArguments),
-    /// Print what is set, with the place where it was written.
+    /// Print the configured values and the source of each.
     #[command(after_help = example("holdfast config print --config holdfast.toml --effective"))]
     Print {
         #[command(flatten)]
         sources: SourceArguments,
-        /// Also what nobody set: all values in force.
+        /// Also print the default values.
         #[arg(long)]
         effective: bool,
     },
-    /// Have a node read its configuration, credentials and certificates again.
+    /// Reload a running node's configuration, credentials and certificates.
     #[command(after_help = example("holdfast config reload"))]
     Reload {
         #[command(flatten)]
@@ -58,11 +63,23 @@ enum ConfigCommand {
     },
 }
 
-/// Carries out `holdfast config …`.
+/// The `--json` output of `config check`.
+#[derive(Serialize)]
+struct Checked {
+    ok: bool,
+}
+
+/// The `--json` output of `config init`.
+#[derive(Serialize)]
+struct Written {
+    written: String,
+}
+
+/// Runs `holdfast config …`.
 ///
 /// # Errors
-/// [`StartError::Config`]: the configuration is wrong.
-pub(crate) fn config(arguments: &ConfigArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The configuration is invalid, the file cannot be created, or the reload request fails.
+pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
         ConfigCommand::Init { file } => init(file, format)?,
         ConfigCommand::Check(sources) => {
@@ -78,17 +95,12 @@ pub(crate) fn config(arguments: &ConfigArguments, format: AnswerFormat) -> Resul
             } else {
                 format!("node {} of {}", config.node.id, config.cluster.peers.len())
             };
-            match format {
-                AnswerFormat::Text => say(&format!("ok: {kind}")),
-                AnswerFormat::Json => say(&json!({ "ok": true }).to_string()),
-            }
+            print_result(format, &Checked { ok: true }, &format!("ok: {kind}"));
         }
         ConfigCommand::Reload { api } => {
-            let answer = api.api()?.post("/api/v1/config/reload", &json!({}))?;
-            match format {
-                AnswerFormat::Text => say(&describe_reload(&answer)),
-                AnswerFormat::Json => say(&answer.to_string()),
-            }
+            let reloaded: Document<ConfigReloaded> =
+                api.api()?.post("/api/v1/config/reload", &Empty {})?;
+            print_result(format, &reloaded, &describe_reload(&reloaded));
         }
         ConfigCommand::Print { sources, effective } => {
             let loaded = sources.load()?;
@@ -98,35 +110,31 @@ pub(crate) fn config(arguments: &ConfigArguments, format: AnswerFormat) -> Resul
                 Printed::Written
             };
             match format {
-                AnswerFormat::Text => say(config::print(&loaded.entries, printed).trim_end()),
-                AnswerFormat::Json => say(&config::as_json(&loaded.entries, printed).to_string()),
+                OutputFormat::Text => {
+                    print_line(config::print(&loaded.entries, printed).trim_end())
+                }
+                OutputFormat::Json => print_json(&config::as_json(&loaded.entries, printed)),
             }
         }
     }
     Ok(())
 }
 
-/// What a node says of a reload.
-fn describe_reload(answer: &Value) -> String {
-    let keys = |member: &str| {
-        let keys = answer.get(member).and_then(Value::as_array);
-        let keys = keys.into_iter().flatten().filter_map(Value::as_str);
-        keys.collect::<Vec<_>>().join(", ")
+fn describe_reload(reloaded: &ConfigReloaded) -> String {
+    let mut text = if reloaded.changed.is_empty() {
+        "reloaded: no changed keys applied".to_owned()
+    } else {
+        format!("applied: {}", reloaded.changed.join(", "))
     };
-    let (changed, waiting) = (keys("changed"), keys("needs_restart"));
-    let mut text = match changed.as_str() {
-        "" => "read again: no key has another value".to_owned(),
-        keys => format!("in force: {keys}"),
-    };
-    if !waiting.is_empty() {
+    if !reloaded.needs_restart.is_empty() {
         text.push_str("\nneeds a restart: ");
-        text.push_str(&waiting);
+        text.push_str(&reloaded.needs_restart.join(", "));
     }
     text
 }
 
-/// Writes the example, unless something is there.
-fn init(file: &Path, format: AnswerFormat) -> Result<(), StartError> {
+/// Writes the example configuration to `file`, which must not exist.
+fn init(file: &Path, format: OutputFormat) -> Result<(), CliError> {
     let opened = OpenOptions::new().write(true).create_new(true).open(file);
     let written = opened.and_then(|mut opened| {
         opened.write_all(EXAMPLE.as_bytes())?;
@@ -134,20 +142,16 @@ fn init(file: &Path, format: AnswerFormat) -> Result<(), StartError> {
         sync_parent(file)
     });
     written.map_err(|error| {
-        let name = file.display();
         if error.kind() == ErrorKind::AlreadyExists {
-            StartError::Usage(format!("{name} is there already and was left alone"))
+            let path = file.to_owned();
+            UsageError::ConfigExists { path }.into()
         } else {
-            StartError::failed(format!("cannot write {name}"), error)
+            CliError::write(file, error)
         }
     })?;
-    let name = file.display().to_string();
-    match format {
-        AnswerFormat::Text => say(&format!(
-            "{name} is written; start with: holdfast run --config {name}"
-        )),
-        AnswerFormat::Json => say(&json!({ "written": name }).to_string()),
-    }
+    let written = file.display().to_string();
+    let text = format!("wrote {written}; start a node with: holdfast run --config {written}");
+    print_result(format, &Written { written }, &text);
     Ok(())
 }
 
@@ -160,7 +164,7 @@ mod tests {
     fn the_example_is_the_built_in_default() {
         let scratch = tempfile::tempdir().unwrap();
         let file = scratch.path().join("holdfast.toml");
-        init(&file, AnswerFormat::Json).unwrap();
+        init(&file, OutputFormat::Json).unwrap();
         let loaded = Loaded::load(&Sources {
             file: Some(file.clone()),
             environment: Vec::new(),
@@ -168,7 +172,7 @@ mod tests {
         });
         assert_eq!(loaded.unwrap().config, Config::default());
         std::fs::write(&file, "mine").unwrap();
-        assert!(init(&file, AnswerFormat::Json).is_err());
+        assert!(init(&file, OutputFormat::Json).is_err());
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "mine");
     }
 }

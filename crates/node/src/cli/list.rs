@@ -1,28 +1,72 @@
-//! Lists of the admin API, as people and scripts see them: never shorter than they are without a
-//! word.
+//! Paginated lists of the admin API. The output always indicates when a list is truncated or
+//! incomplete.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
-use super::api::{ApiArguments, Listed};
-use super::output::table;
-use super::{AnswerFormat, say};
-use crate::error::StartError;
+use super::CliError;
+use super::api::{Api, Document, query};
+use super::output::{OutputFormat, print_json, print_line, table};
 
-/// How much of a list is printed.
+const HEADING: &str = "List options";
+/// Maximum number of entries in one page.
+const PAGE_ENTRIES_MAX: usize = 1_000;
+
+/// The options that select which part of a list is printed.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ListArguments {
-    /// Show so many at most.
-    #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
+    /// Maximum number of entries to show.
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000, help_heading = HEADING)]
     limit: usize,
-    /// Show all, however many there are.
-    #[arg(long, conflicts_with = "limit")]
+    /// Show all entries, without a limit.
+    #[arg(long, conflicts_with = "limit", help_heading = HEADING)]
     all: bool,
-    /// Go on where an earlier list ended: its `next_cursor` in JSON.
-    #[arg(long, value_name = "CURSOR")]
+    /// Continue an earlier listing from the `next_cursor` in its JSON output.
+    #[arg(long, value_name = "CURSOR", help_heading = HEADING)]
     cursor: Option<String>,
+}
+
+/// A response that contains one page of a list.
+pub(super) trait Page: DeserializeOwned {
+    type Entry;
+    /// The JSON field that contains the entries.
+    const FIELD: &str;
+    const HEADINGS: &[&str];
+
+    fn split(self) -> (Vec<Self::Entry>, Remainder);
+    /// Returns one table cell per heading.
+    fn row(entry: &Self::Entry) -> Vec<String>;
+}
+
+/// Describes the entries that a page or a listing does not include.
+#[derive(Serialize)]
+pub(super) struct Remainder {
+    /// The nodes that did not respond.
+    pub(super) incomplete: Vec<u16>,
+    /// The cursor of the following entries; `None` at the end of the list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next_cursor: Option<String>,
+}
+
+/// A request for a list, without its paging parameters.
+pub(super) struct List<'a> {
+    pub(super) api: &'a Api,
+    pub(super) path: &'a str,
+    pub(super) parameters: &'a [(&'a str, Option<String>)],
+}
+
+/// The `--json` output of a list, which has the shape of a single page.
+#[derive(Serialize)]
+struct Listing<'a, T> {
+    #[serde(flatten)]
+    entries: BTreeMap<&'static str, &'a [T]>,
+    #[serde(flatten)]
+    remainder: &'a Remainder,
 }
 
 impl ListArguments {
@@ -31,111 +75,140 @@ impl ListArguments {
     }
 }
 
-/// What a list of clients can be sorted by.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum SortBy {
-    /// Messages that wait for the client.
-    Queued,
-    /// By the bytes of their queued messages.
-    QueuedBytes,
-    /// Time since the client was connected.
-    Offline,
-}
-
-impl SortBy {
-    fn of(self, client: &Value) -> u64 {
-        let session = |member: &str| client.get("session")?.get(member)?.as_u64();
-        let value = match self {
-            Self::Queued => session("queued"),
-            Self::QueuedBytes => session("queued_bytes"),
-            Self::Offline => session("offline_s"),
-        };
-        value.unwrap_or(0)
-    }
-}
-
-/// A list of the API, and how people see it.
-pub(super) struct List {
-    pub(super) path: &'static str,
-    /// The member that holds the entries.
-    pub(super) key: &'static str,
-    pub(super) headings: &'static [&'static str],
-    pub(super) row: fn(&Value) -> Vec<String>,
-}
-
-impl List {
-    /// Prints as much of the list as is asked for, and what is missing.
-    pub(super) fn print(
+impl List<'_> {
+    /// Prints the part of the list that `list` selects.
+    pub(super) fn print<P: Page>(
         &self,
-        api: &ApiArguments,
-        parameters: &[(&str, Option<String>)],
         list: &ListArguments,
-        format: AnswerFormat,
-    ) -> Result<(), StartError> {
+        format: OutputFormat,
+    ) -> Result<(), CliError> {
         let mut entries = Vec::new();
-        let from = (self.key, list.max(), list.cursor.clone());
-        let listed = api.api()?.pages(self.path, parameters, from, |entry| {
-            entries.push(entry.clone());
-        })?;
-        self.show(entries, &listed, format);
+        let remainder =
+            self.for_each::<P>(list.cursor.clone(), list.max(), |entry| entries.push(entry))?;
+        print_entries::<P>(&entries, &remainder, format);
         Ok(())
     }
 
-    /// Prints those that have most of something, the largest first. All are looked at, and no more
-    /// are kept than are printed, twice over.
-    pub(super) fn print_largest(
+    /// Prints the entries with the largest `key`, in descending order. Reads the whole list, but
+    /// holds at most twice the limit (or one page) in memory.
+    pub(super) fn print_largest<P: Page>(
         &self,
-        api: &ApiArguments,
-        parameters: &[(&str, Option<String>)],
-        (list, by): (&ListArguments, SortBy),
-        format: AnswerFormat,
-    ) -> Result<(), StartError> {
-        let mut largest: Vec<Value> = Vec::new();
-        let mut seen = 0_usize;
-        let trim = |largest: &mut Vec<Value>| {
-            largest.sort_by_key(|entry| Reverse(by.of(entry)));
+        list: &ListArguments,
+        key: impl Fn(&P::Entry) -> u64,
+        format: OutputFormat,
+    ) -> Result<(), CliError> {
+        let mut largest = Vec::new();
+        let mut total = 0_usize;
+        let trim = |largest: &mut Vec<Document<P::Entry>>| {
+            largest.sort_by_key(|entry| Reverse(key(entry)));
             largest.truncate(list.max());
         };
-        let from = (self.key, usize::MAX, list.cursor.clone());
-        let listed = api.api()?.pages(self.path, parameters, from, |entry| {
-            seen = seen.saturating_add(1);
-            largest.push(entry.clone());
-            if largest.len() >= list.max().saturating_mul(2).max(1_000) {
+        let remainder = self.for_each::<P>(list.cursor.clone(), usize::MAX, |entry| {
+            total = total.saturating_add(1);
+            largest.push(entry);
+            if largest.len() >= list.max().saturating_mul(2).max(PAGE_ENTRIES_MAX) {
                 trim(&mut largest);
             }
         })?;
         trim(&mut largest);
-        let left_out = seen.saturating_sub(largest.len());
-        self.show(largest, &listed, format);
-        if left_out > 0 && format == AnswerFormat::Text {
-            say(&format!("{left_out} more have less"));
+        print_entries::<P>(&largest, &remainder, format);
+        let omitted = total.saturating_sub(largest.len());
+        if omitted > 0 && format == OutputFormat::Text {
+            print_line(&format!(
+                "{omitted} more not shown; use --all or --limit COUNT"
+            ));
         }
         Ok(())
     }
 
-    fn show(&self, entries: Vec<Value>, listed: &Listed, format: AnswerFormat) {
-        if format == AnswerFormat::Json {
-            let mut answer = serde_json::Map::new();
-            answer.insert(self.key.to_owned(), Value::Array(entries));
-            let incomplete = Value::Array(listed.incomplete.clone());
-            answer.insert("incomplete".to_owned(), incomplete);
-            if let Some(cursor) = &listed.next_cursor {
-                answer.insert("next_cursor".to_owned(), Value::from(cursor.as_str()));
+    /// Calls `on_entry` for up to `max` entries, starting at `cursor` and fetching page by page.
+    pub(super) fn for_each<P: Page>(
+        &self,
+        cursor: Option<String>,
+        max: usize,
+        mut on_entry: impl FnMut(Document<P::Entry>),
+    ) -> Result<Remainder, CliError> {
+        let mut remainder = Remainder {
+            incomplete: Vec::new(),
+            next_cursor: cursor,
+        };
+        let mut remaining = max;
+        loop {
+            let mut parameters = self.parameters.to_vec();
+            parameters.push(("limit", Some(remaining.min(PAGE_ENTRIES_MAX).to_string())));
+            parameters.push(("cursor", remainder.next_cursor.take()));
+            let path = format!("{}{}", self.path, query(&parameters));
+            let (entries, rest) = split::<P>(self.api.get(&path)?)
+                .map_err(|source| self.api.invalid_response(&path, source))?;
+            remaining = remaining.saturating_sub(entries.len());
+            entries.into_iter().for_each(&mut on_entry);
+            for node in rest.incomplete {
+                if !remainder.incomplete.contains(&node) {
+                    remainder.incomplete.push(node);
+                }
             }
-            return say(&Value::Object(answer).to_string());
+            remainder.next_cursor = rest.next_cursor;
+            if remainder.next_cursor.is_none() || remaining == 0 {
+                return Ok(remainder);
+            }
         }
-        let rows: Vec<Vec<String>> = entries.iter().map(self.row).collect();
-        say(&table(self.headings, &rows));
-        if listed.next_cursor.is_some() {
-            say(&format!(
-                "these are the first {}; there are more: --all, or --limit COUNT",
-                rows.len()
-            ));
-        }
-        for node in &listed.incomplete {
-            say(&format!(
-                "node {node} does not answer: what only it knows is missing"
-            ));
-        }
+    }
+}
+
+/// Splits a page into its entries, each paired with its original JSON, and the remainder.
+fn split<P: Page>(page: Document<P>) -> serde_json::Result<(Vec<Document<P::Entry>>, Remainder)> {
+    let raw = Vec::<Value>::deserialize(page.raw.get(P::FIELD).unwrap_or(&Value::Null))?;
+    let (entries, remainder) = page.parsed.split();
+    let entries = entries.into_iter().zip(raw);
+    let entries = entries.map(|(parsed, raw)| Document { parsed, raw });
+    Ok((entries.collect(), remainder))
+}
+
+fn listing<'a, P: Page>(
+    entries: &'a [Document<P::Entry>],
+    remainder: &'a Remainder,
+) -> Listing<'a, Document<P::Entry>> {
+    let entries = BTreeMap::from([(P::FIELD, entries)]);
+    Listing { entries, remainder }
+}
+
+fn print_entries<P: Page>(
+    entries: &[Document<P::Entry>],
+    remainder: &Remainder,
+    format: OutputFormat,
+) {
+    if format == OutputFormat::Json {
+        return print_json(&listing::<P>(entries, remainder));
+    }
+    let rows: Vec<Vec<String>> = entries.iter().map(|entry| P::row(entry)).collect();
+    print_line(&table(P::HEADINGS, &rows));
+    if remainder.next_cursor.is_some() {
+        print_line(&format!(
+            "showing the first {}; there are more: use --all or --limit COUNT",
+            rows.len()
+        ));
+    }
+    for node in &remainder.incomplete {
+        print_line(&format!(
+            "warning: node {node} did not respond; the list may be incomplete"
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::users::UserPage;
+    use crate::cli::output::to_json;
+
+    #[test]
+    fn json_output_keeps_unknown_fields_of_entries() {
+        let page = r#"{"users":[{"groups":[],"later":1,"name":"a"}],"next_cursor":"c"}"#;
+        let (entries, remainder) = split::<UserPage>(serde_json::from_str(page).unwrap()).unwrap();
+        assert_eq!(entries[0].name, "a");
+        assert_eq!(
+            to_json(&listing::<UserPage>(&entries, &remainder)),
+            r#"{"incomplete":[],"next_cursor":"c","users":[{"groups":[],"later":1,"name":"a"}]}"#
+        );
     }
 }

@@ -1,174 +1,194 @@
-//! `holdfast members`: the nodes of the cluster, and those that come and go.
+//! `holdfast members`: lists, adds and removes the nodes of a cluster.
 
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
-use super::api::{Api, ApiArguments};
-use super::output::cell;
-use super::{AnswerFormat, example, say, status};
-use crate::error::StartError;
+use super::api::{Api, ApiArguments, Document};
+use super::duration::seconds;
+use super::output::{OutputFormat, print_result};
+use super::status::node_table;
+use super::{CliError, Failure, example};
+use crate::api::cluster::{
+    Cluster, MemberRemoved, MembersAdded, Membership, NewMembers, NodeSummary,
+};
 
-/// How often the cluster is asked how far a change is.
-const LOOK_PERIOD: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Flags of `holdfast members`.
+/// Arguments of `holdfast members`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast members list"))]
-pub(crate) struct MembersArguments {
+pub(super) struct MembersArguments {
     #[command(subcommand)]
     command: MembersCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum MembersCommand {
-    /// List the nodes of the cluster, and how far those are that join or leave.
+    /// List the members, including the progress of joining and leaving nodes.
     #[command(after_help = example("holdfast members list"))]
     List {
         #[command(flatten)]
         api: ApiArguments,
     },
-    /// Let nodes join, or a stopped one come back at another address. Start them afterwards, with an
-    /// empty data folder and the others in cluster.peers.
+    /// Add nodes to the cluster, or change the address of a stopped member.
+    ///
+    /// Afterwards, start each new node with an empty data directory and with the other members in
+    /// `cluster.peers`.
     #[command(after_help = example("holdfast members add 4@node-4:7400 5@node-5:7400"))]
     Add {
         #[command(flatten)]
         api: ApiArguments,
-        /// Each as in cluster.peers.
+        /// Nodes to add, in the format of `cluster.peers`.
         #[arg(required = true, value_name = "ID@HOST:PORT")]
         members: Vec<String>,
-        /// Return only when they have all data and serve, or after so many seconds.
-        #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+        /// Maximum time to wait for each node to catch up and serve clients; 0 returns immediately.
+        #[arg(long, value_name = "DURATION", default_value = "0", value_parser = seconds)]
         wait: u32,
     },
-    /// Send nodes away: their clients go to the others, and the cluster forgets them. Their data
-    /// folders are of no use afterwards.
+    /// Remove nodes from the cluster.
+    ///
+    /// Their clients move to the remaining nodes. The data directory of a removed node cannot be
+    /// used again.
     #[command(after_help = example("holdfast members remove 5"))]
     Remove {
         #[command(flatten)]
         api: ApiArguments,
+        /// IDs of the nodes to remove.
         #[arg(required = true, value_name = "ID")]
         nodes: Vec<u16>,
-        /// Return when they are gone, or after so many seconds.
-        #[arg(long, value_name = "SECONDS", default_value_t = 180)]
+        /// Maximum time to wait for each node to leave; 0 returns immediately.
+        #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = seconds)]
         wait: u32,
     },
-    /// Nothing to do: a node that was added votes as soon as it has all data.
+    /// Show the membership state of a node (promotion is automatic).
+    ///
+    /// This command changes nothing: a new node becomes a voter as soon as it has caught up.
     #[command(after_help = example("holdfast members promote 4"))]
     Promote {
         #[command(flatten)]
         api: ApiArguments,
+        /// ID of the node.
         #[arg(value_name = "ID")]
         node: u16,
     },
 }
 
-/// Carries out `holdfast members …`.
+/// The members in a [`Cluster`], with their original JSON.
+#[derive(Deserialize)]
+struct Members {
+    nodes: Vec<Document<NodeSummary>>,
+}
+
+/// One line of the `--json` output of `members add`, `remove` and `promote`.
+#[derive(Serialize)]
+struct MemberReport {
+    node: u16,
+    membership: Membership,
+}
+
+/// Runs `holdfast members …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses, or the change takes longer than was waited for.
-pub(crate) fn members(
-    arguments: &MembersArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+/// The request fails, or the change does not complete within `--wait`.
+pub(super) fn members(arguments: &MembersArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
-        MembersCommand::List { api } => status::members(api, format),
+        MembersCommand::List { api } => {
+            let Members { nodes } = api.api()?.get("/api/v1/cluster")?;
+            let text = node_table(nodes.iter().map(|node| &node.parsed));
+            print_result(format, &nodes, &text);
+            Ok(())
+        }
         MembersCommand::Add { api, members, wait } => add(&api.api()?, members, *wait, format),
         MembersCommand::Remove { api, nodes, wait } => remove(&api.api()?, nodes, *wait, format),
         MembersCommand::Promote { api, node } => {
-            let found = standing(&api.api()?, *node)?;
-            let found = found.ok_or_else(|| unknown(*node))?;
-            tell(format, *node, &found, &found);
+            let node = *node;
+            let membership = membership(&api.api()?, node)?;
+            let membership = membership.ok_or(Failure::NoSuchMember { node })?;
+            let text = membership.to_string();
+            print_result(format, &MemberReport { node, membership }, &text);
             Ok(())
         }
     }
 }
 
-fn add(api: &Api, members: &[String], wait: u32, format: AnswerFormat) -> Result<(), StartError> {
-    api.post("/api/v1/cluster/members", &json!({ "members": members }))?;
+fn add(api: &Api, members: &[String], wait_s: u32, format: OutputFormat) -> Result<(), CliError> {
+    let request = NewMembers {
+        members: members.to_vec(),
+    };
+    api.post::<MembersAdded>("/api/v1/cluster/members", &request)?;
     for member in members {
         let node = member
             .split('@')
             .next()
             .and_then(|id| id.parse().ok())
             .unwrap_or(0);
-        if wait == 0 {
+        let (membership, text) = if wait_s == 0 {
             let text = format!(
-                "node {node} may join: start it with an empty data folder; `holdfast members list` shows how far it is"
+                "node {node} is joining: start it with an empty data directory, and run \
+                 `holdfast members list` to see its progress"
             );
-            tell(format, node, "joins", &text);
-            continue;
-        }
-        wait_for(api, node, wait, |standing| standing == Some("member"))?;
-        tell(format, node, "member", &format!("node {node} is a member"));
+            (Membership::Joining, text)
+        } else {
+            wait_for(api, node, Some(&Membership::Member), wait_s)?;
+            (Membership::Member, format!("node {node} is a member"))
+        };
+        print_result(format, &MemberReport { node, membership }, &text);
     }
     Ok(())
 }
 
-fn remove(api: &Api, nodes: &[u16], wait: u32, format: AnswerFormat) -> Result<(), StartError> {
+fn remove(api: &Api, nodes: &[u16], wait_s: u32, format: OutputFormat) -> Result<(), CliError> {
     for node in nodes {
-        api.delete(&format!("/api/v1/cluster/members/{node}"))?;
+        api.delete::<MemberRemoved>(&format!("/api/v1/cluster/members/{node}"))?;
     }
-    for node in nodes {
-        if wait == 0 {
-            tell(format, *node, "leaves", &format!("node {node} leaves"));
-            continue;
-        }
-        wait_for(api, *node, wait, |standing| standing.is_none())?;
-        let text = format!("node {node} is no member any more: stop it, and empty its data folder");
-        tell(format, *node, "removed", &text);
+    for &node in nodes {
+        let (membership, text) = if wait_s == 0 {
+            (Membership::Leaving, format!("node {node} is leaving"))
+        } else {
+            wait_for(api, node, None, wait_s)?;
+            let text = format!("node {node} was removed: stop it and empty its data directory");
+            (Membership::Removed, text)
+        };
+        print_result(format, &MemberReport { node, membership }, &text);
     }
     Ok(())
 }
 
-fn tell(format: AnswerFormat, node: u16, membership: &str, text: &str) {
-    match format {
-        AnswerFormat::Json => {
-            say(&json!({ "node": node, "membership": membership }).to_string());
-        }
-        AnswerFormat::Text => say(text),
-    }
+/// Returns the membership state of `node`, or `None` if it is not in the cluster.
+fn membership(api: &Api, node: u16) -> Result<Option<Membership>, CliError> {
+    let cluster: Cluster = api.get("/api/v1/cluster")?;
+    let found = cluster.nodes.into_iter().find(|found| found.id == node);
+    // In a release without membership changes, every listed node is a member.
+    let membership = found.map(|found| found.membership.unwrap_or(Membership::Member));
+    // A removed node never receives the last step of its removal, so it still lists itself.
+    let is_queried_node = cluster.asked == node;
+    Ok(membership.filter(|state| !(is_queried_node && *state == Membership::Removed)))
 }
 
-fn unknown(node: u16) -> StartError {
-    StartError::Refused(format!("there is no node {node}"))
-}
-
-/// Whether a node joins, is a member or leaves; `None`: there is no such node.
-fn standing(api: &Api, node: u16) -> Result<Option<String>, StartError> {
-    let cluster = api.get("/api/v1/cluster")?;
-    let nodes = cluster.get("nodes").and_then(Value::as_array);
-    let mut nodes = nodes.into_iter().flatten();
-    let found = nodes.find(|found| found.get("id") == Some(&json!(node)));
-    let standing = found.map(|found| cell(found.get("membership")));
-    // A node that leaves does not hear of the last step.
-    let is_asked = cluster.get("asked") == Some(&json!(node));
-    Ok(standing.filter(|standing| !(is_asked && standing == "removed")))
-}
-
+/// Polls until [`membership`] returns `expected`.
 fn wait_for(
     api: &Api,
     node: u16,
-    seconds: u32,
-    is_so: impl Fn(Option<&str>) -> bool,
-) -> Result<(), StartError> {
-    let deadline = Instant::now() + Duration::from_secs(seconds.into());
+    expected: Option<&Membership>,
+    timeout_s: u32,
+) -> Result<(), CliError> {
+    let deadline = Instant::now() + Duration::from_secs(timeout_s.into());
     loop {
-        // The node that was asked may be the one that leaves, or no leader be there for a moment.
-        let standing = standing(api, node);
-        if let Ok(standing) = &standing
-            && is_so(standing.as_deref())
-        {
+        // Errors are retried: the queried node may be the one that leaves, or there may briefly be
+        // no leader.
+        let current = membership(api, node);
+        if matches!(&current, Ok(current) if current.as_ref() == expected) {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let standing = standing?.unwrap_or_else(|| "unknown".to_owned());
-            return Err(StartError::Refused(format!(
-                "after {seconds} s node {node} is at: {standing}. It goes on by itself; `holdfast members list` shows \
-                 what it waits for"
-            )));
+            return Err(CliError::Failed(Failure::MembershipTimeout {
+                node,
+                timeout_s,
+                membership: current?,
+            }));
         }
-        std::thread::sleep(LOOK_PERIOD);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

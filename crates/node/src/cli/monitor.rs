@@ -1,116 +1,123 @@
-//! `holdfast alerts`, `events` and `log`: what a cluster has to say, and how much of it.
+//! `holdfast alerts`, `events` and `log`: monitoring a running cluster.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
-use super::api::ApiArguments;
-use super::output::{cell, table};
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::{ApiArguments, Document};
+use super::output::{OutputFormat, cell, print_json, print_line, print_result, table};
+use super::{CliError, example};
+use crate::api::alerts::Alerts;
+use crate::api::config::{EffectiveConfig, LogLevel, NewLogLevel};
 
-/// Flags of `holdfast alerts`.
+/// Arguments of `holdfast alerts`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast alerts"))]
-pub(crate) struct AlertsArguments {
+pub(super) struct AlertsArguments {
     #[command(flatten)]
     api: ApiArguments,
 }
 
-/// Flags of `holdfast events`.
+/// Arguments of `holdfast events`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast events --json"))]
-pub(crate) struct EventsArguments {
+pub(super) struct EventsArguments {
     #[command(flatten)]
     api: ApiArguments,
 }
 
-/// Flags of `holdfast log`.
+/// Arguments of `holdfast log`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast log level debug"))]
-pub(crate) struct LogArguments {
+pub(super) struct LogArguments {
     #[command(subcommand)]
     command: LogCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum LogCommand {
-    /// Show how much a node logs, or change it until the node starts again.
+    /// Show the log level of a node, or change it until the next restart.
     #[command(after_help = example("holdfast log level info,holdfast::raft=debug"))]
     Level {
         #[command(flatten)]
         api: ApiArguments,
-        /// error, warn, info, debug or trace; also by target.
+        /// New level (`error`, `warn`, `info`, `debug` or `trace`), optionally per target.
         level: Option<String>,
     },
 }
 
-/// Carries out `holdfast alerts`.
+/// One line of the `--json` output of `holdfast events`.
+#[derive(Serialize)]
+struct EventLine<'a> {
+    event: &'a str,
+    /// The fields of the event, exactly as the node sent them.
+    data: Value,
+}
+
+/// Runs `holdfast alerts`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses.
-pub(crate) fn alerts(arguments: &AlertsArguments, format: AnswerFormat) -> Result<(), StartError> {
-    let answer = arguments.api.api()?.get("/api/v1/alerts")?;
-    if format == AnswerFormat::Json {
-        say(&answer.to_string());
-        return Ok(());
-    }
-    let alerts = answer.get("alerts").and_then(Value::as_array);
-    let rows: Vec<Vec<String>> = alerts
-        .into_iter()
-        .flatten()
+/// The node is unreachable or rejects the request.
+pub(super) fn alerts(arguments: &AlertsArguments, format: OutputFormat) -> Result<(), CliError> {
+    let response: Document<Alerts> = arguments.api.api()?.get("/api/v1/alerts")?;
+    let rows: Vec<Vec<String>> = response
+        .alerts
+        .iter()
         .map(|alert| {
-            ["severity", "name", "node", "detail"]
-                .map(|member| cell(alert.get(member)))
-                .to_vec()
+            vec![
+                alert.severity.to_string(),
+                alert.name.to_string(),
+                cell(alert.node),
+                alert.detail.clone(),
+            ]
         })
         .collect();
-    if rows.is_empty() {
-        say("no alerts");
+    let text = if rows.is_empty() {
+        "no alerts".to_owned()
     } else {
-        say(&table(&["SEVERITY", "ALERT", "NODE", "WHAT"], &rows));
-    }
+        table(&["SEVERITY", "ALERT", "NODE", "DETAIL"], &rows)
+    };
+    print_result(format, &response, &text);
     Ok(())
 }
 
-/// Carries out `holdfast events`: prints what happens, until it is stopped or the node is.
+/// Runs `holdfast events`: prints events until it is interrupted or the node stops.
 ///
 /// # Errors
-/// The node cannot be reached, refuses, or went away.
-pub(crate) fn events(arguments: &EventsArguments, format: AnswerFormat) -> Result<(), StartError> {
-    let mut kind = String::new();
-    // Server-sent events: a line with the kind, then one with the data.
-    arguments.api.api()?.follow("/api/v1/events", |line| {
+/// The node is unreachable or rejects the request, or the connection is lost.
+pub(super) fn events(arguments: &EventsArguments, format: OutputFormat) -> Result<(), CliError> {
+    let mut name = String::new();
+    // Server-sent events: a line with the name, followed by a line with the data.
+    arguments.api.api()?.stream_lines("/api/v1/events", |line| {
         if let Some(event) = line.strip_prefix("event:") {
-            event.trim().clone_into(&mut kind);
+            event.trim().clone_into(&mut name);
         } else if let Some(data) = line.strip_prefix("data:") {
             match format {
-                AnswerFormat::Text => say(&format!("{kind} {}", data.trim())),
-                AnswerFormat::Json => {
-                    let data: Value = serde_json::from_str(data).unwrap_or_default();
-                    say(&json!({ "event": kind, "data": data }).to_string());
-                }
+                OutputFormat::Text => print_line(&format!("{name} {}", data.trim())),
+                OutputFormat::Json => print_json(&EventLine {
+                    event: &name,
+                    data: serde_json::from_str(data)?,
+                }),
             }
         }
+        Ok(())
     })
 }
 
-/// Carries out `holdfast log …`.
+/// Runs `holdfast log …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses.
-pub(crate) fn log(arguments: &LogArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The node is unreachable or rejects the request.
+pub(super) fn log(arguments: &LogArguments, format: OutputFormat) -> Result<(), CliError> {
     let LogCommand::Level { api, level } = &arguments.command;
     let api = api.api()?;
-    let level = match level {
-        Some(level) => api
-            .put("/api/v1/log/level", &json!({ "level": level }))?
-            .get("level")
-            .cloned(),
-        None => api.get("/api/v1/config")?.get("log_level").cloned(),
-    };
-    match format {
-        AnswerFormat::Text => say(&cell(level.as_ref())),
-        AnswerFormat::Json => say(&json!({ "level": level }).to_string()),
+    if let Some(level) = level.clone() {
+        let changed: Document<LogLevel> = api.put("/api/v1/log/level", &NewLogLevel { level })?;
+        print_result(format, &changed, &changed.level);
+    } else {
+        let level = api.get::<EffectiveConfig>("/api/v1/config")?.log_level;
+        let current = LogLevel { level };
+        print_result(format, &current, &current.level);
     }
     Ok(())
 }

@@ -1,113 +1,134 @@
-//! `holdfast retained`: the messages that new subscribers get.
+//! `holdfast retained`: lists, shows and deletes retained messages.
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use serde::Serialize;
 
-use super::api::{ApiArguments, escaped, query};
-use super::list::{List, ListArguments};
-use super::output::cell;
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::{Api, ApiArguments, Document, escaped, query};
+use super::list::{List, ListArguments, Page, Remainder};
+use super::output::{OutputFormat, cell, counted, print_result};
+use super::{CliError, example};
+use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
 
-/// Flags of `holdfast retained`.
+const PATH: &str = "/api/v1/retained";
+
+/// Arguments of `holdfast retained`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast retained list 'sensors/#'"))]
-pub(crate) struct RetainedArguments {
+pub(super) struct RetainedArguments {
     #[command(subcommand)]
     command: RetainedCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum RetainedCommand {
-    /// List retained messages, in the order of their topics.
+    /// List retained messages, ordered by topic.
     #[command(after_help = example("holdfast retained list 'sensors/+/temperature'"))]
     List {
         #[command(flatten)]
         api: ApiArguments,
-        /// Only those on topics that match; without, all but those that begin with $.
+        /// Topic filter; defaults to all topics that do not start with `$`.
         filter: Option<String>,
         #[command(flatten)]
         list: ListArguments,
     },
-    /// Show one retained message with its content.
+    /// Print the payload of a retained message.
+    ///
+    /// A payload that is not valid UTF-8 is printed in Base64. `--json` also shows the properties.
     #[command(after_help = example("holdfast retained get sensors/7/temperature"))]
     Get {
         #[command(flatten)]
         api: ApiArguments,
-        /// The topic name of the message.
+        /// Topic name of the message.
         topic: String,
     },
-    /// Clear one retained message, or all that match a filter.
+    /// Delete a retained message, or all that match a filter.
     #[command(after_help = example("holdfast retained delete --filter 'sensors/7/#'"))]
     Delete {
         #[command(flatten)]
         api: ApiArguments,
-        /// The topic name of the message.
+        /// Topic name of the message.
         #[arg(required_unless_present = "filter", conflicts_with = "filter")]
         topic: Option<String>,
-        /// All on topics that match.
+        /// Delete all retained messages that match this topic filter.
         #[arg(long, value_name = "FILTER")]
         filter: Option<String>,
     },
 }
 
-/// Carries out `holdfast retained …`.
+/// The `--json` output of `retained delete`.
+#[derive(Serialize)]
+struct Deleted {
+    cleared: usize,
+}
+
+impl Page for RetainedPage {
+    type Entry = Retained;
+    const FIELD: &str = "retained";
+    const HEADINGS: &[&str] = &["TOPIC", "QOS", "BYTES", "EXPIRES IN (S)"];
+
+    fn split(self) -> (Vec<Retained>, Remainder) {
+        let remainder = Remainder {
+            incomplete: Vec::new(),
+            next_cursor: self.next_cursor,
+        };
+        (self.retained, remainder)
+    }
+
+    fn row(message: &Retained) -> Vec<String> {
+        vec![
+            message.topic.clone(),
+            message.qos.to_string(),
+            message.payload_bytes.to_string(),
+            cell(message.expires_in_s),
+        ]
+    }
+}
+
+/// Runs `holdfast retained …`.
 ///
 /// # Errors
-/// The node cannot be reached, or refuses.
-pub(crate) fn retained(
+/// The node is unreachable or rejects the request.
+pub(super) fn retained(
     arguments: &RetainedArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+    format: OutputFormat,
+) -> Result<(), CliError> {
     match &arguments.command {
         RetainedCommand::List { api, filter, list } => {
             let retained = List {
-                path: "/api/v1/retained",
-                key: "retained",
-                headings: &["TOPIC", "QOS", "BYTES", "EXPIRES IN S"],
-                row: |message| {
-                    ["topic", "qos", "payload_bytes", "expires_in_s"]
-                        .map(|member| cell(message.get(member)))
-                        .to_vec()
-                },
+                api: &api.api()?,
+                path: PATH,
+                parameters: &[("filter", filter.clone())],
             };
-            retained.print(api, &[("filter", filter.clone())], list, format)
+            retained.print::<RetainedPage>(list, format)
         }
         RetainedCommand::Get { api, topic } => {
-            let message = api
-                .api()?
-                .get(&format!("/api/v1/retained/{}", escaped(topic)))?;
-            match format {
-                AnswerFormat::Json => say(&message.to_string()),
-                AnswerFormat::Text => {
-                    let text = message
-                        .get("payload")
-                        .or_else(|| message.get("payload_base64"));
-                    say(&cell(text));
-                }
-            }
+            let path = format!("{PATH}/{}", escaped(topic));
+            let message: Document<RetainedMessage> = api.api()?.get(&path)?;
+            let payload = message.payload.as_ref().or(message.payload_base64.as_ref());
+            print_result(format, &message, &cell(payload));
             Ok(())
         }
         RetainedCommand::Delete { api, topic, filter } => {
-            let api = api.api()?;
             let path = match topic {
-                Some(topic) => format!("/api/v1/retained/{}", escaped(topic)),
-                None => format!("/api/v1/retained{}", query(&[("filter", filter.clone())])),
+                Some(topic) => format!("{PATH}/{}", escaped(topic)),
+                None => format!("{PATH}{}", query(&[("filter", filter.clone())])),
             };
-            let mut cleared = 0_u64;
-            loop {
-                let answer = api.delete(&path)?;
-                let count = answer.get("cleared").and_then(Value::as_u64).unwrap_or(0);
-                cleared = cleared.saturating_add(count);
-                if answer.get("more") != Some(&Value::Bool(true)) || count == 0 {
-                    break;
-                }
-            }
-            match format {
-                AnswerFormat::Json => say(&serde_json::json!({ "cleared": cleared }).to_string()),
-                AnswerFormat::Text => say(&format!("{cleared} cleared")),
-            }
+            let cleared = delete_all(&api.api()?, &path)?;
+            let text = format!("deleted {}", counted(cleared, "retained message"));
+            print_result(format, &Deleted { cleared }, &text);
             Ok(())
+        }
+    }
+}
+
+/// Repeats a `DELETE` until no matching message is left, and returns the number deleted.
+fn delete_all(api: &Api, path: &str) -> Result<usize, CliError> {
+    let mut total = 0_usize;
+    loop {
+        let Cleared { cleared, more } = api.delete(path)?;
+        total = total.saturating_add(cleared);
+        if !more || cleared == 0 {
+            return Ok(total);
         }
     }
 }

@@ -1,68 +1,72 @@
-//! `holdfast rules`: who may publish and subscribe where, on all nodes of the cluster.
+//! `holdfast rules`: manages the ACL rules stored in the cluster.
 
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::{Value, json};
 
-use super::api::{Api, ApiArguments};
-use super::output::{cell, table};
-use super::users::{tell, words};
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::{Api, ApiArguments, Document};
+use super::output::{MISSING, OutputFormat, counted, print_result, table, words};
+use super::{CliError, UsageError, example};
+use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
 
 const PATH: &str = "/api/v1/rules";
 
-/// Flags of `holdfast rules`.
+/// Arguments of `holdfast rules`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast rules list"))]
-pub(crate) struct RulesArguments {
+pub(super) struct RulesArguments {
     #[command(subcommand)]
     command: RulesCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum RulesCommand {
-    /// List the rules in their order: the first that matches decides. Those without a number stand in the
-    /// node's configuration.
+    /// List the ACL rules in evaluation order.
+    ///
+    /// The first matching rule applies. Rules without a number come from the node's configuration.
     #[command(after_help = example("holdfast rules list"))]
     List {
         #[command(flatten)]
         api: ApiArguments,
     },
-    /// Add a rule behind the others.
+    /// Add an ACL rule, by default at the end of the list.
     #[command(after_help = example("holdfast rules add --who 'user:sensor-*' --allow publish 'sensors/%u/#'"))]
     Add {
         #[command(flatten)]
         api: ApiArguments,
-        /// all, anonymous, user:PATTERN, client:PATTERN or group:NAME.
+        /// Clients that the rule applies to: `all`, `anonymous`, `user:PATTERN`, `client:PATTERN`
+        /// or `group:NAME`.
         #[arg(long)]
         who: String,
-        /// What the rule allows.
+        /// Comma-separated actions to allow.
         #[arg(
             long,
+            value_name = "ACTIONS",
             value_delimiter = ',',
             required_unless_present = "deny",
             conflicts_with = "deny"
         )]
         allow: Vec<Action>,
-        /// What the rule denies.
-        #[arg(long, value_delimiter = ',')]
+        /// Comma-separated actions to deny.
+        #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
         deny: Vec<Action>,
-        /// Put it before the rule with this number.
+        /// Insert the rule before the rule with this number.
         #[arg(long, value_name = "NUMBER")]
         before: Option<usize>,
-        /// Topic Filters; %u stands for the user name, %c for the client identifier.
+        /// Topic filters; `%u` expands to the user name, and `%c` to the client ID.
         #[arg(required = true, value_name = "TOPIC")]
         topics: Vec<String>,
     },
-    /// Remove a rule by its number in the list.
+    /// Remove an ACL rule.
     #[command(after_help = example("holdfast rules remove 2"))]
     Remove {
         #[command(flatten)]
         api: ApiArguments,
+        /// Number of the rule, as shown by `holdfast rules list`.
         number: usize,
     },
-    /// Take the rules over that the node has in its configuration, behind those of the cluster: once all
-    /// nodes are without [[acl]], these hold.
+    /// Copy the ACL rules from the node's configuration into the cluster.
+    ///
+    /// The rules are appended to those already stored. Afterwards, `[[acl]]` can be removed from
+    /// the configuration of all nodes.
     #[command(after_help = example("holdfast rules import"))]
     Import {
         #[command(flatten)]
@@ -70,56 +74,24 @@ enum RulesCommand {
     },
 }
 
-/// What a rule is about.
+/// An action that an ACL rule allows or denies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Action {
-    /// Messages of the client, its will included.
+    /// Publish messages, including the will.
     Publish,
-    /// Messages for the client.
+    /// Subscribe and receive messages.
     Subscribe,
 }
 
-/// The rules as they are.
-struct Known {
-    rules: Vec<Value>,
-    configured: Vec<Value>,
-    version: Value,
-}
-
-impl Known {
-    fn ask(api: &Api) -> Result<Self, StartError> {
-        let answer = api.get(PATH)?;
-        let list = |member: &str| answer.get(member).and_then(Value::as_array).cloned();
-        Ok(Self {
-            rules: list("rules").unwrap_or_default(),
-            configured: list("configured").unwrap_or_default(),
-            version: answer.get("version").cloned().unwrap_or_default(),
-        })
-    }
-
-    /// Puts them in force, unless somebody else has changed them meanwhile.
-    fn put(self, api: &Api, format: AnswerFormat) -> Result<(), StartError> {
-        let body = json!({ "rules": self.rules, "version": self.version });
-        let answer = api.put(PATH, &body)?;
-        let sentence = if self.rules.is_empty() && self.configured.is_empty() {
-            "no rule is left: who is let in may do everything".to_owned()
-        } else {
-            let count = self.rules.len();
-            format!("{count} rules on all nodes: what no rule allows is denied")
-        };
-        tell(format, &answer, &sentence);
-        Ok(())
-    }
-}
-
-/// Carries out `holdfast rules …`.
+/// Runs `holdfast rules …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses, or there is no such rule.
-pub(crate) fn rules(arguments: &RulesArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The request fails, or the rule does not exist.
+pub(super) fn rules(arguments: &RulesArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
         RulesCommand::List { api } => {
-            list(&api.api()?, format)?;
+            let rules: Document<Rules> = api.api()?.get(PATH)?;
+            print_result(format, &rules, &describe(&rules));
             Ok(())
         }
         RulesCommand::Add {
@@ -131,83 +103,85 @@ pub(crate) fn rules(arguments: &RulesArguments, format: AnswerFormat) -> Result<
             topics,
         } => {
             let api = api.api()?;
-            let mut known = Known::ask(&api)?;
-            let place = match before {
-                Some(number) => place(&known, *number)?,
-                None => known.rules.len(),
+            let mut current: Rules = api.get(PATH)?;
+            let index = match before {
+                Some(number) => index_of(&current, *number)?,
+                None => current.rules.len(),
             };
-            let actions = |actions: &[Action]| {
-                let actions = actions.iter().map(|action| match action {
-                    Action::Publish => "publish",
-                    Action::Subscribe => "subscribe",
-                });
-                actions.collect::<Vec<_>>()
+            let rule = Rule {
+                who: who.clone(),
+                allow: names(allow),
+                deny: names(deny),
+                topics: topics.clone(),
+                ..Rule::default()
             };
-            let rule = json!({
-                "who": who,
-                "allow": actions(allow),
-                "deny": actions(deny),
-                "topics": topics,
-            });
-            known.rules.insert(place, rule);
-            known.put(&api, format)
+            current.rules.insert(index, rule);
+            store(&api, current, format)
         }
         RulesCommand::Remove { api, number } => {
             let api = api.api()?;
-            let mut known = Known::ask(&api)?;
-            let place = place(&known, *number)?;
-            known.rules.remove(place);
-            known.put(&api, format)
+            let mut current: Rules = api.get(PATH)?;
+            let index = index_of(&current, *number)?;
+            current.rules.remove(index);
+            store(&api, current, format)
         }
         RulesCommand::Import { api } => {
             let api = api.api()?;
-            let mut known = Known::ask(&api)?;
-            let configured = known.configured.iter();
-            let new = configured.filter(|rule| !known.rules.contains(rule));
-            let new: Vec<Value> = new.cloned().collect();
-            known.rules.extend(new);
-            known.put(&api, format)
+            let mut current: Rules = api.get(PATH)?;
+            let configured = current.configured.iter();
+            let new = configured.filter(|rule| !current.rules.contains(rule));
+            let new: Vec<Rule> = new.cloned().collect();
+            current.rules.extend(new);
+            store(&api, current, format)
         }
     }
 }
 
-/// The place of a rule that has a number.
-fn place(known: &Known, number: usize) -> Result<usize, StartError> {
-    let place = number
-        .checked_sub(1)
-        .filter(|place| *place < known.rules.len());
-    place.ok_or_else(|| {
-        let count = known.rules.len();
-        StartError::Usage(format!(
-            "there is no rule {number}: the cluster has {count}; `holdfast rules list` shows their numbers"
-        ))
-    })
+/// Stores the edited rules. The node rejects the request if they have changed since they were read.
+fn store(api: &Api, edited: Rules, format: OutputFormat) -> Result<(), CliError> {
+    let text = if edited.rules.is_empty() && edited.configured.is_empty() {
+        "no ACL rules remain: every client that can connect has full access".to_owned()
+    } else {
+        let count = counted(edited.rules.len(), "ACL rule");
+        format!("the cluster now has {count}; anything that no rule allows is denied")
+    };
+    let request = NewRules {
+        rules: edited.rules,
+        version: Some(edited.version),
+    };
+    let replaced: Document<RulesReplaced> = api.put(PATH, &request)?;
+    print_result(format, &replaced, &text);
+    Ok(())
 }
 
-fn list(api: &Api, format: AnswerFormat) -> Result<(), StartError> {
-    if format == AnswerFormat::Json {
-        say(&api.get(PATH)?.to_string());
-        return Ok(());
-    }
-    let known = Known::ask(api)?;
-    let row = |number: String, rule: &Value| {
-        let denies = rule.get("deny").is_some();
-        let actions = words(rule.get(if denies { "deny" } else { "allow" }));
-        let permission = if denies { "deny" } else { "allow" };
-        vec![
-            number,
-            cell(rule.get("who")),
-            format!("{permission} {actions}"),
-            words(rule.get("topics")),
-        ]
+fn names(actions: &[Action]) -> Vec<String> {
+    let names = actions.iter().map(|action| match action {
+        Action::Publish => "publish",
+        Action::Subscribe => "subscribe",
+    });
+    names.map(str::to_owned).collect()
+}
+
+/// Converts a rule number, which starts at 1, into an index.
+fn index_of(current: &Rules, number: usize) -> Result<usize, UsageError> {
+    let count = current.rules.len();
+    let index = number.checked_sub(1).filter(|index| *index < count);
+    index.ok_or(UsageError::NoSuchRule { number, count })
+}
+
+fn describe(current: &Rules) -> String {
+    let row = |number: String, rule: &Rule| {
+        let permission = if rule.deny.is_empty() {
+            format!("allow {}", words(&rule.allow))
+        } else {
+            format!("deny {}", words(&rule.deny))
+        };
+        vec![number, rule.who.clone(), permission, words(&rule.topics)]
     };
-    let configured = known
-        .configured
-        .iter()
-        .map(|rule| row("-".to_owned(), rule));
-    let numbered = (1_usize..).zip(&known.rules);
-    let kept = numbered.map(|(number, rule)| row(number.to_string(), rule));
-    let rows: Vec<Vec<String>> = configured.chain(kept).collect();
-    say(&table(&["NUMBER", "WHO", "WHAT", "TOPICS"], &rows));
-    Ok(())
+    let configured = current.configured.iter();
+    let configured = configured.map(|rule| row(MISSING.to_owned(), rule));
+    let numbered = (1_usize..).zip(&current.rules);
+    let stored = numbered.map(|(number, rule)| row(number.to_string(), rule));
+    let rows: Vec<Vec<String>> = configured.chain(stored).collect();
+    table(&["NUMBER", "WHO", "PERMISSION", "TOPICS"], &rows)
 }

@@ -1,82 +1,90 @@
-//! `holdfast sessions`, `subscriptions`, `topics`: who is there, and who gets what.
+//! `holdfast sessions`, `subscriptions` and `topics`: clients and their subscriptions.
 
-use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use clap::{Args, Subcommand, ValueEnum};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::api::{ApiArguments, escaped};
-use super::list::{List, ListArguments, SortBy};
-use super::output::{cell, table};
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::{Api, ApiArguments, Document, escaped};
+use super::list::{List, ListArguments, Page, Remainder};
+use super::output::{MISSING, OutputFormat, cell, counted, print_result, table, yes_no};
+use super::{CliError, Failure, UsageError, example};
+use crate::api::clients::{Client, ClientDetails, ClientPage, Kicked};
+use crate::api::sessions::{SessionEnded, Subscription, SubscriptionPage};
 
-/// Flags of `holdfast sessions`.
+const CLIENTS_PATH: &str = "/api/v1/clients";
+
+/// Arguments of `holdfast sessions`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast sessions list --filter connected=false"))]
-pub(crate) struct SessionsArguments {
+pub(super) struct SessionsArguments {
     #[command(subcommand)]
     command: SessionsCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum SessionsCommand {
-    /// List clients that are connected or have a session, in the order of their ids.
+    /// List clients that are connected or have a session, ordered by client ID.
     #[command(after_help = example("holdfast sessions list --filter 'client=sensor-*,user=alice,connected=true'"))]
     List {
         #[command(flatten)]
         api: ApiArguments,
-        /// Conditions that must hold: client=PATTERN, user=PATTERN (nothing: no user name), node=ID, connected=true|false, queued=COUNT (so many messages wait, or more), offline=SECONDS (not connected for so long, or longer); with commas between.
+        /// Comma-separated conditions that must all match.
+        ///
+        /// The conditions are `client=PATTERN`, `user=PATTERN` (empty for anonymous clients),
+        /// `node=ID`, `connected=true|false`, `queued=COUNT` (at least this many queued messages)
+        /// and `offline=SECONDS` (disconnected for at least this long).
         #[arg(long, value_name = "CONDITIONS")]
         filter: Option<String>,
-        /// The largest first, of all that fit the filter.
+        /// Sort all matching clients by this value, largest first.
         #[arg(long, value_name = "COLUMN")]
         sort: Option<SortBy>,
         #[command(flatten)]
         list: ListArguments,
     },
-    /// Show one client: its connection, its session, its subscriptions and what waits for it.
+    /// Show a client's connection, session, queue size and subscriptions.
     #[command(after_help = example("holdfast sessions show sensor-7"))]
     Show {
         #[command(flatten)]
         api: ApiArguments,
-        /// The client identifier to look for.
+        /// ID of the client.
         id: String,
     },
-    /// Close the connection of a client, or of all that fit a filter.
+    /// Disconnect a client, or all clients that match a filter.
     #[command(after_help = example("holdfast sessions kick --filter 'client=old-*,offline=86400' --purge"))]
     Kick {
         #[command(flatten)]
         api: ApiArguments,
-        /// The client identifier to look for.
+        /// ID of the client.
         #[arg(required_unless_present = "filter", conflicts_with = "filter")]
         id: Option<String>,
-        /// All clients that fit these conditions, which are those of `sessions list`.
+        /// Disconnect all clients that match these conditions, as in `sessions list`.
         #[arg(long, value_name = "CONDITIONS")]
         filter: Option<String>,
-        /// Also end its session, with all that waits in it.
+        /// Also delete the session, including its queued messages.
         #[arg(long)]
         purge: bool,
     },
 }
 
-/// Flags of `holdfast subscriptions`.
+/// Arguments of `holdfast subscriptions`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast subscriptions list --topic sensors/7/temperature"))]
-pub(crate) struct SubscriptionsArguments {
+pub(super) struct SubscriptionsArguments {
     #[command(subcommand)]
     command: SubscriptionsCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum SubscriptionsCommand {
-    /// List subscriptions, in the order of client identifiers.
+    /// List subscriptions, ordered by client ID.
     #[command(after_help = example("holdfast subscriptions list --client 'sensor-*'"))]
     List {
         #[command(flatten)]
         api: ApiArguments,
-        /// Only those that match this topic name.
+        /// Show only subscriptions that match this topic name.
         #[arg(long, value_name = "TOPIC")]
         topic: Option<String>,
-        /// Only those of clients like this; * stands for anything.
+        /// Show only subscriptions of clients whose ID matches this pattern; `*` is a wildcard.
         #[arg(long, value_name = "PATTERN")]
         client: Option<String>,
         #[command(flatten)]
@@ -84,168 +92,77 @@ enum SubscriptionsCommand {
     },
 }
 
-/// Flags of `holdfast topics`.
+/// Arguments of `holdfast topics`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast topics match sensors/7/temperature"))]
-pub(crate) struct TopicsArguments {
+pub(super) struct TopicsArguments {
     #[command(subcommand)]
     command: TopicsCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum TopicsCommand {
-    /// List the subscriptions that a message on a topic would go to.
+    /// List the subscriptions that would receive a message on a topic.
     #[command(after_help = example("holdfast topics match sensors/7/temperature"))]
     Match {
         #[command(flatten)]
         api: ApiArguments,
-        /// The topic name of the message.
+        /// Topic name to match.
         topic: String,
         #[command(flatten)]
         list: ListArguments,
     },
 }
 
-/// Carries out `holdfast sessions …`.
-///
-/// # Errors
-/// The node cannot be reached, or refuses.
-pub(crate) fn sessions(
-    arguments: &SessionsArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    match &arguments.command {
-        SessionsCommand::List {
-            api,
-            filter,
-            sort,
-            list,
-        } => {
-            let parameters = [("filter", filter.clone())];
-            match sort {
-                None => CLIENTS.print(api, &parameters, list, format),
-                Some(by) => CLIENTS.print_largest(api, &parameters, (list, *by), format),
-            }
-        }
-        SessionsCommand::Show { api, id } => show(api, id, format),
-        SessionsCommand::Kick {
-            api,
-            id,
-            filter,
-            purge,
-        } => match id {
-            Some(id) => kick_one(api, id, *purge, format),
-            None => kick_all(api, filter.as_deref().unwrap_or_default(), *purge, format),
-        },
-    }
+/// The values that `sessions list` can sort by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum SortBy {
+    /// Number of queued messages.
+    Queued,
+    /// Total size of the queued messages.
+    QueuedBytes,
+    /// Time since the client disconnected.
+    Offline,
 }
 
-/// Where a client is closed, or its session ended.
-fn kick_path(id: &str, purge: bool) -> String {
-    let what = if purge { "sessions" } else { "clients" };
-    format!("/api/v1/{what}/{}", escaped(id))
+/// The `--json` output of `sessions show`.
+#[derive(Serialize)]
+struct ClientReport {
+    client: Document<ClientDetails>,
+    #[serde(flatten)]
+    subscriptions: Subscriptions,
 }
 
-fn kick_one(
-    api: &ApiArguments,
-    id: &str,
-    purge: bool,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    let answer = api.api()?.delete(&kick_path(id, purge))?;
-    match format {
-        AnswerFormat::Json => say(&answer.to_string()),
-        AnswerFormat::Text if purge => say("the session has ended"),
-        AnswerFormat::Text if answer.get("closed") == Some(&json!(true)) => {
-            say("the connection is closed");
-        }
-        AnswerFormat::Text => say("the connection is being closed"),
-    }
-    Ok(())
+/// The entries of a [`SubscriptionPage`], with their original JSON.
+#[derive(Serialize, Deserialize)]
+struct Subscriptions {
+    subscriptions: Vec<Document<Subscription>>,
 }
 
-fn kick_all(
-    api: &ApiArguments,
-    filter: &str,
-    purge: bool,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    if filter.trim().is_empty() {
-        let problem = "--filter is empty, which would be every client: name them with client=*";
-        return Err(StartError::Usage(problem.to_owned()));
-    }
-    let api = api.api()?;
-    // Who has a session and no connection has nothing to close.
-    let filter = if purge {
-        filter.to_owned()
-    } else {
-        format!("{filter},connected=true")
-    };
-    let mut clients = Vec::new();
-    let page = (CLIENTS.key, usize::MAX, None);
-    api.pages(CLIENTS.path, &[("filter", Some(filter))], page, |client| {
-        clients.extend(
-            client
-                .get("client_id")
-                .and_then(Value::as_str)
-                .map(str::to_owned),
-        );
-    })?;
-    let mut failed = 0_usize;
-    let mut why = None;
-    for id in &clients {
-        if let Err(error) = api.delete(&kick_path(id, purge)) {
-            failed = failed.saturating_add(1);
-            why = Some(format!("{id}: {error}"));
+/// The `--json` output of `sessions kick --filter`.
+#[derive(Serialize)]
+struct KickReport {
+    done: usize,
+    failed: usize,
+}
+
+impl SortBy {
+    fn key(self, client: &Client) -> u64 {
+        let Some(session) = &client.session else {
+            return 0;
+        };
+        match self {
+            Self::Queued => u64::try_from(session.queued).unwrap_or(u64::MAX),
+            Self::QueuedBytes => session.queued_bytes,
+            Self::Offline => session.offline_s.unwrap_or(0),
         }
     }
-    let done = clients.len().saturating_sub(failed);
-    match format {
-        AnswerFormat::Json => say(&json!({ "done": done, "failed": failed }).to_string()),
-        AnswerFormat::Text if purge => say(&format!("{done} sessions have ended")),
-        AnswerFormat::Text => say(&format!("{done} connections are closed")),
-    }
-    match why {
-        None => Ok(()),
-        Some(why) => Err(StartError::Refused(format!("{failed} were not: {why}"))),
-    }
 }
 
-/// Carries out `holdfast subscriptions …`.
-///
-/// # Errors
-/// The node cannot be reached, or refuses.
-pub(crate) fn subscriptions(
-    arguments: &SubscriptionsArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    let SubscriptionsCommand::List {
-        api,
-        topic,
-        client,
-        list,
-    } = &arguments.command;
-    let parameters = [("topic", topic.clone()), ("client", client.clone())];
-    SUBSCRIPTIONS.print(api, &parameters, list, format)
-}
-
-/// Carries out `holdfast topics …`.
-///
-/// # Errors
-/// The node cannot be reached, or refuses.
-pub(crate) fn topics(arguments: &TopicsArguments, format: AnswerFormat) -> Result<(), StartError> {
-    let TopicsCommand::Match { api, topic, list } = &arguments.command;
-    let matching = List {
-        path: "/api/v1/topics/match",
-        ..SUBSCRIPTIONS
-    };
-    matching.print(api, &[("topic", Some(topic.clone()))], list, format)
-}
-
-const CLIENTS: List = List {
-    path: "/api/v1/clients",
-    key: "clients",
-    headings: &[
+impl Page for ClientPage {
+    type Entry = Client;
+    const FIELD: &str = "clients";
+    const HEADINGS: &[&str] = &[
         "CLIENT",
         "USER",
         "CONNECTED",
@@ -253,66 +170,248 @@ const CLIENTS: List = List {
         "ADDRESS",
         "QUEUED",
         "IN FLIGHT",
-    ],
-    row: client_row,
-};
+    ];
 
-const SUBSCRIPTIONS: List = List {
-    path: "/api/v1/subscriptions",
-    key: "subscriptions",
-    headings: &["CLIENT", "FILTER", "QOS", "STORED"],
-    row: subscription_row,
-};
-
-fn client_row(client: &Value) -> Vec<String> {
-    let inner = |outer: &str, member: &str| cell(client.get(outer).and_then(|it| it.get(member)));
-    vec![
-        cell(client.get("client_id")),
-        cell(client.get("user")),
-        cell(client.get("connected")),
-        cell(client.get("node")),
-        inner("connection", "address"),
-        inner("session", "queued"),
-        inner("session", "in_flight"),
-    ]
-}
-
-fn subscription_row(subscription: &Value) -> Vec<String> {
-    ["client_id", "filter", "qos", "stored"]
-        .map(|member| cell(subscription.get(member)))
-        .to_vec()
-}
-
-fn show(api: &ApiArguments, id: &str, format: AnswerFormat) -> Result<(), StartError> {
-    let api = api.api()?;
-    let id = escaped(id);
-    let client = api.get(&format!("/api/v1/clients/{id}"))?;
-    let subscriptions = api.get(&format!("/api/v1/sessions/{id}/subscriptions"))?;
-    if format == AnswerFormat::Json {
-        let subscriptions = subscriptions.get("subscriptions");
-        say(&json!({ "client": client, "subscriptions": subscriptions }).to_string());
-        return Ok(());
+    fn split(self) -> (Vec<Client>, Remainder) {
+        let remainder = Remainder {
+            incomplete: self.incomplete,
+            next_cursor: self.next_cursor,
+        };
+        (self.clients, remainder)
     }
-    let mut rows = Vec::new();
-    let mut add = |prefix: &str, value: Option<&Value>| {
-        for (name, value) in value.and_then(Value::as_object).into_iter().flatten() {
-            if !value.is_object() && name != "incomplete" {
-                rows.push(vec![format!("{prefix}{name}"), cell(Some(value))]);
+
+    fn row(client: &Client) -> Vec<String> {
+        let (connection, session) = (client.connection.as_ref(), client.session.as_ref());
+        vec![
+            client.client_id.clone(),
+            cell(client.user.as_ref()),
+            yes_no(client.connected),
+            cell(client.node),
+            cell(connection.map(|connection| &connection.address)),
+            cell(session.map(|session| session.queued)),
+            cell(session.map(|session| session.in_flight)),
+        ]
+    }
+}
+
+impl Page for SubscriptionPage {
+    type Entry = Subscription;
+    const FIELD: &str = "subscriptions";
+    const HEADINGS: &[&str] = &["CLIENT", "FILTER", "QOS", "STORED"];
+
+    fn split(self) -> (Vec<Subscription>, Remainder) {
+        let remainder = Remainder {
+            incomplete: self.incomplete,
+            next_cursor: self.next_cursor,
+        };
+        (self.subscriptions, remainder)
+    }
+
+    fn row(subscription: &Subscription) -> Vec<String> {
+        vec![
+            subscription.client_id.clone(),
+            subscription.filter.clone(),
+            subscription.qos.to_string(),
+            yes_no(subscription.stored),
+        ]
+    }
+}
+
+/// Runs `holdfast sessions …`.
+///
+/// # Errors
+/// The node is unreachable or rejects the request.
+pub(super) fn sessions(
+    arguments: &SessionsArguments,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    match &arguments.command {
+        SessionsCommand::List {
+            api,
+            filter,
+            sort,
+            list,
+        } => {
+            let clients = List {
+                api: &api.api()?,
+                path: CLIENTS_PATH,
+                parameters: &[("filter", filter.clone())],
+            };
+            match sort {
+                None => clients.print::<ClientPage>(list, format),
+                Some(by) => {
+                    clients.print_largest::<ClientPage>(list, |client| by.key(client), format)
+                }
             }
         }
+        SessionsCommand::Show { api, id } => show(&api.api()?, id, format),
+        SessionsCommand::Kick {
+            api,
+            id,
+            filter,
+            purge,
+        } => match id {
+            Some(id) => kick_one(&api.api()?, id, *purge, format),
+            None => kick_all(api, filter.as_deref().unwrap_or_default(), *purge, format),
+        },
+    }
+}
+
+fn disconnect(api: &Api, id: &str) -> Result<Document<Kicked>, CliError> {
+    api.delete(&format!("{CLIENTS_PATH}/{}", escaped(id)))
+}
+
+fn delete_session(api: &Api, id: &str) -> Result<Document<SessionEnded>, CliError> {
+    api.delete(&format!("/api/v1/sessions/{}", escaped(id)))
+}
+
+fn kick_one(api: &Api, id: &str, purge: bool, format: OutputFormat) -> Result<(), CliError> {
+    if purge {
+        print_result(format, &delete_session(api, id)?, "session deleted");
+        return Ok(());
+    }
+    let kicked = disconnect(api, id)?;
+    let text = if kicked.closed {
+        "connection closed"
+    } else {
+        "connection is being closed"
     };
-    add("", Some(&client));
-    add("session.", client.get("session"));
-    add("connection.", client.get("connection"));
-    add("losses.", client.get("losses"));
-    let entries = subscriptions.get("subscriptions").and_then(Value::as_array);
-    let subscribed: Vec<Vec<String>> = entries
-        .into_iter()
-        .flatten()
-        .map(subscription_row)
-        .collect();
-    say(&table(&["WHAT", "VALUE"], &rows));
-    say("");
-    say(&table(SUBSCRIPTIONS.headings, &subscribed));
+    print_result(format, &kicked, text);
     Ok(())
+}
+
+fn kick_all(
+    api: &ApiArguments,
+    filter: &str,
+    purge: bool,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    if filter.trim().is_empty() {
+        return Err(UsageError::EmptyFilter.into());
+    }
+    let api = api.api()?;
+    // An offline client has no connection to close.
+    let filter = if purge {
+        filter.to_owned()
+    } else {
+        format!("{filter},connected=true")
+    };
+    let matching = List {
+        api: &api,
+        path: CLIENTS_PATH,
+        parameters: &[("filter", Some(filter))],
+    };
+    let mut ids = Vec::new();
+    matching
+        .for_each::<ClientPage>(None, usize::MAX, |client| ids.push(client.parsed.client_id))?;
+    let (mut done, mut failed) = (0_usize, 0_usize);
+    let mut last_error = None;
+    for id in ids {
+        let error = if purge {
+            delete_session(&api, &id).err()
+        } else {
+            disconnect(&api, &id).err()
+        };
+        match error {
+            None => done += 1,
+            Some(error) => {
+                failed += 1;
+                last_error = Some((id, Box::new(error)));
+            }
+        }
+    }
+    let text = if purge {
+        format!("deleted {}", counted(done, "session"))
+    } else {
+        format!("closed {}", counted(done, "connection"))
+    };
+    print_result(format, &KickReport { done, failed }, &text);
+    match last_error {
+        None => Ok(()),
+        Some((client_id, source)) => Err(CliError::Failed(Failure::Kick {
+            failed,
+            client_id,
+            source,
+        })),
+    }
+}
+
+/// Runs `holdfast subscriptions …`.
+///
+/// # Errors
+/// The node is unreachable or rejects the request.
+pub(super) fn subscriptions(
+    arguments: &SubscriptionsArguments,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let SubscriptionsCommand::List {
+        api,
+        topic,
+        client,
+        list,
+    } = &arguments.command;
+    let subscriptions = List {
+        api: &api.api()?,
+        path: "/api/v1/subscriptions",
+        parameters: &[("topic", topic.clone()), ("client", client.clone())],
+    };
+    subscriptions.print::<SubscriptionPage>(list, format)
+}
+
+/// Runs `holdfast topics …`.
+///
+/// # Errors
+/// The node is unreachable or rejects the request.
+pub(super) fn topics(arguments: &TopicsArguments, format: OutputFormat) -> Result<(), CliError> {
+    let TopicsCommand::Match { api, topic, list } = &arguments.command;
+    let matching = List {
+        api: &api.api()?,
+        path: "/api/v1/topics/match",
+        parameters: &[("topic", Some(topic.clone()))],
+    };
+    matching.print::<SubscriptionPage>(list, format)
+}
+
+fn show(api: &Api, id: &str, format: OutputFormat) -> Result<(), CliError> {
+    let id = escaped(id);
+    let report = ClientReport {
+        client: api.get(&format!("{CLIENTS_PATH}/{id}"))?,
+        subscriptions: api.get(&format!("/api/v1/sessions/{id}/subscriptions"))?,
+    };
+    let details = &report.client.parsed;
+    let fields = [
+        field_rows("", details),
+        field_rows("session.", &details.client.session),
+        field_rows("connection.", &details.client.connection),
+        field_rows("losses.", &details.client.losses),
+    ];
+    let subscriptions = report.subscriptions.subscriptions.iter();
+    let subscriptions: Vec<Vec<String>> = subscriptions
+        .map(|subscription| SubscriptionPage::row(subscription))
+        .collect();
+    let text = format!(
+        "{}\n\n{}",
+        table(&["FIELD", "VALUE"], &fields.concat()),
+        table(SubscriptionPage::HEADINGS, &subscriptions)
+    );
+    print_result(format, &report, &text);
+    Ok(())
+}
+
+/// Returns a row with the name and value of each scalar field of a struct.
+fn field_rows(prefix: &str, fields: &impl Serialize) -> Vec<Vec<String>> {
+    let Ok(Value::Object(fields)) = serde_json::to_value(fields) else {
+        return Vec::new();
+    };
+    let row = |(name, value)| {
+        let value = match value {
+            Value::Null => MISSING.to_owned(),
+            Value::Bool(value) => yes_no(value),
+            Value::Number(number) => number.to_string(),
+            Value::String(text) => text,
+            Value::Array(_) | Value::Object(_) => return None,
+        };
+        Some(vec![format!("{prefix}{name}"), value])
+    };
+    fields.into_iter().filter_map(row).collect()
 }

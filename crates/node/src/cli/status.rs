@@ -1,69 +1,74 @@
-//! `holdfast status`, `healthcheck`, `members` and `leader`: the cluster and its nodes.
+//! `holdfast status`, `healthcheck` and `leader`: cluster health and shard leadership.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::api::{Api, ApiArguments};
-use super::output::{bytes, cell, table};
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::{ApiArguments, Document};
+use super::output::{
+    OutputFormat, cell, counted, print_json, print_line, print_result, size, table,
+};
+use super::{CliError, Failure, example};
+use crate::api::Empty;
+use crate::api::cluster::{Cluster, Membership, NodeState, NodeSummary};
+use crate::api::shards::{ShardSummary, TransferRequest, Transfers};
 
-/// How often `--watch` asks.
-const WATCH_PERIOD: Duration = Duration::from_secs(2);
-/// Clears a terminal, and puts the cursor into its corner.
+/// The refresh interval of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// Clears the terminal and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// Flags of `holdfast status`.
+/// Arguments of `holdfast status`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast status --url http://127.0.0.1:8081 --watch"))]
-pub(crate) struct StatusArguments {
+pub(super) struct StatusArguments {
     #[command(flatten)]
     api: ApiArguments,
-    /// Show it again every two seconds, until Ctrl-C.
+    /// Refresh every two seconds until interrupted.
     #[arg(long)]
     watch: bool,
 }
 
-/// Flags of `holdfast healthcheck`.
+/// Arguments of `holdfast healthcheck`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast healthcheck --live"))]
-pub(crate) struct HealthcheckArguments {
+pub(super) struct HealthcheckArguments {
     #[command(flatten)]
     api: ApiArguments,
-    /// Whether the process should live on, which does not depend on a quorum.
+    /// Check liveness (`/livez`), which does not depend on a quorum.
     #[arg(long, conflicts_with = "ready")]
     live: bool,
-    /// Whether clients should be sent to the node (the default).
+    /// Check readiness to serve clients (`/readyz`); this is the default.
     #[arg(long)]
     ready: bool,
 }
 
-/// Flags of `holdfast leader`.
+/// Arguments of `holdfast leader`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast leader balance"))]
-pub(crate) struct LeaderArguments {
+pub(super) struct LeaderArguments {
     #[command(subcommand)]
     command: LeaderCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum LeaderCommand {
-    /// Hand leaderships to a node. The node that should lead a shard takes it back after some
-    /// seconds.
+    /// Transfer shard leadership to a node.
+    ///
+    /// The preferred leader of a shard takes the leadership back after a few seconds.
     #[command(after_help = example("holdfast leader transfer --shard 2 --to 3"))]
     Transfer {
         #[command(flatten)]
         api: ApiArguments,
-        /// Only of this shard; without, of all.
+        /// Shard to transfer; defaults to all shards.
         #[arg(long, value_name = "SHARD")]
         shard: Option<u16>,
-        /// The node that is to lead.
+        /// ID of the new leader.
         #[arg(long, value_name = "ID")]
         to: u16,
     },
-    /// Hand every shard to the node that should lead it.
+    /// Transfer each shard to its preferred leader.
     #[command(after_help = example("holdfast leader balance"))]
     Balance {
         #[command(flatten)]
@@ -71,97 +76,85 @@ enum LeaderCommand {
     },
 }
 
-/// Carries out `holdfast status`.
+/// The `--json` output of `holdfast healthcheck`.
+#[derive(Serialize)]
+struct Health<'a> {
+    ok: bool,
+    reason: &'a str,
+}
+
+/// Runs `holdfast status`.
 ///
 /// # Errors
-/// The node cannot be reached, refuses, or has no quorum.
-pub(crate) fn status(arguments: &StatusArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The node is unreachable, rejects the request, or has no quorum.
+pub(super) fn status(arguments: &StatusArguments, format: OutputFormat) -> Result<(), CliError> {
     let api = arguments.api.api()?;
+    let clear = if arguments.watch { CLEAR } else { "" };
     loop {
-        let cluster = api.get("/api/v1/cluster")?;
-        let clear = if arguments.watch && format == AnswerFormat::Text {
-            CLEAR
-        } else {
-            ""
-        };
-        match format {
-            AnswerFormat::Text => say(&format!("{clear}{}", describe(&cluster))),
-            AnswerFormat::Json => say(&cluster.to_string()),
-        }
+        let cluster: Document<Cluster> = api.get("/api/v1/cluster")?;
+        print_result(format, &cluster, &format!("{clear}{}", describe(&cluster)));
         if arguments.watch {
-            std::thread::sleep(WATCH_PERIOD);
+            std::thread::sleep(WATCH_INTERVAL);
             continue;
         }
-        if cluster.get("has_quorum") == Some(&json!(false)) {
-            let problem = "the node that was asked has no quorum";
-            return Err(StartError::NoQuorum(problem.to_owned()));
+        if !cluster.has_quorum {
+            return Err(CliError::NodeWithoutQuorum {
+                node: cluster.asked,
+            });
         }
         return Ok(());
     }
 }
 
-fn describe(cluster: &Value) -> String {
-    let of = |member: &str| cell(cluster.get(member));
-    let verdict = verdict(cluster);
-    let retained = of("retained_messages");
-    let (sessions, disconnected) = (of("sessions"), of("sessions_disconnected"));
-    let conflicts = cluster.get("history_conflicts").and_then(Value::as_array);
-    let conflicts = conflicts.into_iter().flatten();
-    let conflicts: String = conflicts
-        .map(|conflict| format!("\n\nconflict: {}", text(conflict, "detail")))
-        .collect();
-    let id = cluster.get("cluster_id").and_then(Value::as_str);
-    let id = id
-        .map(|id| format!("\ncluster id {id}"))
-        .unwrap_or_default();
-    format!(
-        "cluster {}: {verdict}\nsessions {sessions} ({disconnected} not connected), retained messages {retained}{id}\n\n{}\n\n{}{conflicts}",
-        of("name"),
-        nodes(cluster),
-        shards(cluster)
-    )
+/// Formats the status. The Helm chart's test looks for `: healthy` in the first line.
+fn describe(cluster: &Cluster) -> String {
+    let mut lines = vec![
+        format!("cluster {}: {}", cluster.name, health(cluster)),
+        format!(
+            "sessions {} ({} offline), retained messages {}",
+            cluster.sessions, cluster.sessions_disconnected, cluster.retained_messages
+        ),
+    ];
+    lines.extend(
+        cluster
+            .cluster_id
+            .iter()
+            .map(|id| format!("cluster ID {id}")),
+    );
+    let mut blocks = vec![
+        lines.join("\n"),
+        node_table(&cluster.nodes),
+        shard_table(&cluster.shards),
+    ];
+    let conflicts = cluster.history_conflicts.iter();
+    blocks.extend(conflicts.map(|conflict| format!("conflict: {}", conflict.detail)));
+    blocks.join("\n\n")
 }
 
-/// `healthy`, or what is not as it should be.
-fn verdict(cluster: &Value) -> String {
-    let entries = |list: &str| cluster.get(list).and_then(Value::as_array);
-    if cluster.get("has_quorum") == Some(&Value::Bool(false)) {
-        // Without this an operator would reach for `recover`.
-        return if entries("history_conflicts").is_some_and(|conflicts| !conflicts.is_empty()) {
-            "no quorum: other nodes have another history".to_owned()
-        } else {
+/// Summarizes the cluster as `healthy`, `no quorum`, or `degraded` with the reasons.
+fn health(cluster: &Cluster) -> String {
+    if !cluster.has_quorum {
+        // Without this hint, an operator might run `recover`, which is not the fix for a conflict.
+        return if cluster.history_conflicts.is_empty() {
             "no quorum".to_owned()
+        } else {
+            "no quorum: other nodes have a different history".to_owned()
         };
     }
     let mut problems = Vec::new();
-    if let Some(silent) = entries("incomplete").filter(|silent| !silent.is_empty()) {
-        let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-        problems.push(format!("no answer from node {}", silent.join(", ")));
+    if !cluster.incomplete.is_empty() {
+        let nodes: Vec<String> = cluster.incomplete.iter().map(ToString::to_string).collect();
+        problems.push(format!("no response from node {}", nodes.join(", ")));
     }
-    for node in entries("nodes").into_iter().flatten() {
-        let (id, reason) = (cell(node.get("id")), text(node, "reason"));
-        // The node itself, and `alerts`, say it all.
-        let reason = reason.split(". ").next().unwrap_or(reason);
-        match state(node) {
-            "ready" | "no answer" => {}
-            "idle" => problems.push(format!("node {id} takes no part: {reason}")),
-            _ if reason.is_empty() => problems.push(format!("node {id} is not ready")),
-            _ => problems.push(format!("node {id} is not ready: {reason}")),
-        }
+    problems.extend(cluster.nodes.iter().filter_map(node_problem));
+    for conflict in &cluster.history_conflicts {
+        problems.push(format!("node {} has a different history", conflict.node));
     }
-    for conflict in entries("history_conflicts").into_iter().flatten() {
-        problems.push(format!(
-            "node {} has another history",
-            cell(conflict.get("node"))
-        ));
+    for link in &cluster.broken_links {
+        problems.push(format!("node {} cannot reach node {}", link.from, link.to));
     }
-    for link in entries("broken_links").into_iter().flatten() {
-        let (from, to) = (cell(link.get("from")), cell(link.get("to")));
-        problems.push(format!("node {from} cannot reach node {to}"));
-    }
-    let leaderless = entries("shards").into_iter().flatten();
-    for shard in leaderless.filter(|shard| shard.get("leader") == Some(&Value::Null)) {
-        problems.push(format!("shard {} has no leader", cell(shard.get("shard"))));
+    for shard in cluster.shards.iter().filter(|shard| shard.leader.is_none()) {
+        problems.push(format!("shard {} has no leader", shard.shard));
     }
     if problems.is_empty() {
         return "healthy".to_owned();
@@ -169,41 +162,49 @@ fn verdict(cluster: &Value) -> String {
     format!("degraded: {}", problems.join("; "))
 }
 
-/// How a node is; one of an older version says only whether it answers and is ready.
-fn state(node: &Value) -> &'static str {
-    match (node.get("answers"), node.get("ready")) {
-        (Some(Value::Bool(false)), _) => "no answer",
-        (_, Some(Value::Bool(true))) => "ready",
-        _ if text(node, "state") == "idle" => "idle",
-        _ => "not ready",
+/// Describes a node that responds but does not serve clients.
+fn node_problem(node: &NodeSummary) -> Option<String> {
+    let (id, state) = (node.id, state(node));
+    if matches!(state, NodeState::Ready | NodeState::NoAnswer) {
+        return None;
+    }
+    // The first sentence is enough here; the node's log and `alerts` have the full reason.
+    Some(match node.reason.split(". ").next().unwrap_or_default() {
+        "" => format!("node {id} is {state}"),
+        reason => format!("node {id} is {state}: {reason}"),
+    })
+}
+
+/// Returns the state of a node. It is derived from `answers` and `ready`, because earlier releases
+/// report only those.
+fn state(node: &NodeSummary) -> NodeState {
+    if !node.answers {
+        NodeState::NoAnswer
+    } else if node.ready {
+        NodeState::Ready
+    } else if node.state == Some(NodeState::Idle) {
+        NodeState::Idle
+    } else {
+        NodeState::NotReady
     }
 }
 
-fn text<'a>(value: &'a Value, member: &str) -> &'a str {
-    let text = value.get(member).and_then(Value::as_str);
-    text.unwrap_or_default()
-}
-
-fn nodes(cluster: &Value) -> String {
-    let nodes = cluster.get("nodes").and_then(Value::as_array);
+/// Formats the members as a table. The Helm chart reads the node IDs from the first column.
+pub(super) fn node_table<'a>(nodes: impl IntoIterator<Item = &'a NodeSummary>) -> String {
     let rows: Vec<Vec<String>> = nodes
         .into_iter()
-        .flatten()
         .map(|node| {
-            let free = node.get("disk").and_then(|disk| disk.get("free_bytes"));
-            let used = node
-                .get("memory")
-                .and_then(|memory| memory.get("used_bytes"));
+            let used_bytes = node.memory.as_ref().and_then(|memory| memory.used_bytes);
             vec![
-                cell(node.get("id")),
-                cell(node.get("name")),
-                cell(node.get("address")),
-                standing(node),
-                cell(node.get("version")),
-                cell(node.get("connections")),
-                cell(node.get("shards_led")),
-                bytes(used),
-                bytes(free),
+                node.id.to_string(),
+                cell(node.name.as_ref()),
+                cell(node.address.as_ref()),
+                state_cell(node),
+                cell(node.version.as_ref()),
+                cell(node.connections),
+                node.shards_led.to_string(),
+                cell(used_bytes.map(size)),
+                cell(node.disk.as_ref().map(|disk| size(disk.free_bytes))),
             ]
         })
         .collect();
@@ -214,166 +215,159 @@ fn nodes(cluster: &Value) -> String {
         "STATE",
         "VERSION",
         "CONNECTIONS",
-        "LEADS",
+        "SHARDS LED",
         "MEMORY",
         "DISK FREE",
     ];
     table(&headings, &rows)
 }
 
-/// How a node does; of one that joins or leaves also how far that is.
-fn standing(node: &Value) -> String {
-    let (state, membership) = (state(node), cell(node.get("membership")));
-    match membership.as_str() {
-        "joins" | "leaves" | "removed" => {
-            let shards = cell(node.get("shards_voted_in"));
-            format!("{membership}, votes in {shards} shards, {state}")
+/// Formats the state of a node, with its progress if it is joining or leaving.
+fn state_cell(node: &NodeSummary) -> String {
+    let state = state(node);
+    match &node.membership {
+        None | Some(Membership::Member) => state.to_string(),
+        Some(membership) => {
+            let shards = counted(cell(node.shards_voted_in), "shard");
+            format!("{membership}, voter in {shards}, {state}")
         }
-        _ => state.to_owned(),
     }
 }
 
-fn shards(cluster: &Value) -> String {
-    let shards = cluster.get("shards").and_then(Value::as_array);
+fn shard_table(shards: &[ShardSummary]) -> String {
     let rows: Vec<Vec<String>> = shards
-        .into_iter()
-        .flatten()
+        .iter()
         .map(|shard| {
-            let of = |member: &str| cell(shard.get(member));
             vec![
-                of("shard"),
-                of("leader"),
-                of("preferred_leader"),
-                of("term"),
+                shard.shard.to_string(),
+                cell(shard.leader),
+                cell(shard.preferred_leader),
+                shard.term.to_string(),
             ]
         })
         .collect();
-    table(&["SHARD", "LEADER", "SHOULD LEAD", "TERM"], &rows)
+    table(&["SHARD", "LEADER", "PREFERRED", "TERM"], &rows)
 }
 
-/// Carries out `holdfast healthcheck`: for container health checks and exec probes.
+/// Runs `holdfast healthcheck`.
 ///
 /// # Errors
-/// The node cannot be reached, or is not live or ready.
-pub(crate) fn healthcheck(
+/// The node is unreachable, or the check fails.
+pub(super) fn healthcheck(
     arguments: &HealthcheckArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+    format: OutputFormat,
+) -> Result<(), CliError> {
     let path = if arguments.live { "/livez" } else { "/readyz" };
-    let answer = arguments.api.api()?.look(path)?;
-    let ok = answer.status == 200;
-    let reason = answer.text.trim().replace('\n', "; ");
-    if format == AnswerFormat::Json {
-        say(&json!({ "ok": ok, "reason": reason }).to_string());
+    let response = arguments.api.api()?.get_unparsed(path)?;
+    let ok = response.status == 200;
+    let reason = response.body.trim().replace('\n', "; ");
+    match format {
+        OutputFormat::Json => print_json(&Health {
+            ok,
+            reason: &reason,
+        }),
+        OutputFormat::Text if ok => print_line("ok"),
+        OutputFormat::Text => {}
     }
     if ok {
-        if format == AnswerFormat::Text {
-            say("ok");
-        }
-        return Ok(());
+        Ok(())
+    } else {
+        Err(Failure::Unhealthy { reason }.into())
     }
-    Err(StartError::Refused(reason))
 }
 
-/// Carries out `holdfast members list`.
+/// Runs `holdfast leader …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses.
-pub(super) fn members(arguments: &ApiArguments, format: AnswerFormat) -> Result<(), StartError> {
-    let cluster = arguments.api()?.get("/api/v1/cluster")?;
-    match format {
-        AnswerFormat::Text => say(&nodes(&cluster)),
-        AnswerFormat::Json => say(&cluster.get("nodes").unwrap_or(&Value::Null).to_string()),
-    }
-    Ok(())
-}
-
-/// Carries out `holdfast leader …`.
-///
-/// # Errors
-/// The node cannot be reached, or not every leadership was handed over.
-pub(crate) fn leader(arguments: &LeaderArguments, format: AnswerFormat) -> Result<(), StartError> {
-    let moved = match &arguments.command {
+/// The node is unreachable, or at least one transfer fails.
+pub(super) fn leader(arguments: &LeaderArguments, format: OutputFormat) -> Result<(), CliError> {
+    let transfers: Document<Transfers> = match &arguments.command {
         LeaderCommand::Transfer { api, shard, to } => {
-            let mut body = json!({ "to": to });
-            if let (Some(shard), Value::Object(body)) = (shard, &mut body) {
-                body.insert("shard".to_owned(), json!(shard));
-            }
-            hand_over(&api.api()?, "transfer", &body)?
+            let request = TransferRequest {
+                shard: *shard,
+                to: *to,
+            };
+            api.api()?
+                .post("/api/v1/cluster/leaders/transfer", &request)?
         }
-        LeaderCommand::Balance { api } => hand_over(&api.api()?, "balance", &json!({}))?,
+        LeaderCommand::Balance { api } => api
+            .api()?
+            .post("/api/v1/cluster/leaders/balance", &Empty {})?,
     };
-    match format {
-        AnswerFormat::Json => say(&moved.to_string()),
-        AnswerFormat::Text => {
-            let moved = moved.get("moved").and_then(Value::as_array);
-            let moves: Vec<String> = moved
-                .into_iter()
-                .flatten()
-                .map(|one| {
-                    format!(
-                        "shard {} to node {}",
-                        cell(one.get("shard")),
-                        cell(one.get("to"))
-                    )
-                })
-                .collect();
-            if moves.is_empty() {
-                say("nothing had to move");
-            } else {
-                say(&moves.join("\n"));
-            }
-        }
-    }
+    let lines: Vec<String> = transfers
+        .moved
+        .iter()
+        .map(|moved| format!("transferred shard {} to node {}", moved.shard, moved.to))
+        .collect();
+    let text = if lines.is_empty() {
+        "no transfer needed".to_owned()
+    } else {
+        lines.join("\n")
+    };
+    print_result(format, &transfers, &text);
     Ok(())
-}
-
-fn hand_over(api: &Api, how: &str, body: &Value) -> Result<Value, StartError> {
-    api.post(&format!("/api/v1/cluster/leaders/{how}"), body)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
-    #[test]
-    fn a_cluster_is_healthy_when_every_node_is_ready_and_every_shard_led() {
-        let ready = json!({ "id": 1, "answers": true, "ready": true, "state": "ready" });
-        let of = |node: Value, leader: Value| {
-            let shard = json!({ "shard": 3, "leader": leader });
-            verdict(&json!({ "has_quorum": true, "nodes": [ready, node], "shards": [shard] }))
-        };
-        let node = |state: &str, reason: &str| json!({ "id": 2, "answers": true, "ready": false, "state": state, "reason": reason });
-        assert_eq!(of(ready.clone(), json!(1)), "healthy");
-        assert_eq!(
-            of(ready.clone(), json!(null)),
-            "degraded: shard 3 has no leader"
-        );
-        let unready = of(node("not_ready", "disk: it is full"), json!(1));
-        assert_eq!(unready, "degraded: node 2 is not ready: disk: it is full");
-        let idle = of(node("idle", "its log is empty"), json!(1));
-        assert_eq!(idle, "degraded: node 2 takes no part: its log is empty");
-        let older = json!({ "id": 2, "answers": true, "ready": false });
-        assert_eq!(of(older, json!(1)), "degraded: node 2 is not ready");
+    /// Returns a cluster in which node 1 is ready, and node 2 has the given fields.
+    fn cluster(mut second: Value) -> Cluster {
+        second["id"] = json!(2);
+        second["answers"] = json!(true);
+        second["shards_led"] = json!(1);
+        let first = json!({ "id": 1, "answers": true, "ready": true, "shards_led": 0 });
+        let shard =
+            json!({ "shard": 3, "leader": 2, "preferred_leader": 1, "term": 4, "voters": [] });
+        let cluster = json!({
+            "name": "c", "asked": 1, "has_quorum": true, "sessions": 3, "sessions_disconnected": 1,
+            "stored_subscriptions": 0, "retained_messages": 0,
+            "nodes": [first, second], "shards": [shard],
+        });
+        serde_json::from_value(cluster).unwrap()
     }
 
     #[test]
-    fn a_cluster_with_a_silent_node_is_degraded() {
-        let mut cluster = json!({
-            "name": "c", "has_quorum": true, "incomplete": [], "sessions": 3,
-            "sessions_disconnected": 1, "retained_messages": 0,
-            "nodes": [{ "id": 1, "name": "node-1", "answers": true, "ready": true }],
-            "shards": [{ "shard": 0, "leader": 2, "preferred_leader": 1, "term": 4 }],
-        });
+    fn a_cluster_is_healthy_when_every_node_is_ready_and_every_shard_has_a_leader() {
+        let mut ready = cluster(json!({ "ready": true, "state": "ready" }));
+        assert_eq!(health(&ready), "healthy");
+        ready.shards[0].leader = None;
+        assert_eq!(health(&ready), "degraded: shard 3 has no leader");
+        let with = |state: &str, reason: &str| {
+            health(&cluster(
+                json!({ "ready": false, "state": state, "reason": reason }),
+            ))
+        };
+        let not_ready = with("not_ready", "disk: full");
+        assert_eq!(not_ready, "degraded: node 2 is not ready: disk: full");
+        let idle = with("idle", "empty log");
+        assert_eq!(idle, "degraded: node 2 is idle: empty log");
+        let earlier_release = cluster(json!({ "ready": false }));
+        assert_eq!(health(&earlier_release), "degraded: node 2 is not ready");
+    }
+
+    #[test]
+    fn a_cluster_with_an_unresponsive_node_is_degraded() {
+        let mut cluster = cluster(json!({ "ready": true }));
         let text = describe(&cluster);
         assert!(
-            text.starts_with("cluster c: healthy\nsessions 3 (1 not connected)"),
+            text.starts_with("cluster c: healthy\nsessions 3 (1 offline)"),
             "{text}"
         );
-        assert!(text.contains("0      2       1            4"), "{text}");
-        cluster["incomplete"] = json!([2]);
-        assert!(describe(&cluster).starts_with("cluster c: degraded: no answer from node 2"));
-        cluster["has_quorum"] = json!(false);
+        assert!(text.contains("3      2       1          4"), "{text}");
+        cluster.incomplete = vec![2];
+        assert!(describe(&cluster).starts_with("cluster c: degraded: no response from node 2"));
+        cluster.has_quorum = false;
         assert!(describe(&cluster).starts_with("cluster c: no quorum"));
+    }
+
+    #[test]
+    fn a_joining_node_is_shown_with_its_progress() {
+        let joining = json!({ "ready": false, "membership": "joins", "shards_voted_in": 0 });
+        let cell = state_cell(&cluster(joining).nodes[1]);
+        assert_eq!(cell, "joining, voter in 0 shards, not ready");
     }
 }

@@ -1,136 +1,157 @@
-//! `holdfast tls`: certificates.
+//! `holdfast tls`: checks and reloads certificates.
 
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::api::ApiArguments;
-use super::output::table;
+use super::api::{ApiArguments, Document};
+use super::output::{OutputFormat, print_json, print_line, print_result, table};
 use super::run::SourceArguments;
-use super::{AnswerFormat, example, say};
+use super::{CliError, Failure, example};
+use crate::api::Empty;
+use crate::api::config::TlsReloaded;
 use crate::base::timestamp::rfc_3339;
-use crate::error::StartError;
 use crate::transport::{CheckedCertificates, check_certificates};
 
-/// Flags of `holdfast tls`.
+/// Arguments of `holdfast tls`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast tls check --config holdfast.toml"))]
-pub(crate) struct TlsArguments {
+pub(super) struct TlsArguments {
     #[command(subcommand)]
     command: TlsCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum TlsCommand {
-    /// Have a node read its certificates again; open connections stay.
+    /// Reload a running node's certificates without closing connections.
     #[command(after_help = example("holdfast tls reload --url http://127.0.0.1:8081"))]
     Reload {
         #[command(flatten)]
         api: ApiArguments,
     },
-    /// Look at the certificates that a configuration names, as a node does at its start.
+    /// Check the certificates that a configuration refers to.
     ///
-    /// Files, keys that fit, dates, the order of a chain, and for [cluster.tls] whether other nodes
-    /// would accept it. 1: at least one is wrong; 2: the configuration is.
+    /// Performs the checks that a node does at startup: readable files, matching keys, validity
+    /// dates, chain order and, for `[cluster.tls]`, whether other nodes would accept the
+    /// certificate. Exits with 1 if a certificate is invalid, and with 2 if the configuration is.
     #[command(after_help = example("holdfast tls check --config holdfast.toml"))]
     Check(SourceArguments),
 }
 
-/// Carries out `holdfast tls …`.
+/// The `--json` output of `tls check`.
+#[derive(Serialize)]
+struct Report<'a> {
+    ok: bool,
+    listeners: Vec<ListenerReport<'a>>,
+}
+
+#[derive(Serialize)]
+struct ListenerReport<'a> {
+    listener: &'a str,
+    certificates: Vec<CertificateReport<'a>>,
+    problems: &'a [String],
+    warnings: &'a [String],
+}
+
+#[derive(Serialize)]
+struct CertificateReport<'a> {
+    key: &'a str,
+    name: &'a str,
+    not_before: String,
+    not_after: String,
+    days_left: i64,
+}
+
+/// Runs `holdfast tls …`.
 ///
 /// # Errors
-/// `reload`: the node cannot be reached, or a certificate is wrong; then the old one stays.
-/// `check`: the configuration or a certificate is wrong.
-pub(crate) fn tls(arguments: &TlsArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// `reload`: the node is unreachable, or a certificate is invalid and the old one stays in use.
+/// `check`: the configuration or a certificate is invalid.
+pub(super) fn tls(arguments: &TlsArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
         TlsCommand::Reload { api } => reload(api, format),
         TlsCommand::Check(sources) => check(sources, format),
     }
 }
 
-fn reload(api: &ApiArguments, format: AnswerFormat) -> Result<(), StartError> {
-    let answer = api.api()?.post("/api/v1/tls/reload", &json!({}))?;
-    match format {
-        AnswerFormat::Text => say("the certificates are read again"),
-        AnswerFormat::Json => say(&answer.to_string()),
-    }
+fn reload(api: &ApiArguments, format: OutputFormat) -> Result<(), CliError> {
+    let reloaded: Document<TlsReloaded> = api.api()?.post("/api/v1/tls/reload", &Empty {})?;
+    print_result(format, &reloaded, "certificates reloaded");
     Ok(())
 }
 
-fn check(sources: &SourceArguments, format: AnswerFormat) -> Result<(), StartError> {
+fn check(sources: &SourceArguments, format: OutputFormat) -> Result<(), CliError> {
     let loaded = sources.load()?;
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let checked = check_certificates(&loaded, now);
-    let problems: Vec<&str> = checked
+    let problems: Vec<String> = checked
         .iter()
-        .flat_map(|checked| checked.problems.iter().map(String::as_str))
+        .flat_map(|checked| checked.problems.iter().cloned())
         .collect();
+    let report = Report {
+        ok: problems.is_empty(),
+        listeners: checked.iter().map(listener_report).collect(),
+    };
     match format {
-        AnswerFormat::Json => {
-            let listeners: Vec<Value> = checked.iter().map(as_json).collect();
-            say(&json!({ "ok": problems.is_empty(), "listeners": listeners }).to_string());
+        OutputFormat::Json => print_json(&report),
+        OutputFormat::Text if checked.is_empty() => {
+            print_line("ok: no certificates are configured")
         }
-        AnswerFormat::Text if checked.is_empty() => {
-            say("ok: no listener and no cluster port has a certificate");
-        }
-        AnswerFormat::Text => print(&checked, problems.is_empty()),
+        OutputFormat::Text => print_table(&report),
     }
-    if problems.is_empty() {
+    if report.ok {
         Ok(())
     } else {
-        Err(StartError::Refused(problems.join("\n")))
+        Err(Failure::InvalidCertificates { problems }.into())
     }
 }
 
-fn as_json(checked: &CheckedCertificates) -> Value {
-    let certificates: Vec<Value> = checked
-        .shown
-        .iter()
-        .map(|shown| {
-            let (from, until) = shown.validity;
-            json!({
-                "key": shown.key,
-                "name": shown.name,
-                "not_before": day(from),
-                "not_after": day(until),
-                "days_left": shown.days_left,
-            })
-        })
-        .collect();
-    json!({
-        "listener": checked.listener,
-        "certificates": certificates,
-        "problems": checked.problems,
-        "warnings": checked.warnings,
-    })
+fn listener_report(checked: &CheckedCertificates) -> ListenerReport<'_> {
+    let certificates = checked.shown.iter().map(|certificate| CertificateReport {
+        key: &certificate.key,
+        name: &certificate.name,
+        not_before: timestamp(certificate.validity.0),
+        not_after: timestamp(certificate.validity.1),
+        days_left: certificate.days_left,
+    });
+    ListenerReport {
+        listener: &checked.listener,
+        certificates: certificates.collect(),
+        problems: &checked.problems,
+        warnings: &checked.warnings,
+    }
 }
 
-fn print(checked: &[CheckedCertificates], is_ok: bool) {
+fn print_table(report: &Report<'_>) {
     let mut rows = Vec::new();
-    for listener in checked {
-        for shown in &listener.shown {
+    for listener in &report.listeners {
+        for certificate in &listener.certificates {
             rows.push(vec![
-                listener.listener.clone(),
-                shown.key.clone(),
-                shown.name.clone(),
-                day(shown.validity.1),
-                shown.days_left.to_string(),
+                listener.listener.to_owned(),
+                certificate.key.to_owned(),
+                certificate.name.to_owned(),
+                certificate.not_after.clone(),
+                certificate.days_left.to_string(),
             ]);
         }
     }
     let headings = ["LISTENER", "KEY", "NAME", "NOT AFTER", "DAYS LEFT"];
-    say(&table(&headings, &rows));
-    for warning in checked.iter().flat_map(|checked| &checked.warnings) {
-        say(&format!("warning: {warning}"));
+    print_line(&table(&headings, &rows));
+    for warning in report
+        .listeners
+        .iter()
+        .flat_map(|listener| listener.warnings)
+    {
+        print_line(&format!("warning: {warning}"));
     }
-    if is_ok {
-        say("ok");
+    if report.ok {
+        print_line("ok");
     }
 }
 
-/// A moment since 1970; one before that shows as 1970.
-fn day(seconds: i64) -> String {
+/// Formats a Unix time as RFC 3339. Times before 1970 are shown as 1970.
+fn timestamp(seconds: i64) -> String {
     let since = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
     rfc_3339(SystemTime::UNIX_EPOCH + since)
 }

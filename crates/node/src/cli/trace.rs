@@ -1,32 +1,37 @@
-//! `holdfast trace`: where a message is.
+//! `holdfast trace`: records and shows the path of messages through the cluster.
+
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
 
-use super::api::{ApiArguments, escaped};
-use super::drain::seconds;
-use super::output::{cell, table};
-use super::users::tell;
-use super::{AnswerFormat, example, say};
-use crate::error::StartError;
+use super::api::{ApiArguments, Document, escaped};
+use super::duration::seconds;
+use super::output::{OutputFormat, cell, print_result, table};
+use super::{CliError, example};
+use crate::api::trace::{NewTrace, Trace, TraceStarted, TraceStep, TraceStopped};
+use crate::base::timestamp::rfc_3339;
 
-/// Flags of `holdfast trace`.
+const HEADINGS: [&str; 7] = ["AT", "NODE", "STEP", "CLIENT", "PACKET", "TOPIC", "DETAIL"];
+
+/// Arguments of `holdfast trace`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast trace start --client sensor-7 --for 5m"))]
-pub(crate) struct TraceArguments {
+pub(super) struct TraceArguments {
     #[command(subcommand)]
     command: TraceCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum TraceCommand {
-    /// From now on all nodes note each step of messages: received, stored, acknowledged, sent, taken, or why
-    /// not.
+    /// Start a trace and print its ID.
+    ///
+    /// All nodes record when each matching message is received, stored, acknowledged, sent and
+    /// delivered, or why it is refused or dropped.
     #[command(after_help = example("holdfast trace start --topic 'sensors/7/#' --for 5m"))]
     Start {
         #[command(flatten)]
         api: ApiArguments,
-        /// What this client publishes and gets.
+        /// Trace the messages that this client publishes or receives.
         #[arg(
             long,
             value_name = "ID",
@@ -34,100 +39,123 @@ enum TraceCommand {
             conflicts_with = "topic"
         )]
         client: Option<String>,
-        /// Messages on topics that match.
+        /// Trace the messages that match this topic filter.
         #[arg(long, value_name = "FILTER")]
         topic: Option<String>,
-        /// How long, in s or m.
+        /// Duration of the trace, at most 24h.
         #[arg(long = "for", value_name = "DURATION", default_value = "5m", value_parser = seconds)]
-        lasts: u32,
+        duration_s: u32,
     },
-    /// Print the steps that were noted, message by message.
+    /// Show the recorded steps, grouped by message.
     #[command(after_help = example("holdfast trace show 1f2e3d4c"))]
     Show {
         #[command(flatten)]
         api: ApiArguments,
-        /// What `holdfast trace start` printed.
+        /// Trace ID, as printed by `holdfast trace start`.
         id: String,
     },
-    /// Note nothing any more.
+    /// Stop a trace and discard it.
     #[command(after_help = example("holdfast trace stop 1f2e3d4c"))]
     Stop {
         #[command(flatten)]
         api: ApiArguments,
+        /// Trace ID, as printed by `holdfast trace start`.
         id: String,
     },
 }
 
-/// Carries out `holdfast trace …`.
+/// Runs `holdfast trace …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses.
-pub(crate) fn trace(arguments: &TraceArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The node is unreachable or rejects the request.
+pub(super) fn trace(arguments: &TraceArguments, format: OutputFormat) -> Result<(), CliError> {
     let path = |id: &str| format!("/api/v1/trace/{}", escaped(id));
     match &arguments.command {
         TraceCommand::Start {
             api,
             client,
             topic,
-            lasts,
+            duration_s,
         } => {
-            let body = json!({ "client": client, "topic": topic, "for_s": lasts });
-            let answer = api.api()?.post("/api/v1/trace", &body)?;
-            let id = cell(answer.get("id"));
-            tell(
-                format,
-                &answer,
-                &format!("{id}\nsee the steps with: holdfast trace show {id}"),
-            );
+            let request = NewTrace {
+                client: client.clone(),
+                topic: topic.clone(),
+                for_s: Some(u64::from(*duration_s)),
+            };
+            let started: Document<TraceStarted> = api.api()?.post("/api/v1/trace", &request)?;
+            let id = &started.id;
+            let text = format!("{id}\nto see the recorded steps, run: holdfast trace show {id}");
+            print_result(format, &started, &text);
         }
         TraceCommand::Show { api, id } => {
-            let answer = api.api()?.get(&path(id))?;
-            match format {
-                AnswerFormat::Json => say(&answer.to_string()),
-                AnswerFormat::Text => say(&shown(&answer)),
-            }
+            let trace: Document<Trace> = api.api()?.get(&path(id))?;
+            print_result(format, &trace, &describe(&trace.steps));
         }
         TraceCommand::Stop { api, id } => {
-            let answer = api.api()?.delete(&path(id))?;
-            tell(format, &answer, "stopped");
+            let stopped: Document<TraceStopped> = api.api()?.delete(&path(id))?;
+            print_result(format, &stopped, &format!("trace {id} stopped"));
         }
     }
     Ok(())
 }
 
-/// The steps by message, in the order in which these were first seen.
-fn shown(answer: &Value) -> String {
-    let steps = answer.get("steps").and_then(Value::as_array);
-    let steps: Vec<&Value> = steps.into_iter().flatten().collect();
-    let mut messages: Vec<&Value> = Vec::new();
-    for message in steps.iter().filter_map(|step| step.get("message")) {
-        if !messages.contains(&message) {
-            messages.push(message);
+/// Formats the steps as a table, grouped by message in order of first appearance.
+fn describe(steps: &[TraceStep]) -> String {
+    let mut messages = Vec::new();
+    for step in steps {
+        if !messages.contains(&&step.message) {
+            messages.push(&step.message);
         }
     }
     let mut rows = Vec::new();
     for message in messages {
-        let of_message = steps
-            .iter()
-            .filter(|step| step.get("message") == Some(message));
-        for step in of_message {
-            let members = [
-                "at",
-                "node",
-                "step",
-                "client_id",
-                "packet_id",
-                "topic",
-                "detail",
-            ];
-            rows.push(members.map(|member| cell(step.get(member))).to_vec());
-        }
-        rows.push(vec![String::new(); 7]);
+        let of_message = steps.iter().filter(|step| step.message == *message);
+        rows.extend(of_message.map(row));
+        rows.push(vec![String::new(); HEADINGS.len()]);
     }
-    if rows.is_empty() {
-        return "no message has come by since".to_owned();
+    // Removes the separator after the last message.
+    if rows.pop().is_none() {
+        return "no messages traced yet".to_owned();
     }
-    rows.pop();
-    let headings = ["AT", "NODE", "STEP", "CLIENT", "PACKET", "TOPIC", "DETAIL"];
-    table(&headings, &rows)
+    table(&HEADINGS, &rows)
+}
+
+fn row(step: &TraceStep) -> Vec<String> {
+    vec![
+        with_milliseconds(step.at_us),
+        step.node.to_string(),
+        step.step.to_string(),
+        step.client_id.clone(),
+        cell(step.packet_id),
+        step.topic.clone(),
+        step.detail.clone(),
+    ]
+}
+
+/// Formats microseconds since the Unix epoch as RFC 3339 with milliseconds.
+fn with_milliseconds(at_us: u64) -> String {
+    let since_epoch = Duration::from_micros(at_us);
+    let seconds = rfc_3339(UNIX_EPOCH + since_epoch);
+    let seconds = seconds.trim_end_matches('Z');
+    format!("{seconds}.{:03}Z", since_epoch.subsec_millis())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_step_is_shown_with_milliseconds_and_a_readable_name() {
+        let step = json!({
+            "at": "1970-01-01T00:00:01Z", "at_us": 1_012_345, "node": 3, "step": "taken",
+            "client_id": "c", "topic": "t", "message": "01", "packet_id": null, "detail": "PUBACK",
+        });
+        let row = row(&serde_json::from_value(step).unwrap());
+        assert_eq!(
+            row.join(" "),
+            "1970-01-01T00:00:01.012Z 3 delivered c - t PUBACK"
+        );
+    }
 }

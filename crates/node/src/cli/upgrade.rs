@@ -3,18 +3,17 @@
 use clap::{Args, Subcommand};
 use raft_store::NodeId;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
-use super::api::ApiArguments;
-use super::{AnswerFormat, example, say};
+use super::api::{ApiArguments, Document};
+use super::output::{OutputFormat, print_result};
+use super::{CliError, Failure, example};
+use crate::api::cluster::{ClusterVersion, FinalizeRequest, UpgradeStatus};
 use crate::cluster::listed;
-use crate::cluster::upgrade::VersionReport;
-use crate::error::StartError;
 
-/// Flags of `holdfast upgrade`.
+/// Arguments of `holdfast upgrade`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast upgrade status"))]
-pub(crate) struct UpgradeArguments {
+pub(super) struct UpgradeArguments {
     #[command(subcommand)]
     command: UpgradeCommand,
 }
@@ -27,73 +26,72 @@ enum UpgradeCommand {
         #[command(flatten)]
         api: ApiArguments,
     },
-    /// Raise the cluster version now instead of after cluster.upgrade_grace. No node can be rolled
-    /// back afterwards.
+    /// Finalize an upgrade by raising the cluster version.
+    ///
+    /// Without this command, the version is raised automatically after `cluster.upgrade_grace`.
+    /// Nodes cannot be rolled back afterwards.
     #[command(after_help = example("holdfast upgrade finalize"))]
     Finalize {
         #[command(flatten)]
         api: ApiArguments,
-        /// Finalize although members are down. They can only return with this release.
+        /// Finalize even if members are down; they must be upgraded before they can rejoin.
         #[arg(long)]
         force: bool,
     },
 }
 
-/// What both routes report.
+/// The fields of `GET /cluster` that `upgrade status` prints.
 #[derive(Debug, Serialize, Deserialize)]
 struct Report {
-    version: VersionReport,
+    /// Earlier releases do not report a version.
+    version: Option<Document<ClusterVersion>>,
     cluster_id: Option<String>,
 }
 
 /// Runs `holdfast upgrade …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses.
-pub(crate) fn upgrade(
-    arguments: &UpgradeArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    let response = match &arguments.command {
-        UpgradeCommand::Status { api } => api.api()?.get("/api/v1/cluster")?,
-        UpgradeCommand::Finalize { api, force } => api.api()?.post(
-            "/api/v1/cluster/upgrade/finalize",
-            &json!({ "force": force }),
-        )?,
-    };
-    let report: Report = serde_json::from_value(response)
-        .map_err(|error| StartError::failed("the node does not report a cluster version", error))?;
-    match format {
-        AnswerFormat::Json => say(&json!(report).to_string()),
-        AnswerFormat::Text => say(&describe(&report)),
+/// The node is unreachable or rejects the request.
+pub(super) fn upgrade(arguments: &UpgradeArguments, format: OutputFormat) -> Result<(), CliError> {
+    match &arguments.command {
+        UpgradeCommand::Status { api } => {
+            let report: Report = api.api()?.get("/api/v1/cluster")?;
+            let version = report.version.as_ref().ok_or(Failure::NoClusterVersion)?;
+            let text = describe(version, report.cluster_id.as_deref());
+            print_result(format, &report, &text);
+        }
+        UpgradeCommand::Finalize { api, force } => {
+            let request = FinalizeRequest { force: *force };
+            let status: Document<UpgradeStatus> = api
+                .api()?
+                .post("/api/v1/cluster/upgrade/finalize", &request)?;
+            let text = describe(&status.version, status.cluster_id.as_deref());
+            print_result(format, &status, &text);
+        }
     }
     Ok(())
 }
 
-fn describe(
-    Report {
-        version,
-        cluster_id,
-    }: &Report,
-) -> String {
-    let VersionReport {
+fn describe(version: &ClusterVersion, cluster_id: Option<&str>) -> String {
+    let ClusterVersion {
         active,
         next,
         waits_for,
     } = version;
     let id = cluster_id
-        .as_ref()
-        .map(|id| format!(", cluster id {id}"))
+        .map(|id| format!(", cluster ID {id}"))
         .unwrap_or_default();
     let waits_for: Vec<NodeId> = waits_for.iter().copied().map(NodeId).collect();
     match next {
         None => format!("cluster version {active}{id}: no upgrade is pending"),
         Some(next) if waits_for.is_empty() => format!(
-            "cluster version {active}: every node supports version {next}. Nodes can be rolled back until \
-             cluster.upgrade_grace has passed or you run `holdfast upgrade finalize`"
+            "cluster version {active}: every node supports version {next}. Nodes can be \
+             rolled back until cluster.upgrade_grace has passed or you run \
+             `holdfast upgrade finalize`"
         ),
         Some(next) => format!(
-            "cluster version {active}: version {next} waits for {} (down or not upgraded). Nodes can be rolled back",
+            "cluster version {active}: version {next} is waiting for {} (down or not \
+             upgraded). Nodes can be rolled back",
             listed(&waits_for)
         ),
     }

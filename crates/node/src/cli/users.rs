@@ -1,33 +1,35 @@
-//! `holdfast users`: who may log in, on all nodes of the cluster.
+//! `holdfast users`: manages the MQTT users stored in the cluster.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
 
-use super::api::{Api, ApiArguments, escaped};
+use super::api::{Api, ApiArguments, Document, escaped};
 use super::hash_password::password;
-use super::list::{List, ListArguments};
-use super::output::cell;
-use super::{AnswerFormat, example, say};
+use super::list::{List, ListArguments, Page, Remainder};
+use super::output::{OutputFormat, counted, print_result, words};
+use super::{CliError, Failure, example};
 use crate::access::hash_password;
 use crate::access::passwords::lines_of;
-use crate::error::StartError;
+use crate::api::users::{
+    NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
+};
 
-/// Users of one request when a file is imported: a change is one entry of the cluster's log.
-const IMPORTED_AT_ONCE: usize = 5_000;
+const PATH: &str = "/api/v1/users";
+/// Maximum number of users per import request. Each request becomes one Raft log entry.
+const IMPORT_BATCH_USERS: usize = 5_000;
 
-/// Flags of `holdfast users`.
+/// Arguments of `holdfast users`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast users add alice --group operators"))]
-pub(crate) struct UsersArguments {
+pub(super) struct UsersArguments {
     #[command(subcommand)]
     command: UsersCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum UsersCommand {
-    /// List the users that the cluster keeps.
+    /// List the users and their groups.
     #[command(after_help = example("holdfast users list"))]
     List {
         #[command(flatten)]
@@ -35,152 +37,171 @@ enum UsersCommand {
         #[command(flatten)]
         list: ListArguments,
     },
-    /// Add a user. The password is asked for, or the first line of standard input.
+    /// Add a user with a password.
+    ///
+    /// Prompts for the password on a terminal, or reads the first line of standard input.
     #[command(after_help = example("holdfast users add alice --group operators"))]
     Add {
         #[command(flatten)]
         api: ApiArguments,
+        /// Name of the user.
         name: String,
-        /// Put it into this group, for rules with who = "group:NAME"; may be given more than once.
+        /// Group to add the user to, for ACL rules with `group:NAME`; can be repeated.
         #[arg(long = "group", value_name = "NAME")]
         groups: Vec<String>,
     },
-    /// Remove users: their connections are closed, their sessions stay.
+    /// Remove users and close their connections.
+    ///
+    /// Their sessions are kept.
     #[command(after_help = example("holdfast users remove alice"))]
     Remove {
         #[command(flatten)]
         api: ApiArguments,
+        /// Names of the users to remove.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Give a user another password: connections with the old one are closed.
+    /// Change a user's password.
+    ///
+    /// Reads the password as `users add` does. Connections that used the old password are closed.
     #[command(after_help = example("holdfast users password alice"))]
     Password {
         #[command(flatten)]
         api: ApiArguments,
+        /// Name of the user.
         name: String,
     },
-    /// Put a user into these groups and no others.
+    /// Replace a user's groups.
     #[command(after_help = example("holdfast users groups alice operators night-shift"))]
     Groups {
         #[command(flatten)]
         api: ApiArguments,
+        /// Name of the user.
         name: String,
+        /// New groups; omit to remove the user from all groups.
         #[arg(value_name = "GROUP")]
         groups: Vec<String>,
     },
-    /// Add all users of a password file, of Holdfast or of mosquitto, with the passwords that they have.
+    /// Import users from a Holdfast or Mosquitto password file.
+    ///
+    /// The users keep their existing passwords.
     #[command(after_help = example("holdfast users import /etc/mosquitto/passwd"))]
     Import {
         #[command(flatten)]
         api: ApiArguments,
+        /// Password file to import.
         file: PathBuf,
-        /// Users that are there already get the password of the file.
+        /// Overwrite users that already exist, instead of failing.
         #[arg(long)]
         replace: bool,
     },
 }
 
-/// Carries out `holdfast users …`.
+impl Page for UserPage {
+    type Entry = User;
+    const FIELD: &str = "users";
+    const HEADINGS: &[&str] = &["NAME", "GROUPS"];
+
+    fn split(self) -> (Vec<User>, Remainder) {
+        let remainder = Remainder {
+            incomplete: Vec::new(),
+            next_cursor: self.next_cursor,
+        };
+        (self.users, remainder)
+    }
+
+    fn row(user: &User) -> Vec<String> {
+        vec![user.name.clone(), words(&user.groups)]
+    }
+}
+
+/// Runs `holdfast users …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses, or there is no password.
-pub(crate) fn users(arguments: &UsersArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The request fails, the password is empty, or the password file is invalid.
+pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
         UsersCommand::List { api, list } => {
             let users = List {
-                path: "/api/v1/users",
-                key: "users",
-                headings: &["NAME", "GROUPS"],
-                row: |user| vec![cell(user.get("name")), words(user.get("groups"))],
+                api: &api.api()?,
+                path: PATH,
+                parameters: &[],
             };
-            users.print(api, &[], list, format)
+            users.print::<UserPage>(list, format)?;
         }
         UsersCommand::Add { api, name, groups } => {
-            let user = json!({ "name": name, "hash": hashed()?, "groups": groups });
-            let body = json!({ "users": [user] });
-            let answer = api.api()?.post("/api/v1/users", &body)?;
-            tell(format, &answer, &format!("{name} may log in on all nodes"));
-            Ok(())
+            let user = NewUser {
+                name: name.clone(),
+                password: None,
+                hash: Some(read_password_hash()?),
+                groups: groups.clone(),
+            };
+            let request = NewUsers {
+                users: vec![user],
+                replace: false,
+            };
+            let added: Document<UsersAdded> = api.api()?.post(PATH, &request)?;
+            print_result(format, &added, &format!("added user {name}"));
         }
         UsersCommand::Remove { api, names } => {
             let api = api.api()?;
             for name in names {
-                let answer = api.delete(&path(name))?;
-                tell(format, &answer, &format!("{name} is removed"));
+                let removed: Document<UserRemoved> = api.delete(&path(name))?;
+                print_result(format, &removed, &format!("removed user {name}"));
             }
-            Ok(())
         }
         UsersCommand::Password { api, name } => {
-            let answer = api.api()?.put(&path(name), &json!({ "hash": hashed()? }))?;
-            tell(format, &answer, &format!("{name} has another password"));
-            Ok(())
+            let api = api.api()?;
+            let change = UserChange {
+                hash: Some(read_password_hash()?),
+                ..UserChange::default()
+            };
+            let changed: Document<UserChanged> = api.put(&path(name), &change)?;
+            print_result(format, &changed, &format!("changed the password of {name}"));
         }
         UsersCommand::Groups { api, name, groups } => {
-            let answer = api.api()?.put(&path(name), &json!({ "groups": groups }))?;
-            tell(
-                format,
-                &answer,
-                &format!("{name} is in {} groups", groups.len()),
-            );
-            Ok(())
+            let change = UserChange {
+                groups: Some(groups.clone()),
+                ..UserChange::default()
+            };
+            let changed: Document<UserChanged> = api.api()?.put(&path(name), &change)?;
+            let text = format!("{name} is now in {}", counted(groups.len(), "group"));
+            print_result(format, &changed, &text);
         }
         UsersCommand::Import { api, file, replace } => {
-            import(&api.api()?, &lines_of(file)?, *replace, format)
+            import(&api.api()?, &lines_of(file)?, *replace, format)?;
         }
     }
+    Ok(())
 }
 
+/// Adds users, given as pairs of name and password hash.
 fn import(
     api: &Api,
     users: &[(String, String)],
     replace: bool,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    for users in users.chunks(IMPORTED_AT_ONCE) {
-        let users = users.iter();
-        let users: Vec<Value> = users
-            .map(|(name, hash)| json!({ "name": name, "hash": hash }))
-            .collect();
-        api.post(
-            "/api/v1/users",
-            &json!({ "users": users, "replace": replace }),
-        )?;
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    for batch in users.chunks(IMPORT_BATCH_USERS) {
+        let users = batch.iter().map(|(name, hash)| NewUser {
+            name: name.clone(),
+            hash: Some(hash.clone()),
+            ..NewUser::default()
+        });
+        let users = users.collect();
+        api.post::<UsersAdded>(PATH, &NewUsers { users, replace })?;
     }
-    let count = users.len();
-    tell(
-        format,
-        &json!({ "added": count }),
-        &format!("{count} users may log in on all nodes"),
-    );
+    let added = users.len();
+    let text = format!("imported {}", counted(added, "user"));
+    print_result(format, &UsersAdded { added }, &text);
     Ok(())
 }
 
-/// What the cluster keeps of a password that is asked for: it does not leave this process.
-fn hashed() -> Result<String, StartError> {
-    hash_password(&password()?)
-        .map_err(|error| StartError::failed("cannot hash the password", error.to_string()))
+/// Reads a password and hashes it, so that the password itself never leaves this process.
+fn read_password_hash() -> Result<String, CliError> {
+    Ok(hash_password(&password()?).map_err(Failure::PasswordHash)?)
 }
 
 fn path(name: &str) -> String {
-    format!("/api/v1/users/{}", escaped(name))
-}
-
-/// A list as one cell.
-pub(super) fn words(list: Option<&Value>) -> String {
-    let words = list.and_then(Value::as_array).into_iter().flatten();
-    let words: Vec<&str> = words.filter_map(Value::as_str).collect();
-    if words.is_empty() {
-        "-".to_owned()
-    } else {
-        words.join(" ")
-    }
-}
-
-/// The answer for programs, or a sentence for people.
-pub(super) fn tell(format: AnswerFormat, answer: &Value, sentence: &str) {
-    match format {
-        AnswerFormat::Json => say(&answer.to_string()),
-        AnswerFormat::Text => say(sentence),
-    }
+    format!("{PATH}/{}", escaped(name))
 }
