@@ -1,9 +1,9 @@
-//! The binary `holdfast`.
+//! The `holdfast` binary.
 
 use std::process::ExitCode;
 
-/// Also RocksDB's. It keeps the pages that a batch or a memtable gave back for the next one, where
-/// the system's would return them to the kernel, to be cleared again.
+/// RocksDB uses this allocator too. jemalloc reuses the pages that a batch or memtable frees; the
+/// system allocator would return them to the kernel, which must then zero them again.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -12,36 +12,38 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand, ValueHint};
 use raft_store::{Manifest, NodeId, Recovered};
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::task::block_in_place;
 
 use self::create::create;
 use self::input::{Input, Verified};
 use super::api::ApiArguments;
-use super::output::{bytes, cell, table};
-use super::{AnswerFormat, example, say};
+use super::output::{OutputFormat, counted, print_line, print_result, size, table, to_json};
+use super::{CliError, UsageError, example};
 use crate::base::data_dir::{DataDir, Identity};
 use crate::base::timestamp::rfc_3339;
 use crate::config::{self, Config, Peer};
-use crate::error::StartError;
 use crate::server::configured_store;
 
-/// What is different afterwards.
-const AFTERWARDS: &str = "Gone is what was acknowledged after the backup. Messages that waited or were under way then \
-come again, also at QoS 2, and each client is told once to forget its packet ids";
+/// The consequences of a restore.
+const RESTORE_WARNING: &str = "Anything acknowledged after the backup is lost. Messages that were \
+    queued or in flight at that time are delivered again, even at QoS 2, and each client is \
+    instructed once to discard its packet IDs.";
 
-/// Flags of `holdfast backup`.
+/// Arguments of `holdfast backup`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast backup create /backup/monday.tar.zst"))]
-pub(crate) struct BackupArguments {
+pub(super) struct BackupArguments {
     #[command(subcommand)]
     command: BackupCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up the sessions, queues, subscriptions, retained messages, wills, users and rules of a
-    /// running cluster, and verify the result.
+    /// Back up a running cluster and verify the result.
+    ///
+    /// The backup contains sessions, queued messages, subscriptions, retained messages, wills,
+    /// users (with password hashes) and ACL rules.
     #[command(after_help = example("holdfast backup create /backup/monday.tar.zst"))]
     Create {
         #[command(flatten)]
@@ -50,15 +52,17 @@ enum BackupCommand {
         #[arg(value_hint = ValueHint::FilePath)]
         file: Location,
     },
-    /// Read a backup and check everything in it.
+    /// Verify the integrity of a backup.
     #[command(after_help = example("holdfast backup verify /backup/monday.tar.zst"))]
     Verify {
         /// Backup file; `-` for standard input.
         #[arg(value_hint = ValueHint::FilePath)]
         file: Location,
     },
-    /// Make the first node's data folder of a new cluster with a backup's data. Start the other nodes with
-    /// empty folders.
+    /// Restore a backup into a new cluster.
+    ///
+    /// Creates the data directory of the node with the lowest ID. Start the other nodes with empty
+    /// data directories.
     #[command(after_help = example(
         "holdfast backup restore /backup/monday.tar.zst --data-dir /var/lib/holdfast --new-cluster 1@node-1:7400"
     ))]
@@ -66,11 +70,11 @@ enum BackupCommand {
         /// Backup file; `-` for standard input.
         #[arg(value_hint = ValueHint::FilePath)]
         file: Location,
-        /// `node.data_dir` of the node with the lowest id: an empty folder, or one that is not there yet.
+        /// Data directory of the node with the lowest ID; must be empty or not exist.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// The nodes of the new cluster, as in cluster.peers; without it those that the old one had.
-        #[arg(long, value_name = "ID@HOST:PORT,…", value_delimiter = ',', value_parser = peer)]
+        /// Members of the new cluster, as in `cluster.peers`; defaults to those in the backup.
+        #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = peer)]
         new_cluster: Vec<Peer>,
     },
 }
@@ -93,26 +97,52 @@ impl From<OsString> for Location {
     }
 }
 
-fn peer(text: &str) -> Result<Peer, String> {
-    config::peer(text.trim())
-        .ok_or_else(|| "it must be ID@HOST:PORT, such as 1@node-1:7400".to_owned())
+#[derive(Debug, thiserror::Error)]
+#[error("expected ID@HOST:PORT, such as 1@node-1:7400")]
+struct InvalidPeer;
+
+fn peer(text: &str) -> Result<Peer, InvalidPeer> {
+    config::peer(text.trim()).ok_or(InvalidPeer)
 }
 
-/// Carries out `holdfast backup …`.
+/// The `--json` output of `backup create` and `backup verify`.
+#[derive(Serialize)]
+struct Summary<'a> {
+    ok: bool,
+    cluster: &'a str,
+    created: String,
+    members: &'a BTreeMap<u16, String>,
+    shards: u16,
+    sessions: u64,
+    deliveries: u64,
+    retained_messages: u64,
+    file_bytes: u64,
+}
+
+/// The `--json` output of `backup restore`.
+#[derive(Serialize)]
+struct RestoreReport<'a> {
+    cluster: &'a str,
+    created: String,
+    node: u16,
+    members: Vec<String>,
+    sessions: usize,
+}
+
+/// Runs `holdfast backup …`.
 ///
 /// # Errors
-/// The node cannot be reached or refuses, the file cannot be written or is damaged, or the folder is not
-/// empty.
-pub(crate) async fn backup(
+/// The request fails, the file cannot be written or is corrupt, or the data directory is not empty.
+pub(super) async fn backup(
     arguments: &BackupArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+    format: OutputFormat,
+) -> Result<(), CliError> {
     match &arguments.command {
         BackupCommand::Create { api, file } => {
             let verified = create(&api.api()?, file).await?;
             match file {
                 Location::File(path) => {
-                    say(&summary(&verified, &path.display().to_string(), format));
+                    print_line(&summary(&verified, &path.display().to_string(), format));
                 }
                 Location::Standard => {
                     let summary = summary(&verified, "standard output", format);
@@ -123,7 +153,7 @@ pub(crate) async fn backup(
         BackupCommand::Verify { file } => {
             let input = Input::open(file)?;
             let verified = block_in_place(|| input.verify())?;
-            say(&summary(&verified, &input.name, format));
+            print_line(&summary(&verified, &input.name, format));
         }
         BackupCommand::Restore {
             file,
@@ -138,8 +168,8 @@ async fn restore(
     file: &Location,
     data_dir: &Path,
     new_cluster: &[Peer],
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+    format: OutputFormat,
+) -> Result<(), CliError> {
     let input = Input::open(file)?;
     let (manifest, backup) = block_in_place(|| input.prepare_restore())?;
     let mut members: BTreeMap<NodeId, String> = new_cluster
@@ -147,8 +177,7 @@ async fn restore(
         .map(|peer| (NodeId(peer.id), peer.address.to_string()))
         .collect();
     if members.len() < new_cluster.len() {
-        let problem = "--new-cluster names a node twice: each needs an id of its own";
-        return Err(StartError::Usage(problem.to_owned()));
+        return Err(UsageError::DuplicateMember.into());
     }
     if members.is_empty() {
         let known = manifest.members.iter();
@@ -157,8 +186,7 @@ async fn restore(
             .collect();
     }
     let Some((first, address)) = members.pop_first() else {
-        let problem = "the backup names no members: give them with --new-cluster";
-        return Err(StartError::Usage(problem.to_owned()));
+        return Err(UsageError::NoMembers.into());
     };
     let identity = Identity {
         cluster: manifest.cluster.clone(),
@@ -171,25 +199,24 @@ async fn restore(
     let before = entries(data_dir)?;
     let restored = raft_store::restore(&store, &members, backup).await;
     let restored = restored.map_err(|error| {
-        // Damage in a stream shows only after part of it is restored.
+        // Corruption in a stream is detected only after part of it has been restored.
         remove_new_entries(data_dir, &before);
-        input.unusable(&error)
+        input.invalid(error)
     })?;
     unused.take(&identity)?.return_to_owner();
     members.insert(first, address);
-    tell_restored(&manifest, (first, &members), &restored, format);
+    print_restored(&manifest, first, &members, &restored, format);
     Ok(())
 }
 
-fn entries(directory: &Path) -> Result<BTreeSet<PathBuf>, StartError> {
+fn entries(directory: &Path) -> Result<BTreeSet<PathBuf>, CliError> {
     let listed = fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    listed
-        .map_err(|error| StartError::failed(format!("cannot list {}", directory.display()), error))
+    listed.map_err(|error| CliError::io("list", directory.display(), error))
 }
 
-/// Removes what a failed restore wrote, so that the command can be repeated. Errors are ignored: what
-/// remains has no identity, so no node starts with it.
+/// Removes the files of a failed restore, so that the command can be repeated. Errors are ignored:
+/// the directory has no identity file, so no node can start from the leftovers.
 fn remove_new_entries(data_dir: &Path, before: &BTreeSet<PathBuf>) {
     for path in entries(data_dir).unwrap_or_default().difference(before) {
         drop(fs::remove_dir_all(path).or_else(|_| fs::remove_file(path)));
@@ -209,76 +236,68 @@ fn created(manifest: &Manifest) -> String {
     rfc_3339(UNIX_EPOCH + Duration::from_secs(manifest.created_unix_s))
 }
 
-fn summary(verified: &Verified, name: &str, format: AnswerFormat) -> String {
+fn summary(verified: &Verified, name: &str, format: OutputFormat) -> String {
     let contents = &verified.contents;
     let manifest = &contents.manifest;
-    let document = json!({
-        "ok": true,
-        "cluster": manifest.cluster,
-        "created": created(manifest),
-        "members": manifest.members,
-        "shards": manifest.shards,
-        "sessions": contents.sessions,
-        "deliveries": contents.deliveries,
-        "retained_messages": contents.retained,
-        "file_bytes": verified.size_bytes,
-    });
-    if format == AnswerFormat::Json {
-        return document.to_string();
+    let summary = Summary {
+        ok: true,
+        cluster: &manifest.cluster,
+        created: created(manifest),
+        members: &manifest.members,
+        shards: manifest.shards,
+        sessions: contents.sessions,
+        deliveries: contents.deliveries,
+        retained_messages: contents.retained,
+        file_bytes: verified.size_bytes,
+    };
+    if format == OutputFormat::Json {
+        return to_json(&summary);
     }
-    let of = |member: &str| cell(document.get(member));
     let row = vec![
-        of("created"),
-        of("sessions"),
-        of("deliveries"),
-        of("retained_messages"),
-        bytes(document.get("file_bytes")),
+        summary.created,
+        summary.sessions.to_string(),
+        summary.deliveries.to_string(),
+        summary.retained_messages.to_string(),
+        size(summary.file_bytes),
     ];
-    let headings = [
-        "CREATED",
-        "SESSIONS",
-        "WAITING MESSAGES",
-        "RETAINED",
-        "SIZE",
-    ];
+    let headings = ["CREATED", "SESSIONS", "QUEUED MESSAGES", "RETAINED", "SIZE"];
     format!(
-        "ok: {name} has the data of cluster {}\n{}",
+        "ok: {name} contains a backup of cluster {}\n{}",
         manifest.cluster,
         table(&headings, &[row])
     )
 }
 
-fn tell_restored(
+fn print_restored(
     manifest: &Manifest,
-    (first, members): (NodeId, &BTreeMap<NodeId, String>),
+    first: NodeId,
+    members: &BTreeMap<NodeId, String>,
     restored: &[Recovered],
-    format: AnswerFormat,
+    format: OutputFormat,
 ) {
-    let sessions: usize = restored.iter().map(|shard| shard.sessions).sum();
-    let peers: Vec<String> = members
+    let peers = members
         .iter()
-        .map(|(node, address)| format!("{node}@{address}"))
-        .collect();
-    if format == AnswerFormat::Json {
-        let document: Value = json!({
-            "cluster": manifest.cluster,
-            "created": created(manifest),
-            "node": first.0,
-            "members": peers,
-            "sessions": sessions,
-        });
-        return say(&document.to_string());
-    }
+        .map(|(node, address)| format!("{node}@{address}"));
+    let report = RestoreReport {
+        cluster: &manifest.cluster,
+        created: created(manifest),
+        node: first.0,
+        members: peers.collect(),
+        sessions: restored.iter().map(|shard| shard.sessions).sum(),
+    };
     let mut text = format!(
-        "{sessions} sessions as of {}. {AFTERWARDS}.\nStart node {first} with this folder and cluster.name = {:?}: it \
-         serves at once",
-        created(manifest),
-        manifest.cluster,
+        "Restored {} as of {}.\n{RESTORE_WARNING}\nStart node {first} with this data directory and \
+         cluster.name = {:?}; it serves clients immediately.",
+        counted(report.sessions, "session"),
+        report.created,
+        report.cluster,
     );
-    if peers.len() > 1 {
+    if report.members.len() > 1 {
         text.push_str(&format!(
-            "\nThen start the others with empty folders; on every node cluster.peers = {peers:?}"
+            "\nThen start the other nodes with empty data directories. On every node, set \
+             cluster.peers = {:?}",
+            report.members
         ));
     }
-    say(&text);
+    print_result(format, &report, &text);
 }

@@ -1,30 +1,50 @@
-//! `holdfast check`: everything in a data folder, while no node uses it.
+//! `holdfast check`: verifies the data directory of a stopped node.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use raft_store::NodeId;
 use raft_store::storage::db::Owner;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::output::{bytes, cell, table};
-use super::{AnswerFormat, example, say};
+use super::output::{OutputFormat, cell, print_result, size, table};
+use super::{CliError, Failure, example};
 use crate::base::data_dir::DataDir;
-use crate::error::StartError;
 
-/// Flags of `holdfast check`.
+/// Arguments of `holdfast check`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast check /var/lib/holdfast"))]
-pub(crate) struct CheckArguments {
-    /// The data folder (`node.data_dir`) of a node that does not run.
+pub(super) struct CheckArguments {
+    /// Data directory (`node.data_dir`) of the stopped node.
     dir: PathBuf,
 }
 
-/// Carries out `holdfast check DIR`.
+/// The `--json` output of `holdfast check`.
+#[derive(Serialize)]
+struct Report<'a> {
+    ok: bool,
+    cluster: &'a str,
+    node: u16,
+    shards: Vec<ShardReport>,
+}
+
+#[derive(Serialize)]
+struct ShardReport {
+    shard: u16,
+    applied_index: Option<u64>,
+    digest: String,
+    sessions: usize,
+    rows: u64,
+    row_bytes: u64,
+    log_first_index: Option<u64>,
+    log_last_index: Option<u64>,
+}
+
+/// Runs `holdfast check DIR`.
 ///
 /// # Errors
-/// The folder is in use or not ours, or something in it is wrong.
-pub(crate) fn check(arguments: &CheckArguments, format: AnswerFormat) -> Result<(), StartError> {
+/// The directory is in use, is not a Holdfast data directory, or is corrupt.
+pub(super) fn check(arguments: &CheckArguments, format: OutputFormat) -> Result<(), CliError> {
     let (data_dir, identity) = DataDir::open_existing(&arguments.dir)?;
     let owner = Owner {
         cluster: identity.cluster.clone(),
@@ -33,56 +53,50 @@ pub(crate) fn check(arguments: &CheckArguments, format: AnswerFormat) -> Result<
     };
     let verified = raft_store::verify(data_dir.path(), &owner);
     data_dir.return_to_owner();
-    let verified = verified.map_err(|error| StartError::Refused(error.to_string()))?;
-    let shards: Vec<Value> = verified
+    let shards: Vec<ShardReport> = verified
+        .map_err(Failure::CorruptDataDir)?
         .iter()
-        .map(|shard| {
-            json!({
-                "shard": shard.shard.0,
-                "applied_index": shard.applied_index,
-                "digest": format!("{:016x}", shard.digest),
-                "sessions": shard.sessions,
-                "rows": shard.rows,
-                "row_bytes": shard.row_bytes,
-                "log_first_index": shard.log.map(|(first, _)| first),
-                "log_last_index": shard.log.map(|(_, last)| last),
-            })
+        .map(|shard| ShardReport {
+            shard: shard.shard.0,
+            applied_index: shard.applied_index,
+            digest: format!("{:016x}", shard.digest),
+            sessions: shard.sessions,
+            rows: shard.rows,
+            row_bytes: shard.row_bytes,
+            log_first_index: shard.log.map(|(first, _)| first),
+            log_last_index: shard.log.map(|(_, last)| last),
         })
         .collect();
-    if format == AnswerFormat::Json {
-        say(&json!({
-            "ok": true,
-            "cluster": identity.cluster,
-            "node": identity.node,
-            "shards": shards,
-        })
-        .to_string());
-        return Ok(());
-    }
     let rows: Vec<Vec<String>> = shards
         .iter()
         .map(|shard| {
-            let of = |member: &str| cell(shard.get(member));
             vec![
-                of("shard"),
-                of("applied_index"),
-                of("digest"),
-                of("sessions"),
-                of("rows"),
-                bytes(shard.get("row_bytes")),
-                of("log_first_index"),
-                of("log_last_index"),
+                shard.shard.to_string(),
+                cell(shard.applied_index),
+                shard.digest.clone(),
+                shard.sessions.to_string(),
+                shard.rows.to_string(),
+                size(shard.row_bytes),
+                cell(shard.log_first_index),
+                cell(shard.log_last_index),
             ]
         })
         .collect();
     let headings = [
         "SHARD", "APPLIED", "DIGEST", "SESSIONS", "ROWS", "SIZE", "LOG FROM", "LOG TO",
     ];
-    say(&format!(
+    let report = Report {
+        ok: true,
+        cluster: &identity.cluster,
+        node: identity.node,
+        shards,
+    };
+    let text = format!(
         "ok: node {} of cluster {}\n{}",
-        identity.node,
-        identity.cluster,
+        report.node,
+        report.cluster,
         table(&headings, &rows)
-    ));
+    );
+    print_result(format, &report, &text);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `holdfast hash-password`: from a password to the line of a credentials file.
+//! `holdfast hash-password`: creates an entry for a password file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
@@ -7,76 +7,74 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raft_store::storage::directory_sync::sync_parent;
+use serde::Serialize;
 
-use super::{AnswerFormat, say};
+use super::output::{OutputFormat, print_result};
+use super::{CliError, Failure, UsageError};
 use crate::access;
 use crate::access::ScramUser;
 use crate::base::text_file;
-use crate::error::StartError;
 
-/// Nobody but its owner reads a new file.
+/// A new file is readable only by its owner.
 const NEW_FILE_MODE: u32 = 0o600;
 
-/// Flags of `holdfast hash-password`.
+/// Arguments of `holdfast hash-password`.
 #[derive(Debug, Args)]
 #[command(after_help = super::example("holdfast hash-password --user alice --append /etc/holdfast/passwd"))]
-pub(crate) struct HashPasswordArguments {
-    /// For auth.scram_file (enhanced authentication by SCRAM-SHA-256) instead of
-    /// auth.password_file.
+pub(super) struct HashPasswordArguments {
+    /// Create an entry for `auth.scram_file` (SCRAM-SHA-256) instead of `auth.password_file`.
     #[arg(long)]
     scram: bool,
-    /// The user; no name, no line for a file, but only what follows the name.
-    #[arg(long)]
+    /// User name of the entry; if omitted, only the hash is printed.
+    #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Put the line into this file instead of printing it; one that the user has there is replaced.
+    /// Write the entry to this file instead of printing it, replacing the user's existing entry.
     #[arg(long, value_name = "FILE", requires = "user")]
     append: Option<PathBuf>,
 }
 
-/// Carries out `holdfast hash-password`. The password is asked for on a terminal, and else the
-/// first line of standard input: it is neither in the list of processes nor in a shell's history.
+/// The `--json` output of `holdfast hash-password`.
+#[derive(Serialize)]
+struct Entry<'a> {
+    line: &'a str,
+}
+
+/// Runs `holdfast hash-password`.
 ///
 /// # Errors
-/// There is no password, the name cannot be one, or the file cannot be written.
-pub(crate) fn hash_password(
+/// The password is empty, the user name is invalid, or the file cannot be written.
+pub(super) fn hash_password(
     arguments: &HashPasswordArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+    format: OutputFormat,
+) -> Result<(), CliError> {
     let user = arguments.user.as_deref();
-    if user.is_some_and(|user| !is_name(user)) {
-        let problem = "--user: a name has no line breaks and no \":$\", does not begin with #, has no blanks at its ends and is not empty";
-        return Err(StartError::Usage(problem.to_owned()));
+    if let Some(name) = user.filter(|user| !is_valid_name(user)) {
+        let name = name.to_owned();
+        return Err(UsageError::InvalidUserName { name }.into());
     }
     let password = password()?;
     let hash = if arguments.scram {
         ScramUser::from_password(&password).to_string()
     } else {
-        access::hash_password(&password)
-            .map_err(|error| StartError::failed("cannot hash the password", error.to_string()))?
+        access::hash_password(&password).map_err(Failure::PasswordHash)?
     };
     let line = user.map_or_else(|| hash.clone(), |user| format!("{user}:{hash}"));
     if let (Some(path), Some(user)) = (&arguments.append, user) {
-        return put(path, user, &line).map_err(|error| {
-            StartError::failed(format!("cannot write {}", path.display()), error)
-        });
+        return update_file(path, user, &line).map_err(|error| CliError::write(path, error));
     }
-    match format {
-        AnswerFormat::Text => say(&line),
-        AnswerFormat::Json => say(&serde_json::json!({ "line": line }).to_string()),
-    }
+    print_result(format, &Entry { line: &line }, &line);
     Ok(())
 }
 
-/// A password from whoever runs the command.
+/// Prompts for a password on a terminal, or reads the first line of standard input. A password is
+/// never an argument, which would expose it in the process list and the shell history.
 ///
 /// # Errors
-/// There is none.
-pub(super) fn password() -> Result<String, StartError> {
-    let password =
-        read_password().map_err(|error| StartError::failed("cannot read the password", error))?;
+/// The password is empty or cannot be read.
+pub(super) fn password() -> Result<String, CliError> {
+    let password = read_password().map_err(|error| CliError::io("read", "the password", error))?;
     if password.is_empty() {
-        let problem = "the password is empty: give it as the first line of standard input";
-        return Err(StartError::Usage(problem.to_owned()));
+        return Err(UsageError::EmptyPassword.into());
     }
     Ok(password)
 }
@@ -87,12 +85,12 @@ fn read_password() -> io::Result<String> {
     }
     let mut line = Vec::new();
     io::stdin().lock().read_until(b'\n', &mut line)?;
-    // A shell may have put a byte order mark in front, which no client would send.
+    // Some shells prepend a byte order mark, which is not part of the password.
     let text = text_file::decode(&line)?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
-fn is_name(user: &str) -> bool {
+fn is_valid_name(user: &str) -> bool {
     !user.is_empty()
         && user == text_file::trim(user)
         && !user.starts_with('#')
@@ -100,10 +98,10 @@ fn is_name(user: &str) -> bool {
         && !user.contains(":$")
 }
 
-/// Puts the user's line into the file, in the place of the one that is there. Who reads the file
-/// meanwhile sees the old content or the new one.
-fn put(path: &Path, user: &str, line: &str) -> io::Result<()> {
-    // Behind a symbolic link is the file that is meant.
+/// Adds or replaces the user's entry. The file is replaced atomically, so a concurrent reader sees
+/// either the old or the new content.
+fn update_file(path: &Path, user: &str, line: &str) -> io::Result<()> {
+    // Update the target of a symbolic link instead of replacing the link.
     let path = path.canonicalize().unwrap_or_else(|_new| path.to_owned());
     let (old, before) = match text_file::read(&path) {
         Ok(old) => (old, Some(fs::metadata(&path)?)),
@@ -122,8 +120,8 @@ fn put(path: &Path, user: &str, line: &str) -> io::Result<()> {
     written
 }
 
-/// With the mode, owner and group that the file had before: the broker must still be able to read
-/// it.
+/// Creates a file with the mode, owner and group of the one that it replaces, so that the broker
+/// can still read it.
 fn write(path: &Path, content: &str, before: Option<&fs::Metadata>) -> io::Result<()> {
     let mode = before.map_or(NEW_FILE_MODE, |before| before.permissions().mode());
     let mut file = OpenOptions::new()
@@ -142,28 +140,28 @@ fn write(path: &Path, content: &str, before: Option<&fs::Metadata>) -> io::Resul
     file.sync_all()
 }
 
-/// The content with the user's line once.
+/// Returns `old` with `line` as the only entry for `user`.
 fn with_line(old: &str, user: &str, line: &str) -> String {
-    let is_of_user = |old: &str| {
+    let belongs_to_user = |old: &str| {
         let hash = text_file::trim(old)
             .strip_prefix(user)
             .and_then(|rest| rest.strip_prefix(':'));
         hash.is_some_and(|hash| hash.starts_with('$') || hash.starts_with("SCRAM-SHA-256$"))
     };
     let mut content = String::with_capacity(old.len().saturating_add(line.len()));
-    let mut is_there = false;
+    let mut is_written = false;
     for old in old.lines() {
-        if !is_of_user(old) {
+        if !belongs_to_user(old) {
             content.push_str(old);
-        } else if is_there {
+        } else if is_written {
             continue;
         } else {
             content.push_str(line);
-            is_there = true;
+            is_written = true;
         }
         content.push('\n');
     }
-    if !is_there {
+    if !is_written {
         content.push_str(line);
         content.push('\n');
     }
@@ -175,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_replaced_where_it_stands_or_added_at_the_end() {
+    fn an_entry_is_replaced_in_place_or_appended() {
         let old = "# people\nalice:$6$a\nbob:$7$b\nalice:b:$6$c";
         for (user, expected) in [
             ("alice", "# people\nNEW\nbob:$7$b\nalice:b:$6$c\n"),
@@ -191,40 +189,40 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_another_editor_gets_one_line_for_a_user_too() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("passwd");
+    fn byte_order_marks_and_other_line_endings_are_handled() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("passwd");
         for old in [
             "\u{feff}alice:$6$a\r\nbob:$6$b\r\n",
             "alice:$6$a\rbob:$6$b\r",
         ] {
             fs::write(&path, old).unwrap();
-            put(&path, "alice", "alice:$x").unwrap();
+            update_file(&path, "alice", "alice:$x").unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), "alice:$x\nbob:$6$b\n");
         }
     }
 
     #[test]
     fn a_file_keeps_its_mode_and_a_new_one_is_private() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("passwd");
-        put(&path, "alice", "alice:$x").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("passwd");
+        update_file(&path, "alice", "alice:$x").unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), NEW_FILE_MODE);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        let link = folder.path().join("link");
+        let link = directory.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        put(&link, "bob", "bob:$y").unwrap();
+        update_file(&link, "bob", "bob:$y").unwrap();
         assert_eq!(mode(&path), 0o640);
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::read_to_string(&path).unwrap(), "alice:$x\nbob:$y\n");
-        // Another owner stays, where the one who changes the file may give it away.
+        // Ownership is preserved, if this process is permitted to change it.
         if std::os::unix::fs::chown(&path, None, Some(60)).is_ok() {
-            put(&path, "bob", "bob:$y").unwrap();
+            update_file(&path, "bob", "bob:$y").unwrap();
             assert_eq!(fs::metadata(&path).unwrap().gid(), 60);
         }
         assert_eq!(
-            fs::read_dir(folder.path()).unwrap().count(),
+            fs::read_dir(directory.path()).unwrap().count(),
             2,
             "nothing is left behind"
         );

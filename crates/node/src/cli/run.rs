@@ -1,4 +1,4 @@
-//! `holdfast run`, and where a configuration comes from.
+//! `holdfast run`, and the options that select a configuration.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,45 +10,47 @@ use crate::base::version;
 use crate::config::{self, Config, Loaded, Override, Sources};
 use crate::error::StartError;
 
-/// Flags of `holdfast run`.
+const HEADING: &str = "Configuration options";
+
+/// Arguments of `holdfast run`.
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = example("holdfast run --config /etc/holdfast/holdfast.toml"))]
-pub(crate) struct RunArguments {
+pub(super) struct RunArguments {
     #[command(flatten)]
     sources: SourceArguments,
-    /// Stop when standard input ends: ties the node to the process that started it.
+    /// Stop when standard input is closed, so that the node exits with its parent process.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
 }
 
-/// Where a configuration comes from.
+/// The options that select and override a configuration.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct SourceArguments {
-    /// Configuration file (TOML) to read.
-    #[arg(long, value_name = "FILE")]
+pub(super) struct SourceArguments {
+    /// Path of the TOML configuration file.
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
     config: Option<PathBuf>,
-    /// Set one key, e.g. `--set mqtt.receive_maximum=200`. Can be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
+    /// Override a configuration key, as in `--set mqtt.receive_maximum=200`; can be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value, help_heading = HEADING)]
     set: Vec<(String, String)>,
-    /// The id of this node.
-    #[arg(long, value_name = "ID", conflicts_with = "node_id_from_hostname")]
+    /// ID of this node (`node.id`).
+    #[arg(long, value_name = "ID", conflicts_with = "node_id_from_hostname", help_heading = HEADING)]
     node_id: Option<String>,
-    /// The id of this node is the number at the end of the host's name, plus one.
-    #[arg(long)]
+    /// Derive the node ID from the hostname: its trailing number plus one.
+    #[arg(long, help_heading = HEADING)]
     node_id_from_hostname: bool,
 }
 
 impl RunArguments {
-    /// Reads the configuration that the flags and the environment ask for.
+    /// Loads the configuration from the file, the environment and the command line.
     ///
     /// # Errors
-    /// [`StartError::Config`].
-    pub(crate) fn load(&self) -> Result<Loaded, StartError> {
+    /// [`StartError::Config`] if the configuration is invalid.
+    pub(super) fn load(&self) -> Result<Loaded, StartError> {
         self.sources.load()
     }
 
-    /// The first line of a node's log: what runs, and by which configuration.
-    pub(crate) fn announce(&self, config: &Config) {
+    /// Logs the version and the configuration source, as the first line of the node's log.
+    pub(super) fn log_start(&self, config: &Config) {
         let file = self.sources.config.as_deref();
         let file = file.map_or_else(|| "none: defaults".into(), Path::to_string_lossy);
         tracing::info!(
@@ -63,25 +65,25 @@ impl RunArguments {
         );
     }
 
-    /// With `--exit-with-stdin`: starts a thread that stops this process when its standard input
-    /// ends, which the kernel sees to when the process that started it dies.
-    pub(crate) fn watch_stdin(&self) {
+    /// With `--exit-with-stdin`, starts a thread that stops this process when standard input is
+    /// closed. The kernel closes the pipe when the parent process dies.
+    pub(super) fn watch_stdin(&self) {
         if self.exit_with_stdin {
             std::thread::spawn(stop_when_stdin_ends);
         }
     }
 }
 
-/// How long a node that lost its parent may take to stop in order.
-const ORPHAN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
+/// Time allowed for a graceful shutdown after the parent process has died.
+const ORPHAN_STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 fn stop_when_stdin_ends() {
-    // An error ends standard input as well.
+    // A read error counts as the end of the input.
     io::copy(&mut io::stdin(), &mut io::sink()).ok();
     let own = rustix::process::getpid();
-    // The ordinary way first, through the handler of SIGTERM; then without asking.
+    // Try a graceful shutdown through the SIGTERM handler before exiting forcibly.
     rustix::process::kill_process(own, rustix::process::Signal::TERM).ok();
-    std::thread::sleep(ORPHAN_GRACE);
+    std::thread::sleep(ORPHAN_STOP_TIMEOUT);
     std::process::exit(1);
 }
 
@@ -117,13 +119,17 @@ impl SourceArguments {
     }
 }
 
-/// Splits an argument `KEY=VALUE`.
-fn key_and_value(text: &str) -> Result<(String, String), String> {
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected KEY=VALUE, such as mqtt.receive_maximum=200")]
+struct InvalidOverride;
+
+/// Splits a `KEY=VALUE` argument.
+fn key_and_value(text: &str) -> Result<(String, String), InvalidOverride> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
         }
-        Some(_) | None => Err("expected KEY=VALUE, such as mqtt.receive_maximum=200".to_owned()),
+        Some(_) | None => Err(InvalidOverride),
     }
 }
 

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft_store::storage::directory_sync::sync_parent;
-use serde_json::json;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 use tokio::task::block_in_place;
@@ -20,8 +19,10 @@ use tokio::time::timeout;
 use super::Location;
 use super::input::{self, Input, Verified};
 use crate::admin::EXPLICIT_CONFIRMATION;
+use crate::api::Empty;
+use crate::api::cluster::BackupConfirmed;
 use crate::cli::api::Api;
-use crate::error::StartError;
+use crate::cli::{CliError, Failure, UsageError};
 
 /// A backup contains messages and password hashes.
 const MODE: u32 = 0o600;
@@ -36,32 +37,33 @@ enum Confirmation {
 }
 
 /// Stores and verifies a backup, then confirms it to the node.
-pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, StartError> {
+pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, CliError> {
     let (verified, confirmation) = match to {
         Location::File(path) => block_in_place(|| to_file(api, path))?,
         Location::Standard => to_stdout(api).await?,
     };
     if confirmation == Confirmation::Expected
-        && let Err(error) = block_in_place(|| api.post("/api/v1/backup/confirm", &json!({})))
+        && let Err(error) =
+            block_in_place(|| api.post::<BackupConfirmed>("/api/v1/backup/confirm", &Empty {}))
     {
-        // The backup is good: a failure would make the caller discard it.
+        // Only a warning: on a failure, the caller would discard a valid backup.
         let warning = "the backup is complete, but the last-success metric was not updated";
         writeln!(io::stderr(), "holdfast: warning: {warning}: {error}").ok();
     }
     Ok(verified)
 }
 
-fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), StartError> {
+fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), CliError> {
     let name = path.display().to_string();
     let failed = |error| unwritable(&name, error);
     if path.exists() {
-        let problem = format!("{name} exists already: give another name");
-        return Err(StartError::Refused(problem));
+        let path = path.to_owned();
+        return Err(Failure::BackupExists { path }.into());
     }
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".unfinished");
     let unfinished = PathBuf::from(unfinished);
-    // One that an earlier attempt left behind may be readable by others.
+    // A file left by an earlier attempt may be readable by other users.
     match fs::remove_file(&unfinished) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
         Ok(()) | Err(_) => {}
@@ -83,12 +85,11 @@ fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), StartErro
     created
 }
 
-async fn to_stdout(api: &Api) -> Result<(Verified, Confirmation), StartError> {
+async fn to_stdout(api: &Api) -> Result<(Verified, Confirmation), CliError> {
     let name = "standard output";
     let failed = |error| unwritable(name, error);
     if io::stdout().is_terminal() {
-        let problem = "standard output is a terminal: redirect it, or give a file name";
-        return Err(StartError::Usage(problem.to_owned()));
+        return Err(UsageError::BackupToTerminal.into());
     }
     // `Stdout` buffers by line and cannot be synced.
     let stdout = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(failed)?);
@@ -103,8 +104,8 @@ async fn to_stdout(api: &Api) -> Result<(Verified, Confirmation), StartError> {
     Ok(downloaded)
 }
 
-/// Waits until the reader of a pipe has read everything, and fails if it exits first. A small backup
-/// fits into the pipe's buffer, so its writes succeed even if the reader never reads.
+/// Waits until the reader of a pipe has read everything, and fails if it exits first. A small
+/// backup fits into the pipe's buffer, so its writes succeed even if the reader never reads.
 async fn drained(pipe: File) -> io::Result<()> {
     // Unchecked: the checked variant would make the pipe non-blocking for other processes too.
     let pipe = Sender::from_file_unchecked(pipe)?;
@@ -121,7 +122,7 @@ async fn drained(pipe: File) -> io::Result<()> {
 }
 
 /// Copies a backup from the node to `to`, and verifies it on the way. Blocks.
-fn download(api: &Api, to: &File, name: &str) -> Result<(Verified, Confirmation), StartError> {
+fn download(api: &Api, to: &File, name: &str) -> Result<(Verified, Confirmation), CliError> {
     let response = api.download("/api/v1/backup", EXPLICIT_CONFIRMATION)?;
     let confirmation = match response.headers().get("preference-applied") {
         Some(applied) if applied == EXPLICIT_CONFIRMATION => Confirmation::Expected,
@@ -137,8 +138,7 @@ fn download(api: &Api, to: &File, name: &str) -> Result<(Verified, Confirmation)
     if let Some(failure) = tee.failure {
         return Err(failure);
     }
-    let invalid = |error| StartError::failed("the node sent an invalid backup", error);
-    Ok((verified.map_err(invalid)?, confirmation))
+    Ok((verified.map_err(Failure::InvalidDownload)?, confirmation))
 }
 
 /// Writes everything that is read through it.
@@ -146,8 +146,8 @@ struct Tee<'a, R> {
     from: R,
     to: &'a File,
     name: &'a str,
-    /// Kept here because the verifier cannot tell a failed transfer from a damaged backup.
-    failure: Option<StartError>,
+    /// Kept here because the verifier cannot distinguish a failed transfer from a corrupt backup.
+    failure: Option<CliError>,
 }
 
 impl<R: Read> Read for Tee<'_, R> {
@@ -158,13 +158,13 @@ impl<R: Read> Read for Tee<'_, R> {
                 Err(error) => unwritable(self.name, error),
             },
             Err(error) if error.kind() == ErrorKind::Interrupted => return Err(error),
-            Err(error) => StartError::failed("the response ended early", error),
+            Err(error) => Failure::DownloadInterrupted(error).into(),
         };
         self.failure.get_or_insert(failure);
         Err(ErrorKind::Other.into())
     }
 }
 
-fn unwritable(name: &str, error: io::Error) -> StartError {
-    StartError::failed(format!("cannot write {name}"), error)
+fn unwritable(name: &str, error: io::Error) -> CliError {
+    CliError::io("write", name, error)
 }

@@ -9,10 +9,10 @@ use std::os::fd::AsFd as _;
 use raft_store::{BackupError, Contents, Manifest, read_backup_manifest, verify_backup};
 
 use super::Location;
-use crate::error::StartError;
+use crate::cli::{CliError, Failure, UsageError};
 
-/// The manifest is within this many bytes of the start: it comes first, and a Zstandard block has at
-/// most 128 KiB.
+/// The manifest is within this many bytes of the start: it comes first, and a Zstandard block has
+/// at most 128 KiB.
 const HEAD_BYTES: u64 = 1 << 20;
 
 /// A backup that passed verification.
@@ -35,19 +35,17 @@ pub(super) fn verify(from: impl Read) -> Result<Verified, BackupError> {
 
 /// An open backup. All methods block.
 pub(super) struct Input {
-    /// What messages call it.
+    /// The path, or "standard input", for use in messages.
     pub(super) name: String,
     file: File,
 }
 
 impl Input {
-    pub(super) fn open(location: &Location) -> Result<Self, StartError> {
+    pub(super) fn open(location: &Location) -> Result<Self, CliError> {
         let (name, opened) = match location {
             Location::File(path) => (path.display().to_string(), File::open(path)),
             Location::Standard if io::stdin().is_terminal() => {
-                let problem =
-                    "standard input is a terminal: redirect it from a backup, or give a file name";
-                return Err(StartError::Usage(problem.to_owned()));
+                return Err(UsageError::BackupFromTerminal.into());
             }
             Location::Standard => {
                 let stdin = io::stdin().as_fd().try_clone_to_owned();
@@ -56,19 +54,19 @@ impl Input {
         };
         match opened {
             Ok(file) => Ok(Self { name, file }),
-            Err(error) => Err(StartError::failed(format!("cannot read {name}"), error)),
+            Err(error) => Err(CliError::io("read", name, error)),
         }
     }
 
     /// Reads the rest of the input and verifies it.
-    pub(super) fn verify(&self) -> Result<Verified, StartError> {
+    pub(super) fn verify(&self) -> Result<Verified, CliError> {
         let head = self.head()?;
-        verify(head.chain(&self.file)).map_err(|error| self.unusable(&error))
+        verify(head.chain(&self.file)).map_err(|error| self.invalid(error))
     }
 
     /// Returns the manifest and a reader of the whole backup. A regular file is verified first, so
-    /// that nothing is written for a damaged one.
-    pub(super) fn prepare_restore(&self) -> Result<(Manifest, impl Read), StartError> {
+    /// that nothing is written if it is corrupt.
+    pub(super) fn prepare_restore(&self) -> Result<(Manifest, impl Read), CliError> {
         let mut file = &self.file;
         let unreadable = |error| self.unreadable(error);
         if file.metadata().map_err(unreadable)?.is_file() {
@@ -78,25 +76,26 @@ impl Input {
         }
         let head = self.head()?;
         let manifest = read_backup_manifest(head.get_ref().as_slice());
-        let manifest = manifest.map_err(|error| self.unusable(&error))?;
+        let manifest = manifest.map_err(|error| self.invalid(error))?;
         Ok((manifest, BufReader::new(head.chain(file))))
     }
 
-    pub(super) fn unusable(&self, error: &BackupError) -> StartError {
-        StartError::Refused(format!("{}: {error}", self.name))
+    pub(super) fn invalid(&self, source: BackupError) -> CliError {
+        let name = self.name.clone();
+        Failure::InvalidBackup { name, source }.into()
     }
 
-    fn head(&self) -> Result<Cursor<Vec<u8>>, StartError> {
+    fn head(&self) -> Result<Cursor<Vec<u8>>, CliError> {
         let mut head = Vec::new();
         let read = (&self.file).take(HEAD_BYTES).read_to_end(&mut head);
         if read.map_err(|error| self.unreadable(error))? == 0 {
-            let problem = format!("{} is empty: expected a backup", self.name);
-            return Err(StartError::Refused(problem));
+            let name = self.name.clone();
+            return Err(Failure::EmptyBackup { name }.into());
         }
         Ok(Cursor::new(head))
     }
 
-    fn unreadable(&self, error: io::Error) -> StartError {
-        StartError::failed(format!("cannot read {}", self.name), error)
+    fn unreadable(&self, error: io::Error) -> CliError {
+        CliError::io("read", &self.name, error)
     }
 }
