@@ -1,68 +1,79 @@
-//! `holdfast import`: brings an installation of mosquitto along.
+//! `holdfast import`: imports the configuration and data of a Mosquitto installation.
 
 mod mosquitto;
 mod mosquitto_acl;
 mod mosquitto_bridge;
 mod mosquitto_db;
+mod mosquitto_notes;
 mod sessions;
 
 use std::fs::{self, OpenOptions};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use raft_store::storage::directory_sync::sync_parent;
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use self::mosquitto::{Converted, Note};
+use self::mosquitto::Converted;
+use self::mosquitto_db::{Database, DatabaseError};
+use self::mosquitto_notes::Note;
 use super::api::ApiArguments;
-use super::mqtt::{BrokerArguments, publish_all};
-use super::{AnswerFormat, example, say};
+use super::mqtt::publish_all;
+use super::mqtt_client::BrokerArguments;
+use super::output::{OutputFormat, counted, print_json, print_line, print_result};
+use super::{CliError, example};
 use crate::config::{Loaded, Sources};
-use crate::error::StartError;
 
-/// Nobody but its owner reads a file with a password.
+/// Generated files may contain passwords, so only their owner can read them.
 const SECRET_MODE: u32 = 0o600;
-/// And the group, in a folder that hands its own on: that is how the broker reads /etc/holdfast.
+/// In a setgid directory the group can read them too, which is how the broker reads /etc/holdfast.
 const GROUP_MODE: u32 = 0o640;
 const SET_GROUP_ID: u32 = 0o2000;
 
-/// Flags of `holdfast import`.
+/// Arguments of `holdfast import`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast import mosquitto /etc/mosquitto/mosquitto.conf"))]
-pub(crate) struct ImportArguments {
+pub(super) struct ImportArguments {
     #[command(subcommand)]
     command: ImportCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum ImportCommand {
-    /// Write a configuration that does what mosquitto's does: listeners, users, rules, bridges. Says of each
-    /// line that has no counterpart what to do about it.
+    /// Convert a Mosquitto configuration to holdfast.toml.
+    ///
+    /// Converts listeners, authentication, ACL rules and bridges, and reports each line that has
+    /// no equivalent.
     #[command(after_help = example("holdfast import mosquitto /etc/mosquitto/mosquitto.conf --to /etc/holdfast"))]
     Mosquitto {
-        /// The configuration of mosquitto, with the files that it includes.
+        /// Mosquitto configuration file; the files that it includes are also read.
         file: PathBuf,
-        /// Folder for holdfast.toml; what is there already is not replaced.
+        /// Directory to write holdfast.toml to; existing files are never overwritten.
         #[arg(long, value_name = "DIR", default_value = ".")]
         to: PathBuf,
     },
-    /// Publish the retained messages of a mosquitto that is stopped to a broker.
+    /// Import retained messages from a Mosquitto database.
+    ///
+    /// Publishes the messages to the broker at `--url`. Stop Mosquitto first.
     #[command(after_help = example("holdfast import retained /var/lib/mosquitto/mosquitto.db --url mqtt://127.0.0.1:1883"))]
     Retained {
-        /// Where mosquitto kept its messages, mostly mosquitto.db.
+        /// Mosquitto persistence file, usually mosquitto.db.
         file: PathBuf,
         #[command(flatten)]
         broker: BrokerArguments,
     },
-    /// Give a cluster the sessions of a mosquitto that is stopped, with their subscriptions and queues.
-    /// Import retained messages first, or the sessions get them once more.
+    /// Import persistent sessions from a Mosquitto database.
+    ///
+    /// Imports subscriptions and queued messages, and skips sessions that already exist. Stop
+    /// Mosquitto first. Import retained messages before sessions; otherwise the sessions receive
+    /// them again.
     #[command(after_help = example("holdfast import sessions /var/lib/mosquitto/mosquitto.db"))]
     Sessions {
-        /// Where mosquitto kept its sessions, mostly mosquitto.db.
+        /// Mosquitto persistence file, usually mosquitto.db.
         file: PathBuf,
-        /// Tie no session to the user name of its client: for names that no password has proved.
+        /// Do not bind sessions to user names; use this if Mosquitto did not authenticate them.
         #[arg(long)]
         without_users: bool,
         #[command(flatten)]
@@ -70,40 +81,77 @@ enum ImportCommand {
     },
 }
 
-/// Carries out `holdfast import …`.
+/// Why an import failed (exit code 1).
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ImportError {
+    #[error("cannot read {}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    /// The ACL file named in `line` of `file` cannot be read.
+    #[error("{file}:{line}: cannot read {}: {source}", .path.display())]
+    ReadAcl {
+        file: String,
+        line: usize,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("cannot read {}: {source}", .path.display())]
+    Database {
+        path: PathBuf,
+        source: DatabaseError,
+    },
+    #[error(
+        "could not import {}: fix the reported problems and run the command again",
+        counted(.count, "session")
+    )]
+    SessionsRejected { count: usize },
+}
+
+/// The `--json` output of `import mosquitto`.
+#[derive(Serialize)]
+struct ConversionReport<'a> {
+    written: String,
+    notes: &'a [Note],
+}
+
+/// The `--json` output of `import retained`.
+#[derive(Serialize)]
+struct RetainedReport {
+    published: usize,
+    sessions_left: usize,
+}
+
+/// Runs `holdfast import …`.
 ///
 /// # Errors
-/// A file cannot be read or written, or the broker refuses.
-pub(crate) async fn import(
+/// A file cannot be read or written, or the broker is unreachable or rejects the data.
+pub(super) async fn import(
     arguments: &ImportArguments,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
+    format: OutputFormat,
+) -> Result<(), CliError> {
     match &arguments.command {
         ImportCommand::Mosquitto { file, to } => {
-            // The broker will run in another folder than this command.
-            let to = &std::path::absolute(to).map_err(|error| unreadable(to, error))?;
+            // Absolute, because the broker will run in a different working directory.
+            let to = &std::path::absolute(to).map_err(|error| CliError::read(to, error))?;
             let converted = mosquitto::convert(file, to)?;
             let written = write(&converted, to)?;
-            tell(&converted.notes, &written, format);
-            check(&written)
+            print_notes(&converted.notes, &written, format);
+            validate(&written)
         }
         ImportCommand::Retained { file, broker } => {
-            let stored = read_database(file)?;
-            let (count, sessions) = (stored.retained.len(), stored.sessions.len());
-            publish_all(broker, stored.retained).await?;
-            match format {
-                AnswerFormat::Json => {
-                    say(&json!({ "published": count, "sessions_left": sessions }).to_string())
-                }
-                AnswerFormat::Text => {
-                    say(&format!("{count} retained messages are published"));
-                    if sessions > 0 {
-                        say(&format!(
-                            "{sessions} sessions are in the file, too: `holdfast import sessions` brings them"
-                        ));
-                    }
-                }
+            let database = read_database(file)?;
+            let report = RetainedReport {
+                published: database.retained.len(),
+                sessions_left: database.sessions.len(),
+            };
+            publish_all(broker, database.retained).await?;
+            let mut text = format!("imported {}", counted(report.published, "retained message"));
+            if report.sessions_left > 0 {
+                text.push_str(&format!(
+                    "\nthe file also contains {}: run `holdfast import sessions` next",
+                    counted(report.sessions_left, "session")
+                ));
             }
+            print_result(format, &report, &text);
             Ok(())
         }
         ImportCommand::Sessions {
@@ -120,73 +168,58 @@ pub(crate) async fn import(
     }
 }
 
-fn read_database(file: &Path) -> Result<mosquitto_db::Stored, StartError> {
-    let read = fs::read(file).map_err(|error| unreadable(file, error))?;
-    mosquitto_db::read(&read).map_err(|problem| unreadable(file, std::io::Error::other(problem)))
+fn read_database(file: &Path) -> Result<Database, CliError> {
+    let content = fs::read(file).map_err(|error| CliError::read(file, error))?;
+    let path = file.to_owned();
+    Ok(mosquitto_db::read(&content).map_err(|source| ImportError::Database { path, source })?)
 }
 
-fn unreadable(file: &Path, error: std::io::Error) -> StartError {
-    StartError::failed(format!("cannot read {}", file.display()), error)
-}
-
-/// Writes the configuration and the files that it needs; the path of the configuration.
-fn write(converted: &Converted, folder: &Path) -> Result<PathBuf, StartError> {
-    let configuration = folder.join("holdfast.toml");
+/// Writes the configuration and its password files, and returns the path of the configuration.
+fn write(converted: &Converted, directory: &Path) -> Result<PathBuf, CliError> {
+    let configuration = directory.join("holdfast.toml");
     let secrets = converted.secrets.iter();
-    let files = secrets.map(|(name, secret)| (folder.join(name), secret.as_str()));
+    let files = secrets.map(|(name, secret)| (directory.join(name), secret.as_str()));
     let files = [(configuration.clone(), converted.toml.as_str())]
         .into_iter()
         .chain(files);
-    let has_group = fs::metadata(folder).is_ok_and(|folder| folder.mode() & SET_GROUP_ID != 0);
+    let is_setgid =
+        fs::metadata(directory).is_ok_and(|metadata| metadata.mode() & SET_GROUP_ID != 0);
     for (path, content) in files {
         let mut options = OpenOptions::new();
         let opened = options
             .write(true)
             .create_new(true)
-            .mode(if has_group { GROUP_MODE } else { SECRET_MODE })
+            .mode(if is_setgid { GROUP_MODE } else { SECRET_MODE })
             .open(&path);
         let written = opened.and_then(|mut file| {
             file.write_all(content.as_bytes())?;
             file.sync_all()?;
             sync_parent(&path)
         });
-        written.map_err(|error| {
-            StartError::failed(format!("cannot write {}", path.display()), error)
-        })?;
+        written.map_err(|error| CliError::write(&path, error))?;
     }
     Ok(configuration)
 }
 
-fn tell(notes: &[Note], written: &Path, format: AnswerFormat) {
-    match format {
-        AnswerFormat::Json => {
-            let note = |note: &Note| json!({ "file": note.file, "line": note.line, "text": note.text, "note": note.note });
-            let notes: Vec<Value> = notes.iter().map(note).collect();
-            say(&json!({ "written": written, "notes": notes }).to_string());
-        }
-        AnswerFormat::Text => {
-            for Note {
-                file,
-                line,
-                text,
-                note,
-            } in notes
-            {
-                say(&format!("{file}:{line}: {text}: {note}"));
-            }
-            say(&format!(
-                "{} is written: look at it before you use it",
-                written.display()
-            ));
-        }
+fn print_notes(notes: &[Note], written: &Path, format: OutputFormat) {
+    let written = written.display().to_string();
+    if format == OutputFormat::Json {
+        return print_json(&ConversionReport { written, notes });
     }
+    for note in notes {
+        print_line(&format!(
+            "{}:{}: {}: {}",
+            note.file, note.line, note.text, note.warning
+        ));
+    }
+    print_line(&format!("wrote {written}: review it before use"));
 }
 
-/// What was written is a configuration, whatever stood in the other one.
-fn check(written: &Path) -> Result<(), StartError> {
+/// Loads the generated configuration, because invalid Mosquitto values are copied unchecked.
+fn validate(written: &Path) -> Result<(), CliError> {
     let sources = Sources {
         file: Some(written.to_owned()),
         ..Sources::default()
     };
-    Loaded::load(&sources).map(drop).map_err(StartError::from)
+    Loaded::load(&sources).map(drop).map_err(CliError::from)
 }

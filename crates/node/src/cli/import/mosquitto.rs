@@ -1,40 +1,30 @@
-//! mosquitto.conf → holdfast.toml, line by line.
+//! Converts mosquitto.conf to holdfast.toml, line by line.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use super::mosquitto_acl;
 use super::mosquitto_bridge::Bridge;
+use super::mosquitto_notes::{Note, Warning};
+use super::{ImportError, mosquitto_acl};
 use crate::base::text_file;
-use crate::error::StartError;
 
-/// Configurations that include each other are read so deep.
-const INCLUDES_MAX: usize = 8;
+/// Maximum nesting depth of `include_dir`; deeper files are skipped.
+const INCLUDE_DEPTH_MAX: usize = 8;
 
-/// A line that has no counterpart, or another meaning.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Note {
-    pub(super) file: String,
-    pub(super) line: usize,
-    /// The line itself; of a password only what it is for.
-    pub(super) text: String,
-    pub(super) note: String,
-}
-
-/// What comes of a configuration.
+/// The result of a conversion.
 #[derive(Debug, Default)]
 pub(super) struct Converted {
     pub(super) toml: String,
     pub(super) notes: Vec<Note>,
-    /// Files to be written beside it.
+    /// Names and contents of the password files to write next to the configuration.
     pub(super) secrets: Vec<(String, String)>,
 }
 
-/// Keys of one table with their values as TOML.
+/// The keys of one TOML table, with their values in TOML syntax.
 pub(super) type Keys = BTreeMap<&'static str, String>;
 
-/// A line with the place where it stands.
+/// A configuration line and its location.
 #[derive(Clone, Debug)]
 struct Line {
     file: String,
@@ -42,60 +32,67 @@ struct Line {
     text: String,
 }
 
-/// What was read so far.
+/// The settings collected so far.
 #[derive(Debug, Default)]
-struct Reading {
+struct Converter {
     notes: Vec<Note>,
     sections: BTreeMap<&'static str, Keys>,
-    /// What was said before the first `listener`.
-    first_listener: Keys,
+    /// Listener options that precede the first `listener` line.
+    default_listener: Keys,
     listeners: Vec<Keys>,
     bridges: Vec<Bridge>,
     acl_file: Option<(PathBuf, Line)>,
     anonymous: Option<bool>,
 }
 
-/// The lines of a configuration, with those that it includes.
-fn lines(path: &Path, depth: usize) -> Result<Vec<Line>, StartError> {
-    let failed = |error| StartError::failed(format!("cannot read {}", path.display()), error);
-    let text = text_file::read(path).map_err(failed)?;
+/// Reads the lines of a configuration file, expanding `include_dir`.
+fn lines(path: &Path, depth: usize) -> Result<Vec<Line>, ImportError> {
+    let unreadable = |path: &Path, source| ImportError::Read {
+        path: path.to_owned(),
+        source,
+    };
+    let text = text_file::read(path).map_err(|error| unreadable(path, error))?;
     let mut lines = Vec::new();
     for (number, text) in text_file::lines(&text) {
         let words = text.split_once(char::is_whitespace);
-        let Some(("include_dir", folder)) = words else {
+        let Some(("include_dir", directory)) = words else {
             let file = path.display().to_string();
             let text = text.to_owned();
             lines.push(Line { file, number, text });
             continue;
         };
-        let entries = std::fs::read_dir(folder.trim()).map_err(failed)?;
+        let directory = Path::new(directory.trim());
+        let entries = std::fs::read_dir(directory).map_err(|error| unreadable(directory, error))?;
         let files = entries.filter_map(|entry| Some(entry.ok()?.path()));
         let mut files: Vec<PathBuf> = files
-            .filter(|file| file.extension().is_some_and(|end| end == "conf"))
+            .filter(|file| {
+                file.extension()
+                    .is_some_and(|extension| extension == "conf")
+            })
             .collect();
         files.sort();
-        for file in files.iter().filter(|_| depth < INCLUDES_MAX) {
+        for file in files.iter().filter(|_| depth < INCLUDE_DEPTH_MAX) {
             lines.extend(self::lines(file, depth.saturating_add(1))?);
         }
     }
     Ok(lines)
 }
 
-/// Reads a configuration of mosquitto. `to`: the folder that gets its secrets.
+/// Converts a Mosquitto configuration. `to` is the directory for the password files.
 ///
 /// # Errors
-/// A file that it names cannot be read.
-pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, StartError> {
-    let mut reading = Reading::default();
+/// The configuration, an included file or the ACL file cannot be read.
+pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> {
+    let mut converter = Converter::default();
     for line in lines(path, 0)? {
         let (name, value) = line
             .text
             .split_once(char::is_whitespace)
             .unwrap_or((&line.text, ""));
         let value = value.trim();
-        if let Err(note) = reading.take(name, value, &line) {
+        if let Err(warning) = converter.convert_line(name, value, &line) {
             let is_secret = name.contains("password") && name != "password_file";
-            reading.notes.push(Note {
+            converter.notes.push(Note {
                 text: if is_secret {
                     name.to_owned()
                 } else {
@@ -103,48 +100,40 @@ pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, StartError> {
                 },
                 file: line.file.clone(),
                 line: line.number,
-                note,
+                warning,
             });
         }
     }
-    let rules = match reading.acl_file.take() {
+    let rules = match converter.acl_file.take() {
         None => String::new(),
         Some((path, line)) => {
-            let text = text_file::read(&path).map_err(|error| {
-                StartError::failed(
-                    format!(
-                        "{}:{}: cannot read {}",
-                        line.file,
-                        line.number,
-                        path.display()
-                    ),
-                    error,
-                )
+            let text = text_file::read(&path).map_err(|source| ImportError::ReadAcl {
+                file: line.file,
+                line: line.number,
+                path: path.clone(),
+                source,
             })?;
-            mosquitto_acl::convert(&path, &text, &mut reading.notes)
+            mosquitto_acl::convert(&path, &text, &mut converter.notes)
         }
     };
-    Ok(reading.finish(&rules, to))
+    Ok(converter.finish(&rules, to))
 }
 
-/// A text as TOML.
+/// Formats `text` as a TOML string.
 pub(super) fn quoted(text: &str) -> String {
     toml_edit::Value::from(text).to_string()
 }
 
-const ONE_FOR_ALL: &str = "left out: another listener has another one, and users and rules are the same on all listeners here";
-const NOT_NEEDED: &str = "not needed here: leave it out";
-
-impl Reading {
+impl Converter {
     fn set(&mut self, section: &'static str, key: &'static str, value: String) {
         self.sections.entry(section).or_default().insert(key, value);
     }
 
-    /// Who is let in is the same on all listeners.
-    fn set_once(&mut self, key: &'static str, value: &str) -> Result<(), String> {
+    /// Sets a key of `[auth]`. It applies to all listeners, so the first value wins.
+    fn set_once(&mut self, key: &'static str, value: &str) -> Result<(), Warning> {
         let auth = self.sections.entry("auth").or_default();
         match auth.get(key) {
-            Some(known) if *known != quoted(value) => Err(ONE_FOR_ALL.to_owned()),
+            Some(known) if *known != quoted(value) => Err(Warning::ConflictingFile),
             Some(_) => Ok(()),
             None => {
                 auth.insert(key, quoted(value));
@@ -153,39 +142,37 @@ impl Reading {
         }
     }
 
-    /// The listener that the lines are about.
+    /// Returns the listener that the current line configures.
     fn listener(&mut self) -> &mut Keys {
         self.listeners
             .last_mut()
-            .unwrap_or(&mut self.first_listener)
+            .unwrap_or(&mut self.default_listener)
     }
 
-    /// Takes a line over.
+    /// Converts one line of the configuration.
     ///
     /// # Errors
-    /// What is to be said of it.
-    fn take(&mut self, name: &str, value: &str, line: &Line) -> Result<(), String> {
+    /// The line has no exact equivalent.
+    fn convert_line(&mut self, name: &str, value: &str, line: &Line) -> Result<(), Warning> {
         if name == "connection" {
             self.bridges.push(Bridge::new(value));
             return Ok(());
         }
         if let Some(bridge) = self.bridges.last_mut()
-            && let Some(taken) = bridge.take(name, value)
+            && let Some(result) = bridge.convert_line(name, value)
         {
-            return taken;
+            return result;
         }
-        if let Some(taken) = self.take_of_listener(name, value) {
-            return taken;
+        if let Some(result) = self.convert_listener_line(name, value) {
+            return result;
         }
         match name {
             "allow_anonymous" => {
                 let (before, now) = (self.anonymous, value == "true");
-                // Nobody is let in anywhere who was not everywhere.
+                // Anonymous access is enabled only if no listener disables it.
                 self.anonymous = Some(now && before != Some(false));
                 if before.is_some_and(|before| before != now) {
-                    return Err(
-                        "false holds for all listeners: another one has the opposite".to_owned(),
-                    );
+                    return Err(Warning::ConflictingAnonymous);
                 }
             }
             "password_file" => self.set_once("password_file", value)?,
@@ -195,18 +182,18 @@ impl Reading {
                     .as_ref()
                     .is_some_and(|(path, _)| path != Path::new(value)) =>
             {
-                return Err(ONE_FOR_ALL.to_owned());
+                return Err(Warning::ConflictingFile);
             }
             "acl_file" => self.acl_file = Some((PathBuf::from(value), line.clone())),
-            "max_inflight_messages" => self.number("limits", "inflight_max", value, 65_535)?,
+            "max_inflight_messages" => self.set_limit("limits", "inflight_max", value, 65_535)?,
             "max_queued_messages" => {
-                self.number("limits", "queue_max_messages", value, 1_000_000_000)?
+                self.set_limit("limits", "queue_max_messages", value, 1_000_000_000)?
             }
-            "max_queued_bytes" => self.number("limits", "queue_max_bytes", value, 1 << 40)?,
+            "max_queued_bytes" => self.set_limit("limits", "queue_max_bytes", value, 1 << 40)?,
             "max_packet_size" | "message_size_limit" => {
-                self.number("mqtt", "max_packet_size", value, 268_435_460)?;
+                self.set_limit("mqtt", "max_packet_size", value, 268_435_460)?;
             }
-            "max_topic_alias" => self.number("mqtt", "topic_alias_maximum", value, 65_535)?,
+            "max_topic_alias" => self.set_limit("mqtt", "topic_alias_maximum", value, 65_535)?,
             "max_qos" => self.set("mqtt", "max_qos", value.to_owned()),
             "retain_available" => self.set("mqtt", "retain_available", value.to_owned()),
             "max_keepalive" => self.set("mqtt", "keep_alive_max", quoted(&format!("{value}s"))),
@@ -215,13 +202,13 @@ impl Reading {
             }
             "sys_interval" if value == "0" => self.set("sys_topics", "enabled", "false".to_owned()),
             "sys_interval" => self.set("sys_topics", "interval", quoted(&format!("{value}s"))),
-            _ => return Err(without_counterpart(name).to_owned()),
+            _ => return Err(Warning::for_option(name)),
         }
         Ok(())
     }
 
-    /// A line about a listener; `None`: it is about something else.
-    fn take_of_listener(&mut self, name: &str, value: &str) -> Option<Result<(), String>> {
+    /// Converts a listener option. Returns `None` if `name` is not one.
+    fn convert_listener_line(&mut self, name: &str, value: &str) -> Option<Result<(), Warning>> {
         match name {
             "listener" => {
                 let mut words = value.split_whitespace();
@@ -268,40 +255,38 @@ impl Reading {
         Some(Ok(()))
     }
 
-    /// A number, of which 0 means no limit at mosquitto.
-    fn number(
+    /// Sets a limit, capped at `max`. In Mosquitto, 0 means unlimited.
+    fn set_limit(
         &mut self,
         section: &'static str,
         key: &'static str,
         value: &str,
-        most: u64,
-    ) -> Result<(), String> {
-        let number: u64 = value
-            .parse()
-            .map_err(|_error| "this is no number".to_owned())?;
-        let number = if number == 0 { most } else { number.min(most) };
+        max: u64,
+    ) -> Result<(), Warning> {
+        let number: u64 = value.parse().map_err(|_error| Warning::InvalidNumber)?;
+        let number = if number == 0 { max } else { number.min(max) };
         self.set(section, key, number.to_string());
         Ok(())
     }
 
     fn finish(mut self, rules: &str, to: &Path) -> Converted {
-        if self.first_listener.contains_key("bind") {
-            self.listeners.insert(0, self.first_listener.clone());
+        if self.default_listener.contains_key("bind") {
+            self.listeners.insert(0, self.default_listener.clone());
         }
         let anonymous = match self.anonymous {
             Some(anonymous) => anonymous.to_string(),
-            // What mosquitto 2 does.
+            // The default of Mosquitto 2.
             None if !self.listeners.is_empty() => "false".to_owned(),
             None => quoted("loopback"),
         };
         self.set("auth", "anonymous", anonymous);
         let mut toml = String::from(
-            "# Made from a configuration of mosquitto. `holdfast config print --effective` shows all keys.\n",
+            "# Converted from a Mosquitto configuration. `holdfast config print --effective` shows all keys.\n",
         );
         for (section, keys) in &self.sections {
             table(&mut toml, &format!("[{section}]"), keys);
         }
-        for (place, mut keys) in (1..).zip(self.listeners) {
+        for (number, mut keys) in (1..).zip(self.listeners) {
             let kind = keys.get("kind").map(String::as_str);
             let has_tls = keys.contains_key("cert");
             let kind = match (kind, has_tls) {
@@ -311,14 +296,14 @@ impl Reading {
                 (None, true) => "mqtts",
                 (None, false) => "mqtt",
             };
-            // Unless it is required, mosquitto does not ask for a certificate.
+            // Mosquitto requests a client certificate only if it is required.
             if !has_tls || !keys.contains_key("client_cert") {
                 for key in ["client_ca", "client_cert", "identity_from"] {
                     keys.remove(key);
                 }
             }
             keys.insert("kind", quoted(kind));
-            keys.insert("name", quoted(&format!("{kind}-{place}")));
+            keys.insert("name", quoted(&format!("{kind}-{number}")));
             table(&mut toml, "[[listener]]", &keys);
         }
         toml.push_str(rules);
@@ -337,84 +322,30 @@ impl Reading {
 }
 
 pub(super) fn table(toml: &mut String, heading: &str, keys: &Keys) {
-    // Writing to a text does not fail.
+    // Writing to a `String` cannot fail.
     writeln!(toml, "\n{heading}").ok();
     for (key, value) in keys {
         writeln!(toml, "{key} = {value}").ok();
     }
 }
 
-/// `2w` as a duration that the configuration takes.
-fn expiration(value: &str) -> Result<String, String> {
-    let wrong = || "expected a number and h, d, w, m or y".to_owned();
+/// Converts a Mosquitto period such as `2w` to a Holdfast duration.
+fn expiration(value: &str) -> Result<String, Warning> {
     let (number, unit) = value
         .split_at_checked(value.len().saturating_sub(1))
-        .ok_or_else(wrong)?;
-    let number: u32 = number.parse().map_err(|_error| wrong())?;
+        .ok_or(Warning::InvalidExpiration)?;
+    let number: u32 = number
+        .parse()
+        .map_err(|_error| Warning::InvalidExpiration)?;
     let days = match unit {
         "h" => return Ok(format!("{number}h")),
         "d" => 1,
         "w" => 7,
         "m" => 30,
         "y" => 365,
-        _ => return Err(wrong()),
+        _ => return Err(Warning::InvalidExpiration),
     };
     Ok(format!("{}d", number.saturating_mul(days)))
-}
-
-/// What to do about a line that nothing stands for.
-fn without_counterpart(name: &str) -> &'static str {
-    match name {
-        "persistence" | "persistence_file" | "autosave_interval" | "autosave_on_changes" => {
-            "everything is durable here: leave it out"
-        }
-        "persistence_location" => {
-            "data goes to node.data_dir; `holdfast import retained` publishes what mosquitto.db has"
-        }
-        "user"
-        | "pid_file"
-        | "set_tcp_nodelay"
-        | "websockets_log_level"
-        | "websockets_headers_size"
-        | "allow_duplicate_messages"
-        | "upgrade_outgoing_qos"
-        | "socket_domain" => NOT_NEEDED,
-        "log_dest"
-        | "log_type"
-        | "log_timestamp"
-        | "log_timestamp_format"
-        | "log_facility"
-        | "connection_messages" => "the log goes to standard error: see log.level and log.format",
-        "per_listener_settings" => "users and rules are the same on all listeners here",
-        "bind_address" | "bind_interface" => "put the address into bind of the listener",
-        "plugin" | "auth_plugin" | "global_plugin" => {
-            "plugins are not loaded: see auth.http, auth.jwt and `holdfast users`"
-        }
-        "psk_file" | "psk_hint" | "use_psk" => "TLS needs certificates here, not pre-shared keys",
-        "capath" | "crlfile" | "use_subject_as_username" | "use_username_as_clientid" => {
-            "not available in this version"
-        }
-        "tls_version"
-        | "ciphers"
-        | "ciphers_tls1.3"
-        | "dhparamfile"
-        | "tls_engine"
-        | "tls_keyform"
-        | "tls_engine_kpass_sha1" => "TLS 1.2 and 1.3 with safe ciphers are always used",
-        "mount_point" | "clientid_prefixes" | "auto_id_prefix" => {
-            "use rules with %u and %c instead"
-        }
-        "queue_qos0_messages" => "QoS 0 messages are not kept for clients that are away",
-        "max_inflight_bytes" | "memory_limit" => {
-            "see limits.buffers_max_bytes and limits.memory_high"
-        }
-        "allow_zero_length_clientid" => "always allowed, as the protocol wants it",
-        "http_dir" => "files are not served: the page of the admin port is",
-        name if name.starts_with("auth_opt_") || name.starts_with("plugin_opt_") => {
-            "an option of a plugin, which is not loaded"
-        }
-        _ => "not known",
-    }
 }
 
 #[cfg(test)]
@@ -422,13 +353,13 @@ mod tests {
     use super::*;
     use crate::config::{Bind, Loaded, Sources};
 
-    /// The notes of a configuration by line; what is written must be one of ours.
-    fn converted(text: &str) -> (Loaded, String, Vec<(usize, String)>) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("mosquitto.conf");
+    /// Converts `text` and loads the result. Returns it with its TOML and the warnings by line.
+    fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("mosquitto.conf");
         std::fs::write(&path, text).unwrap();
         let converted = convert(&path, Path::new("")).unwrap();
-        let file = folder.path().join("holdfast.toml");
+        let file = directory.path().join("holdfast.toml");
         std::fs::write(&file, &converted.toml).unwrap();
         let sources = Sources {
             file: Some(file),
@@ -440,12 +371,12 @@ mod tests {
         (
             loaded,
             converted.toml,
-            notes.map(|note| (note.line, note.note)).collect(),
+            notes.map(|note| (note.line, note.warning)).collect(),
         )
     }
 
     #[test]
-    fn a_home_server_needs_no_word() {
+    fn a_simple_configuration_converts_with_one_note() {
         let (loaded, _, notes) = converted(
             "persistence_location /mosquitto/data/\nlistener 1883\nlistener 9001\nprotocol websockets\nallow_anonymous true\n",
         );
@@ -467,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_of_their_own_become_one_world_and_never_a_wider_one() {
+    fn per_listener_settings_are_merged_without_widening_access() {
         let (loaded, toml, notes) = converted(
             "per_listener_settings true\nlistener 1883 127.0.0.1\nallow_anonymous true\nlistener 8883\nallow_anonymous false\npassword_file /a\ncertfile /c\nkeyfile /k\ncafile /ca\nrequire_certificate false\nlistener 0 /run/m.sock\npassword_file /b\n",
         );
@@ -485,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_to_a_cloud_is_one_here() {
+    fn a_tls_bridge_is_converted() {
         let (loaded, _, notes) = converted(
             "connection cloud up\naddress example.com:8883\nbridge_protocol_version mqttv311\nbridge_insecure false\nbridge_cafile /ca.pem\nbridge_certfile /c.pem\nbridge_keyfile /k.pem\nclientid plant\nnotifications false\ntopic \"\" out 1 devices/a/telemetry iot/v1/telemetry\ntopic cmd/# in\n",
         );

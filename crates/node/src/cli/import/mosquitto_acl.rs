@@ -1,30 +1,32 @@
-//! An ACL file of mosquitto → rules.
+//! Converts a Mosquitto ACL file to `[[acl]]` tables.
 
 use std::path::Path;
 
-use super::mosquitto::{Keys, Note, quoted, table};
+use super::mosquitto::{Keys, quoted, table};
+use super::mosquitto_notes::{Note, Warning};
 use crate::base::text_file;
 use crate::config::{AclRule, RuleText};
 
-/// Rules about the same clients: at mosquitto what they deny goes before what they allow.
+/// The rules for one set of clients. In Mosquitto, deny rules take precedence over allow rules.
 #[derive(Debug, Default)]
 struct Group {
     denied: Vec<RuleText>,
     allowed: Vec<RuleText>,
 }
 
-/// The rules of a file as TOML. Those for users and for nobody in particular stand before those for all.
+/// Converts an ACL file to TOML. The rules for anonymous clients and for users precede the
+/// `pattern` rules, which apply to all clients.
 pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String {
     let mut who = "anonymous".to_owned();
-    let mut of_users: Vec<Group> = vec![Group::default()];
+    let mut user_groups: Vec<Group> = vec![Group::default()];
     let mut patterns = Group::default();
     for (line, text) in text_file::lines(text) {
-        let mut note = |note: &str| {
+        let mut note = |warning: Warning| {
             notes.push(Note {
                 file: path.display().to_string(),
                 line,
                 text: text.to_owned(),
-                note: note.to_owned(),
+                warning,
             });
         };
         let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
@@ -33,26 +35,26 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
             "user" => {
                 who = format!("user:{}", rest.replace('*', "?"));
                 if rest.contains('*') {
-                    note("a name with * would stand for others: no rule is made for it");
+                    note(Warning::AclWildcardUser);
                     who.clear();
                 }
-                of_users.push(Group::default());
+                user_groups.push(Group::default());
             }
             "topic" | "pattern" => {
                 let is_pattern = word == "pattern";
-                if let Some(problem) = unlike(is_pattern, rest) {
-                    note(problem);
+                if let Some(warning) = placeholder_mismatch(is_pattern, rest) {
+                    note(warning);
                     continue;
                 }
                 let who = if is_pattern { "all" } else { &who };
                 let Some(rule) = rule(who, rest) else {
-                    note("this is no rule: expected [read|write|readwrite|deny] TOPIC");
+                    note(Warning::AclRule);
                     continue;
                 };
                 let group = if is_pattern {
                     Some(&mut patterns)
                 } else {
-                    of_users.last_mut()
+                    user_groups.last_mut()
                 };
                 if let Some(group) = group.filter(|_| !who.is_empty()) {
                     let rules = if rule.deny.is_empty() {
@@ -63,11 +65,11 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
                     rules.push(rule);
                 }
             }
-            _ => note("this is no rule"),
+            _ => note(Warning::AclKeyword),
         }
     }
     let mut toml = String::new();
-    for Group { denied, allowed } in of_users.into_iter().chain([patterns]) {
+    for Group { denied, allowed } in user_groups.into_iter().chain([patterns]) {
         for rule in denied.into_iter().chain(allowed) {
             table(&mut toml, "[[acl]]", &keys(&rule));
         }
@@ -75,8 +77,8 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
     toml
 }
 
-/// `%c` and `%u` do not mean the same everywhere: why a line is left out.
-fn unlike(is_pattern: bool, text: &str) -> Option<&'static str> {
+/// Returns a warning if `%c` or `%u` would have a different meaning in Holdfast.
+fn placeholder_mismatch(is_pattern: bool, text: &str) -> Option<Warning> {
     let names = ["%c", "%u"];
     let is_within = |level: &str| {
         names
@@ -84,15 +86,11 @@ fn unlike(is_pattern: bool, text: &str) -> Option<&'static str> {
             .any(|name| level.contains(name) && level != *name)
     };
     if !is_pattern && names.iter().any(|name| text.contains(name)) {
-        return Some(
-            "left out: %c and %u are plain text in a topic line there, and would not be here",
-        );
+        return Some(Warning::AclLiteralPlaceholder);
     }
     let topic = text.rsplit(char::is_whitespace).next().unwrap_or_default();
-    let is_unlike = is_pattern && topic.split('/').any(is_within);
-    is_unlike.then_some(
-        "left out: %c and %u count only as a whole level there, and here also within one",
-    )
+    let is_partial = is_pattern && topic.split('/').any(is_within);
+    is_partial.then_some(Warning::AclPartialPlaceholder)
 }
 
 fn rule(who: &str, text: &str) -> Option<RuleText> {
@@ -111,8 +109,8 @@ fn rule(who: &str, text: &str) -> Option<RuleText> {
         deny: words(deny),
         topics: vec![topic.trim().to_owned()],
     };
-    let is_rule = who.is_empty() || AclRule::parse(&rule).is_ok();
-    is_rule.then_some(rule)
+    let is_valid = who.is_empty() || AclRule::parse(&rule).is_ok();
+    is_valid.then_some(rule)
 }
 
 fn keys(rule: &RuleText) -> Keys {

@@ -1,8 +1,9 @@
-//! A bridge of mosquitto → `[[bridge]]`.
+//! Converts a Mosquitto bridge to a `[[bridge]]` table.
 
 use super::mosquitto::{Keys, quoted};
+use super::mosquitto_notes::Warning;
 
-/// What was read of a bridge so far.
+/// The settings of one bridge collected so far.
 #[derive(Debug, Default)]
 pub(super) struct Bridge {
     name: String,
@@ -14,7 +15,7 @@ pub(super) struct Bridge {
 
 impl Bridge {
     pub(super) fn new(name: &str) -> Self {
-        let plain = |letter: char| {
+        let sanitize = |letter: char| {
             if letter.is_ascii_alphanumeric() {
                 letter
             } else {
@@ -22,25 +23,24 @@ impl Bridge {
             }
         };
         Self {
-            name: name.chars().take(64).map(plain).collect(),
+            name: name.chars().take(64).map(sanitize).collect(),
             ..Self::default()
         }
     }
 
-    /// A line about a bridge; `None`: it is about something else.
-    pub(super) fn take(&mut self, name: &str, value: &str) -> Option<Result<(), String>> {
+    /// Converts a bridge option. Returns `None` if `name` is not one.
+    pub(super) fn convert_line(&mut self, name: &str, value: &str) -> Option<Result<(), Warning>> {
         match name {
             "address" | "addresses" => {
                 let mut addresses = value.split_whitespace();
                 self.address = addresses.next().unwrap_or_default().to_owned();
                 if addresses.next().is_some() {
-                    let note = "only the first address is taken: name a balancer in front of them";
-                    return Some(Err(note.to_owned()));
+                    return Some(Err(Warning::BridgeAddresses));
                 }
             }
             "topic" => {
                 let words: Vec<&str> = value.split_whitespace().collect();
-                // Its own defaults: out, QoS 0.
+                // Mosquitto's defaults are `out` and QoS 0.
                 let topic = match words.as_slice() {
                     [filter] => format!("{filter} out 0"),
                     [filter, direction] => format!("{filter} {direction} 0"),
@@ -55,8 +55,7 @@ impl Bridge {
             "bridge_certfile" => drop(self.keys.insert("cert", quoted(value))),
             "bridge_keyfile" => drop(self.keys.insert("key", quoted(value))),
             "bridge_protocol_version" if value != "mqttv50" && value != "mqttv5" => {
-                let note = "the bridge speaks MQTT 5.0, so that no message goes round; set version = \"3.1.1\" if the other broker cannot";
-                return Some(Err(note.to_owned()));
+                return Some(Err(Warning::BridgeVersion));
             }
             "bridge_protocol_version" => {}
             "cleansession"
@@ -71,30 +70,30 @@ impl Bridge {
             | "local_username"
             | "bridge_attempt_unsubscribe"
             | "bridge_tls_version" => {
-                let note =
-                    "not needed here: a bridge is always on, and keeps what it could not send";
-                return Some(Err(note.to_owned()));
+                return Some(Err(Warning::BridgeAlwaysActive));
             }
             "bridge_insecure" if value == "true" => {
-                return Some(Err("certificates are always checked".to_owned()));
+                return Some(Err(Warning::BridgeInsecure));
             }
-            // What is trusted without a file.
+            // Without a CA file, the bridge uses the system trust store.
             "bridge_capath" | "bridge_insecure" => {}
             "notifications" if value == "false" => {}
             "notifications" | "notifications_local_only" | "notification_topic" => {
-                let note = "see the metric holdfast_bridge_up instead";
-                return Some(Err(note.to_owned()));
+                return Some(Err(Warning::BridgeNotifications));
             }
             name if name.starts_with("bridge_") => {
-                return Some(Err("not available in this version".to_owned()));
+                return Some(Err(Warning::Unsupported));
             }
             _ => return None,
         }
         Some(Ok(()))
     }
 
-    /// Its keys, and a file with its password.
-    pub(super) fn finish(mut self, folder: &std::path::Path) -> (Keys, Option<(String, String)>) {
+    /// Returns the keys of the table, and the name and content of the password file, if any.
+    pub(super) fn finish(
+        mut self,
+        directory: &std::path::Path,
+    ) -> (Keys, Option<(String, String)>) {
         let (scheme, port) = if self.keys.contains_key("ca") || self.address.ends_with(":8883") {
             ("mqtts", 8883)
         } else {
@@ -115,7 +114,7 @@ impl Bridge {
         if secret.is_some() {
             self.keys.insert(
                 "password_file",
-                quoted(&folder.join(&file).to_string_lossy()),
+                quoted(&directory.join(&file).to_string_lossy()),
             );
         }
         (self.keys, secret)

@@ -1,14 +1,17 @@
-//! What mosquitto.db has: retained messages and sessions. Format 5 and 6, of mosquitto 1.6 to 2.
+//! Reads retained messages and sessions from mosquitto.db: formats 5 and 6 (Mosquitto 1.6 to 2).
 //!
-//! The file is a list of chunks. Lengths are big-endian; ids and times are as the writing machine had
-//! them in memory, and are read as little-endian.
+//! The file is a sequence of chunks. Lengths are big-endian. IDs and timestamps are in the byte
+//! order of the machine that wrote them, and are read as little-endian.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
-use codec::{Decoder, Limits, Message, Packet, ProtocolVersion, Publish, Qos, TopicName};
-use serde::Serialize;
+use codec::{
+    DecodeError, Decoder, Limits, Message, Packet, ProtocolVersion, Publish, Qos, TopicName,
+};
+
+use crate::api::sessions::NewSubscription;
 
 const MAGIC: &[u8] = b"\x00\xB5\x00mosquitto db";
 const VERSIONS: [u32; 2] = [5, 6];
@@ -19,20 +22,42 @@ const RETAINED: u32 = 4;
 const SUBSCRIPTION: u32 = 5;
 const CLIENT: u32 = 6;
 
-/// Direction of a queued message that goes to its client.
+/// The direction of a queued message from the broker to the client.
 const OUTGOING: u8 = 1;
-/// States of a QoS 2 message whose PUBREC has come: the client has it.
+/// The states of a QoS 2 message after PUBREC, when the client has received it.
 const RECEIVED: [u8; 2] = [6, 9];
-/// State of a QoS 2 message that was sent and not answered.
+/// The state of a QoS 2 message that was sent but not acknowledged.
 const SENT: u8 = 5;
 
-/// What a stopped mosquitto has left.
+/// Why a mosquitto.db file cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DatabaseError {
+    #[error("not a Mosquitto persistence file")]
+    NotADatabase,
+    #[error(
+        "unsupported format version {0}: expected 5 or 6; start and stop Mosquitto 2 once to \
+         convert the file"
+    )]
+    UnsupportedVersion(u32),
+    #[error("the file is truncated")]
+    Truncated,
+    #[error("invalid string: {0}")]
+    InvalidString(#[from] std::str::Utf8Error),
+    #[error("invalid topic name {topic:?}: {source}")]
+    InvalidTopic { topic: String, source: DecodeError },
+    #[error("a message has the invalid QoS {0}")]
+    InvalidQos(u8),
+    #[error("a message has invalid properties")]
+    InvalidProperties,
+}
+
+/// The contents of a mosquitto.db file.
 #[derive(Debug, Default)]
-pub(super) struct Stored {
+pub(super) struct Database {
     pub(super) retained: Vec<Message>,
-    /// The sessions that have not expired, by client id.
+    /// The sessions that have not expired, by client ID.
     pub(super) sessions: BTreeMap<String, Session>,
-    /// Every message by its id, without those that have expired.
+    /// The messages that have not expired, by ID.
     messages: BTreeMap<[u8; 8], Message>,
 }
 
@@ -40,63 +65,53 @@ pub(super) struct Stored {
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) user: Option<String>,
-    /// `None`: mosquitto has set it no end.
+    /// `None` if Mosquitto has set no expiry time.
     pub(super) expires_in_s: Option<u32>,
-    pub(super) subscriptions: Vec<Subscription>,
+    pub(super) subscriptions: Vec<NewSubscription>,
     /// Messages of QoS 1 and 2, oldest first, each with its Subscription Identifiers.
     pub(super) queue: Vec<(Message, Vec<u32>)>,
-    /// QoS 2 handshakes that had begun and not ended, in either direction.
+    /// The number of incomplete QoS 2 handshakes, in either direction.
     pub(super) open_handshakes: usize,
 }
 
-/// A subscription, with the names that `PUT /sessions/{id}` takes.
-#[derive(Debug, Serialize)]
-pub(super) struct Subscription {
-    filter: String,
-    qos: u8,
-    no_local: bool,
-    retain_as_published: bool,
-    identifier: Option<u32>,
-}
-
-/// Reads the whole file.
+/// Parses the contents of a mosquitto.db file.
 ///
 /// # Errors
-/// It is another file, of another version, or damaged.
-pub(super) fn read(file: &[u8]) -> Result<Stored, String> {
-    let rest = file.strip_prefix(MAGIC).ok_or("this is no mosquitto.db")?;
+/// The file is not a Mosquitto database, has an unsupported version, or is corrupt.
+pub(super) fn read(file: &[u8]) -> Result<Database, DatabaseError> {
+    let rest = file
+        .strip_prefix(MAGIC)
+        .ok_or(DatabaseError::NotADatabase)?;
     let mut rest = Fields(rest);
-    // A checksum that is not used.
+    // Skip the checksum, which is unused.
     rest.take::<4>()?;
     let version = rest.u32()?;
     if !VERSIONS.contains(&version) {
-        return Err(format!(
-            "its format is {version}, and 5 and 6 are known: start mosquitto 2 with it once"
-        ));
+        return Err(DatabaseError::UnsupportedVersion(version));
     }
-    let mut stored = Stored::default();
-    // Messages and clients stand before the chunks that name them.
+    let mut database = Database::default();
+    // Messages and clients precede the chunks that refer to them.
     while !rest.0.is_empty() {
         let kind = rest.u32()?;
         let length = usize::try_from(rest.u32()?).unwrap_or(usize::MAX);
         let mut chunk = Fields(rest.bytes(length)?);
         match kind {
-            MESSAGE => stored.message(chunk)?,
-            CLIENT => stored.client(chunk, version)?,
-            QUEUED => stored.queued(chunk)?,
-            SUBSCRIPTION => stored.subscription(chunk)?,
+            MESSAGE => database.message(chunk)?,
+            CLIENT => database.client(chunk, version)?,
+            QUEUED => database.queued(chunk)?,
+            SUBSCRIPTION => database.subscription(chunk)?,
             RETAINED => {
-                let message = stored.messages.get(&chunk.take::<8>()?);
-                stored.retained.extend(message.cloned());
+                let message = database.messages.get(&chunk.take::<8>()?);
+                database.retained.extend(message.cloned());
             }
             _ => {}
         }
     }
-    Ok(stored)
+    Ok(database)
 }
 
-impl Stored {
-    fn message(&mut self, mut chunk: Fields<'_>) -> Result<(), String> {
+impl Database {
+    fn message(&mut self, mut chunk: Fields<'_>) -> Result<(), DatabaseError> {
         let id = chunk.take::<8>()?;
         let left_s = chunk.seconds_left()?;
         let payload = usize::try_from(chunk.u32()?).unwrap_or(usize::MAX);
@@ -107,14 +122,17 @@ impl Stored {
         chunk.bytes(usize::from(source_id) + usize::from(source_user))?;
         let topic = chunk.text(topic)?;
         let payload = Bytes::copy_from_slice(chunk.bytes(payload)?);
-        // What mosquitto says about itself is of no use here.
+        // Skip expired messages and Mosquitto's own statistics.
         if left_s == Some(0) || topic.starts_with("$SYS/") {
             return Ok(());
         }
         let mut properties = chunk.properties()?.properties;
         properties.message_expiry_interval = left_s;
         let message = Message {
-            topic: TopicName::try_from(topic).map_err(|error| format!("{topic:?}: {error}"))?,
+            topic: TopicName::try_from(topic).map_err(|source| DatabaseError::InvalidTopic {
+                topic: topic.to_owned(),
+                source,
+            })?,
             payload,
             qos: qos_of(qos)?,
             retain: true,
@@ -124,7 +142,7 @@ impl Stored {
         Ok(())
     }
 
-    fn client(&mut self, mut chunk: Fields<'_>, version: u32) -> Result<(), String> {
+    fn client(&mut self, mut chunk: Fields<'_>, version: u32) -> Result<(), DatabaseError> {
         let expires_in_s = chunk.seconds_left()?;
         let _interval_and_packet_id = chunk.take::<6>()?;
         let id = chunk.u16()?;
@@ -151,7 +169,7 @@ impl Stored {
         Ok(())
     }
 
-    fn queued(&mut self, mut chunk: Fields<'_>) -> Result<(), String> {
+    fn queued(&mut self, mut chunk: Fields<'_>) -> Result<(), DatabaseError> {
         let message = self.messages.get(&chunk.take::<8>()?);
         let [_packet_id, id] = [chunk.u16()?, chunk.u16()?];
         let [qos, state, retain_and_dup, direction] = chunk.take::<4>()?;
@@ -159,9 +177,9 @@ impl Stored {
         else {
             return Ok(());
         };
-        let is_owed = direction == OUTGOING && !RECEIVED.contains(&state);
-        session.open_handshakes += usize::from(!is_owed || state == SENT);
-        if is_owed && qos > 0 {
+        let is_undelivered = direction == OUTGOING && !RECEIVED.contains(&state);
+        session.open_handshakes += usize::from(!is_undelivered || state == SENT);
+        if is_undelivered && qos > 0 {
             let message = Message {
                 qos: qos_of(qos)?,
                 retain: retain_and_dup >> 4 != 0,
@@ -174,13 +192,13 @@ impl Stored {
         Ok(())
     }
 
-    fn subscription(&mut self, mut chunk: Fields<'_>) -> Result<(), String> {
+    fn subscription(&mut self, mut chunk: Fields<'_>) -> Result<(), DatabaseError> {
         let identifier = chunk.u32()?;
         let [id, filter] = [chunk.u16()?, chunk.u16()?];
-        // The options are the byte of SUBSCRIBE.
+        // `options` has the layout of the Subscription Options byte in SUBSCRIBE.
         let [qos, options, _, _] = chunk.take::<4>()?;
         if let Some(session) = self.sessions.get_mut(chunk.text(id)?) {
-            session.subscriptions.push(Subscription {
+            session.subscriptions.push(NewSubscription {
                 filter: chunk.text(filter)?.to_owned(),
                 qos,
                 no_local: options & 0x04 != 0,
@@ -192,61 +210,62 @@ impl Stored {
     }
 }
 
-fn qos_of(number: u8) -> Result<Qos, String> {
-    Qos::try_from(number).map_err(|_error| format!("a message has QoS {number}"))
+fn qos_of(number: u8) -> Result<Qos, DatabaseError> {
+    Qos::try_from(number).map_err(|_error| DatabaseError::InvalidQos(number))
 }
 
-/// What is left of a file, taken field by field.
+/// A cursor over the unread bytes of a file or chunk.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
-    fn bytes(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or("it ends too early")?;
+    fn bytes(&mut self, count: usize) -> Result<&'a [u8], DatabaseError> {
+        let (taken, rest) = self
+            .0
+            .split_at_checked(count)
+            .ok_or(DatabaseError::Truncated)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], String> {
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], DatabaseError> {
         let taken = self.bytes(N)?;
-        taken
-            .try_into()
-            .map_err(|_error| "it ends too early".to_owned())
+        taken.try_into().map_err(|_error| DatabaseError::Truncated)
     }
 
-    fn u32(&mut self) -> Result<u32, String> {
+    fn u32(&mut self) -> Result<u32, DatabaseError> {
         self.take().map(u32::from_be_bytes)
     }
 
-    fn u16(&mut self) -> Result<u16, String> {
+    fn u16(&mut self) -> Result<u16, DatabaseError> {
         self.take().map(u16::from_be_bytes)
     }
 
-    fn text(&mut self, length: u16) -> Result<&'a str, String> {
-        str::from_utf8(self.bytes(length.into())?).map_err(|error| error.to_string())
+    fn text(&mut self, length: u16) -> Result<&'a str, DatabaseError> {
+        Ok(str::from_utf8(self.bytes(length.into())?)?)
     }
 
-    /// Takes a Unix time, and returns the seconds until then; `None` for 0, which means never.
-    fn seconds_left(&mut self) -> Result<Option<u32>, String> {
+    /// Reads a Unix time, and returns the seconds until then; `None` for 0, which means never.
+    fn seconds_left(&mut self) -> Result<Option<u32>, DatabaseError> {
         let at = u64::from_le_bytes(self.take()?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let left = at.saturating_sub(now.map_or(0, |now| now.as_secs()));
         Ok((at > 0).then(|| u32::try_from(left).unwrap_or(u32::MAX)))
     }
 
-    /// The rest of a chunk is properties as on the wire, or nothing. The codec reads them as those of a
-    /// PUBLISH.
-    fn properties(self) -> Result<Publish, String> {
+    /// Parses the rest of a chunk, which is empty or holds properties in wire format. They are
+    /// wrapped in a PUBLISH so that the codec can decode them.
+    fn properties(self) -> Result<Publish, DatabaseError> {
         const TOPIC: &[u8] = b"\x00\x01t";
         let properties = if self.0.is_empty() { &[0] } else { self.0 };
         let mut packet = BytesMut::from(&b"\x30"[..]);
         // MQTT's Remaining Length is protobuf's varint.
         prost::encode_length_delimiter(TOPIC.len() + properties.len(), &mut packet)
-            .map_err(|error| error.to_string())?;
+            .map_err(|_error| DatabaseError::InvalidProperties)?;
         packet.extend_from_slice(TOPIC);
         packet.extend_from_slice(properties);
         match Decoder::from_server(ProtocolVersion::V5, Limits::default()).decode(&mut packet) {
             Ok(Some(Packet::Publish(publish))) => Ok(publish),
-            Ok(_) | Err(_) => Err("the properties of a message are damaged".to_owned()),
+            Ok(_) | Err(_) => Err(DatabaseError::InvalidProperties),
         }
     }
 }
@@ -259,14 +278,14 @@ mod tests {
 
     #[test]
     fn retained_messages_keep_their_properties() {
-        let stored = read(FILE).unwrap();
-        let (name, value) = &stored.retained[0].properties.user_properties[0];
+        let database = read(FILE).unwrap();
+        let (name, value) = &database.retained[0].properties.user_properties[0];
         assert_eq!((name.as_str(), value.as_str()), ("k", "v"));
     }
 
     #[test]
-    fn a_file_that_ends_within_a_chunk_is_refused() {
+    fn a_file_that_ends_within_a_chunk_is_rejected() {
         let whole = (0..=FILE.len()).filter(|end| read(&FILE[..*end]).is_ok());
-        assert_eq!(whole.count(), 10, "the head, and nine chunks");
+        assert_eq!(whole.count(), 10, "the header, and nine chunks");
     }
 }

@@ -1,4 +1,4 @@
-//! `holdfast import sessions`: hands the sessions of mosquitto.db to a cluster, one request each.
+//! `holdfast import sessions`: creates the sessions of mosquitto.db, with one request each.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use codec::{Message, PayloadFormat, TopicName, Utf8};
 use serde::Serialize;
-use serde_json::{Value, json};
 
+use super::ImportError;
 use super::mosquitto_db::Session;
+use crate::api::config::EffectiveConfig;
+use crate::api::messages::NewMessage;
+use crate::api::sessions::{NewSession, QueuedMessage, SessionImported};
+use crate::cli::CliError;
 use crate::cli::api::{Api, escaped};
-use crate::cli::{AnswerFormat, say};
-use crate::error::StartError;
+use crate::cli::output::{OutputFormat, counted, print_json, print_line};
 
-/// What became of the sessions of a file.
+/// The result of the import, and its `--json` output.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     imported: usize,
@@ -21,30 +24,28 @@ struct Report {
     queued: usize,
     existing: usize,
     refused: usize,
-    /// What to know of single sessions, by client id.
+    /// Warnings about individual sessions, by client ID.
     notes: BTreeMap<String, String>,
 }
 
-/// Imports each session that the cluster does not have, so it may be repeated.
+/// Imports the sessions that do not exist in the cluster, so the command can be repeated safely.
 ///
 /// # Errors
-/// The node cannot be asked, or has refused a session; the others are imported then.
+/// A request fails. If the node rejects a session, the remaining ones are still imported.
 pub(super) fn import(
     api: &Api,
     sessions: BTreeMap<String, Session>,
-    format: AnswerFormat,
-) -> Result<(), StartError> {
-    // A wrong token is said once, not for each session.
-    api.get("/api/v1/config")?;
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    // Reports an invalid token once, instead of once per session.
+    api.get::<EffectiveConfig>("/api/v1/config")?;
     let mut report = Report::default();
     for (client_id, session) in sessions {
         let path = format!("/api/v1/sessions/{}", escaped(&client_id));
         match api.put(&path, &body(&session)) {
-            Ok(answer) if answer.get("created") == Some(&json!(true)) => {
-                report.add(client_id, &session)
-            }
-            Ok(_) => report.existing += 1,
-            Err(StartError::Refused(reason)) => {
+            Ok(SessionImported { created: true }) => report.add(client_id, &session),
+            Ok(SessionImported { created: false }) => report.existing += 1,
+            Err(reason @ (CliError::Rejected(_) | CliError::UnexpectedStatus { .. })) => {
                 report.refused += 1;
                 report
                     .notes
@@ -53,12 +54,10 @@ pub(super) fn import(
             Err(error) => return Err(error),
         }
     }
-    report.tell(format);
+    report.print(format);
     match report.refused {
         0 => Ok(()),
-        refused => Err(StartError::Refused(format!(
-            "{refused} sessions were refused: mend what is said of each, and run the command again"
-        ))),
+        count => Err(ImportError::SessionsRejected { count }.into()),
     }
 }
 
@@ -69,58 +68,67 @@ impl Report {
         self.queued += session.queue.len();
         if let open @ 1.. = session.open_handshakes {
             let note = format!(
-                "{open} QoS 2 handshakes were open: their messages may be lost or come twice"
+                "{}: the affected messages may be lost or duplicated",
+                counted(open, "incomplete QoS 2 handshake")
             );
             self.notes.insert(client_id, note);
         }
     }
 
-    fn tell(&self, format: AnswerFormat) {
-        if matches!(format, AnswerFormat::Json) {
-            return say(&json!(self).to_string());
+    fn print(&self, format: OutputFormat) {
+        if format == OutputFormat::Json {
+            return print_json(self);
         }
         for (client_id, note) in &self.notes {
-            say(&format!("{client_id:?}: {note}"));
+            print_line(&format!("{client_id:?}: {note}"));
         }
-        say(&format!(
-            "{} sessions with {} subscriptions and {} queued messages are imported",
-            self.imported, self.subscriptions, self.queued
+        print_line(&format!(
+            "imported {} with {} and {}",
+            counted(self.imported, "session"),
+            counted(self.subscriptions, "subscription"),
+            counted(self.queued, "queued message")
         ));
         if let existing @ 1.. = self.existing {
-            say(&format!(
-                "{existing} clients have a session here already, which stays as it is"
+            print_line(&format!(
+                "skipped {}",
+                counted(existing, "existing session")
             ));
         }
     }
 }
 
-fn body(session: &Session) -> Value {
-    let queue = session.queue.iter();
-    let queue =
-        queue.map(|(queued, ids)| json!({ "message": message(queued), "identifiers": ids }));
-    json!({
-        "user": session.user,
-        "expires_in_s": session.expires_in_s,
-        "subscriptions": session.subscriptions,
-        "queue": queue.collect::<Value>(),
-    })
+fn body(session: &Session) -> NewSession {
+    let queue = session.queue.iter().map(|(queued, ids)| QueuedMessage {
+        message: message(queued),
+        identifiers: ids.clone(),
+    });
+    NewSession {
+        user: session.user.clone(),
+        expires_in_s: session.expires_in_s,
+        subscriptions: session.subscriptions.clone(),
+        queue: queue.collect(),
+    }
 }
 
-fn message(message: &Message) -> Value {
+fn message(message: &Message) -> NewMessage {
     let properties = &message.properties;
+    let text = |text: &Utf8| text.as_str().to_owned();
+    let topic = |topic: &TopicName| topic.as_str().to_owned();
     let pairs = properties.user_properties.iter();
-    let pairs = pairs.map(|(name, value)| [name.as_str(), value.as_str()]);
     let correlation_data = properties.correlation_data.as_ref();
-    json!({
-        "topic": message.topic.as_str(),
-        "payload_base64": STANDARD.encode(&message.payload),
-        "qos": message.qos.as_u8(),
-        "retain": message.retain,
-        "message_expiry_interval_s": properties.message_expiry_interval,
-        "content_type": properties.content_type.as_ref().map(Utf8::as_str),
-        "response_topic": properties.response_topic.as_ref().map(TopicName::as_str),
-        "correlation_data_base64": correlation_data.map(|bytes| STANDARD.encode(bytes)),
-        "payload_is_utf8": properties.payload_format_indicator == Some(PayloadFormat::Utf8),
-        "user_properties": pairs.collect::<Vec<_>>(),
-    })
+    NewMessage {
+        topic: topic(&message.topic),
+        payload: None,
+        payload_base64: Some(STANDARD.encode(&message.payload)),
+        qos: message.qos.as_u8(),
+        retain: message.retain,
+        message_expiry_interval_s: properties.message_expiry_interval,
+        content_type: properties.content_type.as_ref().map(text),
+        response_topic: properties.response_topic.as_ref().map(topic),
+        correlation_data_base64: correlation_data.map(|bytes| STANDARD.encode(bytes)),
+        payload_is_utf8: properties.payload_format_indicator == Some(PayloadFormat::Utf8),
+        user_properties: pairs
+            .map(|(name, value)| (text(name), text(value)))
+            .collect(),
+    }
 }
