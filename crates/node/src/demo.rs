@@ -1,9 +1,11 @@
-//! `holdfast demo`: a cluster of real processes on this machine, to try what a kill does.
+//! `holdfast demo`: a local cluster of real processes, for trying out failover.
 //!
-//! Each node is `holdfast run --config DIR/node-N.toml`, as an operator would start it. The nodes
-//! live in process groups of their own, so that Ctrl-C reaches only the demo, which stops them in
-//! order; each watches a pipe from the demo, so that none outlives it, even after kill -9.
+//! Each node runs as `holdfast run --config DIR/node-N.toml`, as an operator would start it. Each
+//! has its own process group, so that Ctrl-C reaches only the demo, which then stops the nodes
+//! gracefully. Each also watches a pipe from the demo, so that no node outlives it, even after
+//! `kill -9`.
 
+mod error;
 mod instructions;
 mod layout;
 mod probe;
@@ -17,55 +19,50 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
-use crate::cli::{DemoArguments, say};
-use crate::error::StartError;
+pub(crate) use self::error::DemoError;
+use self::error::UnreadyNode;
+use self::layout::{DemoNode, Layout};
+use crate::cli::{CliError, DemoArguments, print_line};
 use crate::signals::{Hangup, StopSignals};
-use layout::{DemoNode, Layout};
 
-/// Longest wait for every node to be ready.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How often a node that is not ready is asked again.
-const POLL_EVERY: Duration = Duration::from_millis(200);
-/// How long a node may take to stop in order before it is killed.
-const STOP_WITHIN: Duration = Duration::from_secs(10);
+/// Maximum time for all nodes to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between readiness checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time allowed for a graceful shutdown before the nodes are killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the demo until Ctrl-C, SIGTERM or a closed terminal.
+/// Runs the demo until Ctrl-C, SIGTERM or SIGHUP.
 ///
 /// # Errors
-/// [`StartError::Usage`] when a port or the folder is taken; [`StartError::Failed`] when a node
-/// does not start.
-pub(crate) async fn run(arguments: &DemoArguments) -> Result<(), StartError> {
+/// A port or the directory cannot be used, or a node does not start.
+pub(crate) async fn run(arguments: &DemoArguments) -> Result<(), CliError> {
     let mut signals = StopSignals::install(Hangup::Stops)?;
-    let (dir, scratch) = folder(arguments)?;
+    let (dir, scratch) = create_directory(arguments)?;
     let layout = Layout::prepare(arguments, &dir)?;
     layout.check_ports()?;
-    say(&instructions::starting(&layout));
+    print_line(&instructions::starting(&layout));
     let mut nodes = Nodes::start(&layout)?;
     let outcome = nodes.run(&mut signals).await;
     nodes.stop().await;
     if let Some(scratch) = scratch {
-        std::fs::remove_dir_all(&scratch).map_err(|error| {
-            StartError::failed(
-                format!("cannot remove the temporary folder {}", scratch.display()),
-                error,
-            )
-        })?;
+        std::fs::remove_dir_all(&scratch)
+            .map_err(|error| CliError::io("remove", scratch.display(), error))?;
     }
     if outcome.is_ok() {
-        say("All nodes stopped.");
+        print_line("All nodes stopped.");
     }
     outcome
 }
 
-/// The folder of the demo, and the same once more if it is to be removed at the end.
-fn folder(arguments: &DemoArguments) -> Result<(PathBuf, Option<PathBuf>), StartError> {
+/// Creates the demo directory. Returns its path, and again as `Some` if it is temporary.
+fn create_directory(arguments: &DemoArguments) -> Result<(PathBuf, Option<PathBuf>), CliError> {
     let dir = if arguments.ephemeral {
         std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id()))
     } else {
         arguments.dir.clone()
     };
-    let failed =
-        |error| StartError::failed(format!("cannot make the folder {}", dir.display()), error);
+    let failed = |error| CliError::io("create", dir.display(), error);
     raft_store::storage::directory_sync::create_durably(&dir).map_err(failed)?;
     // Absolute, so that the printed commands work from anywhere.
     let dir = dir.canonicalize().map_err(failed)?;
@@ -73,39 +70,38 @@ fn folder(arguments: &DemoArguments) -> Result<(PathBuf, Option<PathBuf>), Start
     Ok((dir, scratch))
 }
 
-/// What a running node reports.
+/// A change in the state of a node; `node` is its index.
 enum Event {
-    /// The process of a node ended.
-    Ended { node: usize, status: ExitStatus },
-    /// A node that had ended answers as ready again: somebody restarted it.
-    Back { node: usize },
+    /// The node's process exited.
+    Exited { node: usize, status: ExitStatus },
+    /// A node that had exited is ready again: the user restarted it.
+    Restarted { node: usize },
 }
 
-/// Most events that wait: each node has one task that sends, and each waits for room.
+/// Capacity of the event queue. Each node's watcher task waits while the queue is full.
 const EVENTS_MAX: usize = 16;
 
 /// The processes of the demo.
 struct Nodes {
     nodes: Vec<DemoNode>,
-    /// Process id of each node that we started and that still runs.
+    /// The process ID of each node that the demo started; `None` once it has exited.
     process_ids: Vec<Option<u32>>,
     events: mpsc::Receiver<Event>,
     watchers: JoinSet<()>,
 }
 
 impl Nodes {
-    fn start(layout: &Layout) -> Result<Self, StartError> {
+    fn start(layout: &Layout) -> Result<Self, CliError> {
         let executable = std::env::current_exe()
-            .map_err(|error| StartError::failed("cannot find this program's own file", error))?;
+            .map_err(|error| CliError::io("locate", "the holdfast executable", error))?;
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let mut watchers = JoinSet::new();
         let mut process_ids = Vec::new();
-        for (place, node) in layout.nodes.iter().enumerate() {
-            let child = spawn(&executable, node).map_err(|error| {
-                StartError::failed(format!("cannot start node {}", node.id), error)
-            })?;
+        for (index, node) in layout.nodes.iter().enumerate() {
+            let child = spawn(&executable, node)
+                .map_err(|error| CliError::io("start", format!("node {}", node.id), error))?;
             process_ids.push(child.id());
-            watchers.spawn(watch(place, node.clone(), child, sender.clone()));
+            watchers.spawn(watch(index, node.clone(), child, sender.clone()));
         }
         Ok(Self {
             nodes: layout.nodes.clone(),
@@ -115,19 +111,19 @@ impl Nodes {
         })
     }
 
-    /// Waits until the nodes are ready, then tells what happens to them until a signal comes.
-    async fn run(&mut self, signals: &mut StopSignals) -> Result<(), StartError> {
+    /// Waits until the nodes are ready, then reports exits and restarts until a signal arrives.
+    async fn run(&mut self, signals: &mut StopSignals) -> Result<(), CliError> {
         let started = Instant::now();
-        let everyone_ready = probe::wait_for_all(self.nodes.clone(), POLL_EVERY);
-        tokio::pin!(everyone_ready);
+        let all_ready = probe::wait_for_all(self.nodes.clone(), POLL_INTERVAL);
+        tokio::pin!(all_ready);
         tokio::select! {
             () = signals.any() => return Ok(()),
-            ready = timeout(READY_WITHIN, &mut everyone_ready) => if ready.is_err() {
-                return Err(self.not_ready().await);
+            ready = timeout(READY_TIMEOUT, &mut all_ready) => if ready.is_err() {
+                return Err(self.not_ready().await.into());
             },
-            event = self.events.recv() => return Err(self.died_early(event)),
+            event = self.events.recv() => return Err(self.exited_early(event).into()),
         }
-        say(&instructions::ready(
+        print_line(&instructions::ready(
             &self.nodes,
             &self.process_ids,
             started.elapsed(),
@@ -135,106 +131,99 @@ impl Nodes {
         loop {
             tokio::select! {
                 () = signals.any() => {
-                    say("\nStopping the nodes …");
+                    print_line("\nStopping the nodes...");
                     return Ok(());
                 }
-                Some(event) = self.events.recv() => self.tell(&event),
+                Some(event) = self.events.recv() => self.report(&event),
             }
         }
     }
 
-    fn tell(&mut self, event: &Event) {
+    fn report(&mut self, event: &Event) {
         match event {
-            Event::Ended { node, status } => {
+            Event::Exited { node, status } => {
                 if let Some(process_id) = self.process_ids.get_mut(*node) {
                     *process_id = None;
                 }
                 if let Some(node) = self.nodes.get(*node) {
-                    say(&instructions::ended(node, *status));
+                    print_line(&instructions::exited(node, *status));
                 }
             }
-            Event::Back { node } => {
+            Event::Restarted { node } => {
                 if let Some(node) = self.nodes.get(*node) {
-                    say(&instructions::back(node));
+                    print_line(&instructions::restarted(node));
                 }
             }
         }
     }
 
-    /// The error for a node that ended before the cluster was ready.
-    fn died_early(&mut self, event: Option<Event>) -> StartError {
-        let place = match event {
-            Some(Event::Ended { node, .. } | Event::Back { node }) => node,
+    /// Returns the error for a node that exited before the cluster was ready.
+    fn exited_early(&mut self, event: Option<Event>) -> DemoError {
+        let index = match event {
+            Some(Event::Exited { node, .. } | Event::Restarted { node }) => node,
             None => 0,
         };
-        if let Some(process_id) = self.process_ids.get_mut(place) {
+        if let Some(process_id) = self.process_ids.get_mut(index) {
             *process_id = None;
         }
-        let Some(node) = self.nodes.get(place) else {
-            return StartError::failed("a node ended during the start", "see its log");
+        let Some(node) = self.nodes.get(index) else {
+            return DemoError::UnknownNodeExited;
         };
-        let last =
-            layout::last_log_line(&node.log_file).unwrap_or_else(|| "its log is empty".to_owned());
-        StartError::failed(
-            format!(
-                "node {} ended during the start (log: {})",
-                node.id,
-                node.log_file.display()
-            ),
-            last,
-        )
+        DemoError::NodeExited {
+            node: node.id,
+            log_file: node.log_file.clone(),
+            last_line: layout::last_log_line(&node.log_file),
+        }
     }
 
-    /// The error for nodes that are not ready in time.
-    async fn not_ready(&self) -> StartError {
-        let mut reasons = Vec::new();
+    /// Returns the error that lists the nodes that are still not ready.
+    async fn not_ready(&self) -> DemoError {
+        let mut nodes = Vec::new();
         for node in &self.nodes {
-            if let Err(reason) = probe::ready(node.admin).await {
-                reasons.push(format!(
-                    "node {}: {} (log: {})",
-                    node.id,
-                    reason.trim(),
-                    node.log_file.display()
-                ));
+            if let Err(source) = probe::ready(node.admin).await {
+                nodes.push(UnreadyNode {
+                    node: node.id,
+                    log_file: node.log_file.clone(),
+                    source,
+                });
             }
         }
-        let what = format!("not every node is ready after {} s", READY_WITHIN.as_secs());
-        StartError::failed(what, reasons.join("\n"))
+        DemoError::Timeout { nodes }
     }
 
-    /// Stops what still runs: SIGTERM, and SIGKILL for what is still there after [`STOP_WITHIN`].
+    /// Sends SIGTERM to the running nodes, and SIGKILL to those that remain after [`STOP_TIMEOUT`].
     async fn stop(mut self) {
         self.signal_all(rustix::process::Signal::TERM);
-        let ended = async {
+        let all_exited = async {
             while self.process_ids.iter().any(Option::is_some) {
                 let Some(event) = self.events.recv().await else {
                     return;
                 };
-                if let Event::Ended { node, .. } = event
+                if let Event::Exited { node, .. } = event
                     && let Some(process_id) = self.process_ids.get_mut(node)
                 {
                     *process_id = None;
                 }
             }
         };
-        if timeout(STOP_WITHIN, ended).await.is_err() {
-            say(&format!(
-                "Killing what has not stopped within {} s.",
-                STOP_WITHIN.as_secs()
+        if timeout(STOP_TIMEOUT, all_exited).await.is_err() {
+            print_line(&format!(
+                "Killing the nodes that did not stop within {}s.",
+                STOP_TIMEOUT.as_secs()
             ));
         }
-        // Ends the watchers; the children they own are killed with them, if any is left.
+        // Aborting a watcher drops its child process, which kills it if it is still running.
         self.watchers.shutdown().await;
     }
 
-    fn signal_all(&self, which: rustix::process::Signal) {
+    fn signal_all(&self, signal: rustix::process::Signal) {
         for process_id in self.process_ids.iter().flatten() {
             let raw = i32::try_from(*process_id)
                 .ok()
                 .and_then(rustix::process::Pid::from_raw);
             if let Some(process_id) = raw {
-                // An error means that it has ended already.
-                rustix::process::kill_process(process_id, which).ok();
+                // An error means that the process has already exited.
+                rustix::process::kill_process(process_id, signal).ok();
             }
         }
     }
@@ -255,7 +244,7 @@ fn spawn(executable: &Path, node: &DemoNode) -> std::io::Result<Child> {
         .stderr(log)
         .process_group(0)
         .kill_on_drop(true);
-    // The nodes of a demo are configured by their files alone.
+    // Demo nodes are configured only by their files.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -267,16 +256,16 @@ fn spawn(executable: &Path, node: &DemoNode) -> std::io::Result<Child> {
     command.spawn()
 }
 
-/// Reports when a node ends, and when somebody has started it again.
-async fn watch(place: usize, node: DemoNode, mut child: Child, events: mpsc::Sender<Event>) {
-    // `wait` would close it, which tells the node to stop.
+/// Reports when a node exits, and when the user has restarted it.
+async fn watch(index: usize, node: DemoNode, mut child: Child, events: mpsc::Sender<Event>) {
+    // `wait` would close standard input, which stops the node.
     let _standard_input = child.stdin.take();
     let Ok(status) = child.wait().await else {
         return;
     };
     if events
-        .send(Event::Ended {
-            node: place,
+        .send(Event::Exited {
+            node: index,
             status,
         })
         .await
@@ -284,12 +273,12 @@ async fn watch(place: usize, node: DemoNode, mut child: Child, events: mpsc::Sen
     {
         return;
     }
-    let mut poll = interval(POLL_EVERY);
+    let mut poll = interval(POLL_INTERVAL);
     let mut was_ready = false;
     loop {
         poll.tick().await;
         let is_ready = probe::ready(node.admin).await.is_ok();
-        if is_ready && !was_ready && events.send(Event::Back { node: place }).await.is_err() {
+        if is_ready && !was_ready && events.send(Event::Restarted { node: index }).await.is_err() {
             return;
         }
         was_ready = is_ready;

@@ -1,15 +1,15 @@
-//! The demo's folder: `DIR/node-N.toml`, `DIR/node-N/` and `DIR/node-N.log` of each node.
+//! The demo directory: `DIR/node-N.toml`, `DIR/node-N/` and `DIR/node-N.log` for each node.
 //!
-//! Configuration files that exist are used as they are, never overwritten: edit one, start again.
+//! Existing configuration files are never overwritten, so the user can edit them between runs.
 
 use std::fs;
 use std::io::{ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use crate::cli::DemoArguments;
+use super::DemoError;
+use crate::cli::{CliError, DemoArguments};
 use crate::config::{Config, Loaded, Sources};
-use crate::error::StartError;
 
 /// One node of the demo.
 #[derive(Debug, Clone)]
@@ -31,8 +31,8 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Writes the configuration files that are missing, and reads all of them.
-    pub(super) fn prepare(arguments: &DemoArguments, dir: &Path) -> Result<Self, StartError> {
-        check_folder(dir, arguments.nodes)?;
+    pub(super) fn prepare(arguments: &DemoArguments, dir: &Path) -> Result<Self, CliError> {
+        check_directory(dir, arguments.nodes)?;
         let nodes = (1..=arguments.nodes)
             .map(|id| node(arguments, dir, id))
             .collect::<Result<_, _>>()?;
@@ -42,21 +42,23 @@ impl Layout {
         })
     }
 
-    /// Finds out before anything is started whether a port is taken, and says which and what for.
-    pub(super) fn check_ports(&self) -> Result<(), StartError> {
+    /// Checks that all ports are free, before any node is started.
+    pub(super) fn check_ports(&self) -> Result<(), DemoError> {
         for node in &self.nodes {
             for (purpose, address, flag) in [
                 ("MQTT", node.mqtt, "--mqtt-port"),
                 ("cluster", node.cluster, "--cluster-port"),
                 ("admin", node.admin, "--admin-port"),
             ] {
-                if let Err(error) = TcpListener::bind(address) {
-                    let (id, dir) = (node.id, self.dir.display());
-                    return Err(StartError::Usage(format!(
-                        "port {} on {} ({purpose} of node {id}): {error}; stop what uses it (another demo?), or choose others with {flag} and an empty --dir (this one: {dir})",
-                        address.port(),
-                        address.ip(),
-                    )));
+                if let Err(source) = TcpListener::bind(address) {
+                    return Err(DemoError::PortUnavailable {
+                        address,
+                        purpose,
+                        node: node.id,
+                        flag,
+                        dir: self.dir.clone(),
+                        source,
+                    });
                 }
             }
         }
@@ -64,9 +66,9 @@ impl Layout {
     }
 }
 
-/// Refuses a folder that holds something else, or a demo of another size.
-fn check_folder(dir: &Path, nodes: u8) -> Result<(), StartError> {
-    let failed = |error| StartError::failed(format!("cannot list {}", dir.display()), error);
+/// Rejects a directory that contains unrelated files, or a demo of a different size.
+fn check_directory(dir: &Path, nodes: u8) -> Result<(), CliError> {
+    let failed = |error| CliError::io("list", dir.display(), error);
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
         names.push(
@@ -82,25 +84,19 @@ fn check_folder(dir: &Path, nodes: u8) -> Result<(), StartError> {
         .filter(|name| name.starts_with("node-") && name.ends_with(".toml"))
         .count();
     if !names.is_empty() && configured == 0 {
-        let message = format!(
-            "{} is not empty and holds no demo: give an empty or a new folder as --dir",
-            dir.display()
-        );
-        return Err(StartError::Usage(message));
+        let dir = dir.to_owned();
+        return Err(DemoError::ForeignDirectory { dir }.into());
     }
-    // Fewer are fine only when none was written yet: a first start may have been cut short.
+    // Files may be missing, because an earlier start may have been interrupted.
     if configured > usize::from(nodes) || (configured > 0 && !is_cluster_of(dir, nodes)) {
-        let message = format!(
-            "{} holds a demo of another size than --nodes {nodes}: give another --dir, or remove it to start anew",
-            dir.display()
-        );
-        return Err(StartError::Usage(message));
+        let dir = dir.to_owned();
+        return Err(DemoError::SizeMismatch { dir, nodes }.into());
     }
     Ok(())
 }
 
-/// Whether the first configuration in the folder names as many peers as there shall be nodes. One
-/// that cannot be read is reported where it is loaded.
+/// Returns whether the configuration of node 1 lists `nodes` peers. Also returns true if it cannot
+/// be loaded, because that error is reported later.
 fn is_cluster_of(dir: &Path, nodes: u8) -> bool {
     load(&config_file(dir, 1)).map_or(true, |config| {
         config.cluster.peers.len() == usize::from(nodes)
@@ -111,12 +107,11 @@ fn config_file(dir: &Path, id: u8) -> PathBuf {
     dir.join(format!("node-{id}.toml"))
 }
 
-/// Makes sure that a node has a configuration file, and reads it.
-fn node(arguments: &DemoArguments, dir: &Path, id: u8) -> Result<DemoNode, StartError> {
+/// Creates a node's configuration file if it is missing, and loads it.
+fn node(arguments: &DemoArguments, dir: &Path, id: u8) -> Result<DemoNode, CliError> {
     let config_file = config_file(dir, id);
-    write_new(&config_file, &configuration(arguments, dir, id)).map_err(|error| {
-        StartError::failed(format!("cannot write {}", config_file.display()), error)
-    })?;
+    write_new(&config_file, &configuration(arguments, dir, id))
+        .map_err(|error| CliError::write(&config_file, error))?;
     let config = load(&config_file)?;
     let listener = config
         .listeners
@@ -124,8 +119,8 @@ fn node(arguments: &DemoArguments, dir: &Path, id: u8) -> Result<DemoNode, Start
         .and_then(|listener| listener.bind.address());
     Ok(DemoNode {
         id: config.node.id,
-        mqtt: listener.ok_or_else(|| {
-            StartError::Usage(format!("{} has no listener", config_file.display()))
+        mqtt: listener.ok_or_else(|| DemoError::NoListener {
+            config_file: config_file.clone(),
         })?,
         cluster: config.cluster.listen,
         admin: config.admin.bind,
@@ -134,7 +129,7 @@ fn node(arguments: &DemoArguments, dir: &Path, id: u8) -> Result<DemoNode, Start
     })
 }
 
-fn load(file: &Path) -> Result<Config, StartError> {
+fn load(file: &Path) -> Result<Config, CliError> {
     let sources = Sources {
         file: Some(file.to_owned()),
         ..Sources::default()
@@ -142,7 +137,7 @@ fn load(file: &Path) -> Result<Config, StartError> {
     Ok(Loaded::load(&sources)?.config)
 }
 
-/// Writes a file that does not exist yet; leaves one that does.
+/// Creates a file, unless it already exists.
 fn write_new(path: &Path, content: &str) -> std::io::Result<()> {
     match fs::File::create_new(path) {
         Ok(mut file) => {
@@ -155,7 +150,7 @@ fn write_new(path: &Path, content: &str) -> std::io::Result<()> {
     }
 }
 
-/// The configuration of one node, as an operator would write it.
+/// Returns the initial configuration file of one node.
 fn configuration(arguments: &DemoArguments, dir: &Path, id: u8) -> String {
     let port = |first: u16, id: u8| first + u16::from(id) - 1;
     let peers: Vec<String> = (1..=arguments.nodes)
@@ -172,7 +167,7 @@ fn configuration(arguments: &DemoArguments, dir: &Path, id: u8) -> String {
             .into_owned(),
     );
     format!(
-        "# Node {id} of a demo cluster, written by `holdfast demo`, which keeps your changes.\n\
+        "# Node {id} of a demo cluster, created by `holdfast demo`. Your edits are preserved.\n\
          [node]\n\
          id = {id}\n\
          data_dir = {data_dir}\n\
@@ -201,17 +196,17 @@ fn configuration(arguments: &DemoArguments, dir: &Path, id: u8) -> String {
     )
 }
 
-/// How much of a log's end is read, bytes.
-const LOG_END_BYTES: u64 = 4 * 1024;
+/// Number of bytes that are read from the end of a log.
+const LOG_TAIL_BYTES: u64 = 4 * 1024;
 
-/// The last line of a log: what a process that ended early had to say.
+/// Returns the last non-empty line of a log, which explains why the process exited.
 pub(super) fn last_log_line(path: &Path) -> Option<String> {
     let mut file = fs::File::open(path).ok()?;
     let length = file.metadata().ok()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(LOG_END_BYTES)))
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))
         .ok()?;
     let mut bytes = Vec::new();
-    file.take(LOG_END_BYTES).read_to_end(&mut bytes).ok()?;
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes).ok()?;
     String::from_utf8_lossy(&bytes)
         .lines()
         .map(str::trim)
@@ -275,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_with_something_else_or_another_size_is_refused() {
+    fn a_directory_with_other_files_or_another_size_is_rejected() {
         let scratch = tempfile::tempdir().unwrap();
         fs::write(scratch.path().join("thesis.txt"), "precious").unwrap();
         assert!(Layout::prepare(&arguments(3), scratch.path()).is_err());
@@ -286,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_is_named_with_its_purpose() {
+    fn a_port_in_use_is_reported_with_its_purpose() {
         let scratch = tempfile::tempdir().unwrap();
         let mut layout = Layout::prepare(&arguments(1), scratch.path()).unwrap();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -294,7 +289,7 @@ mod tests {
         let node = &mut layout.nodes[0];
         (node.mqtt, node.cluster, node.admin) = (free, free, taken.local_addr().unwrap());
         let message = layout.check_ports().unwrap_err().to_string();
-        assert!(message.contains("admin of node 1"), "{message}");
+        assert!(message.contains("admin port of node 1"), "{message}");
         assert!(
             message.contains(&taken.local_addr().unwrap().port().to_string()),
             "{message}"

@@ -1,53 +1,58 @@
-//! Asks `/readyz` of a node, over the smallest HTTP that works.
+//! Polls the `/readyz` endpoint of the demo's nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::time::{interval, timeout};
+use tokio::task::{JoinError, spawn_blocking};
+use tokio::time::interval;
+use ureq::Agent;
 
 use super::layout::DemoNode;
 
-/// A node that takes longer than this to answer is not ready.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Longest answer that is read, bytes.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+/// A node that takes longer than this to respond is not ready.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Whether a node is ready.
+/// Why a node is not ready.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotReady {
+    /// The node responded with the readiness checks that fail.
+    #[error("{}", .checks.join("; "))]
+    Failing { checks: Vec<String> },
+    #[error(transparent)]
+    Request(#[from] ureq::Error),
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
+/// Checks whether the node with this admin address is ready.
 ///
 /// # Errors
-/// What it answered instead, or why there was no answer.
-pub(super) async fn ready(admin: SocketAddr) -> Result<(), String> {
-    let answer = match timeout(ANSWER_WITHIN, get(admin, "/readyz")).await {
-        Err(_) => return Err("no answer".to_owned()),
-        Ok(Err(error)) => return Err(error.to_string()),
-        Ok(Ok(answer)) => answer,
-    };
-    if answer.split(' ').nth(1) == Some("200") {
+/// The node reports that it is not ready, or does not respond.
+pub(super) async fn ready(admin: SocketAddr) -> Result<(), NotReady> {
+    spawn_blocking(move || request(admin)).await?
+}
+
+fn request(admin: SocketAddr) -> Result<(), NotReady> {
+    let config = Agent::config_builder()
+        .timeout_global(Some(RESPONSE_TIMEOUT))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .proxy(None);
+    let agent = Agent::from(config.build());
+    let mut response = agent.get(format!("http://{admin}/readyz")).call()?;
+    if response.status() == 200 {
         return Ok(());
     }
-    let body = answer
-        .split_once("\r\n\r\n")
-        .map_or(answer.as_str(), |(_, body)| body);
-    Err(body.trim().replace('\n', "; "))
+    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
+    let body = body.read_to_string()?;
+    let checks = body.trim().lines().map(str::to_owned).collect();
+    Err(NotReady::Failing { checks })
 }
 
-async fn get(address: SocketAddr, path: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream
-        .take(ANSWER_BYTES_MAX)
-        .read_to_string(&mut answer)
-        .await?;
-    Ok(answer)
-}
-
-/// Returns once every node was seen ready in one round.
-pub(super) async fn wait_for_all(nodes: Vec<DemoNode>, poll_every: Duration) {
-    let mut poll = interval(poll_every);
+/// Returns once all nodes are ready in the same round of polling.
+pub(super) async fn wait_for_all(nodes: Vec<DemoNode>, poll_interval: Duration) {
+    let mut poll = interval(poll_interval);
     loop {
         poll.tick().await;
         let mut all_ready = true;
