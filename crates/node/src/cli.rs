@@ -1,4 +1,4 @@
-//! The command line: what can be asked for. Commands that ask a node are clients of its admin API.
+//! The command line. Commands that query or change a running cluster are clients of the admin API.
 
 mod api;
 mod backup;
@@ -6,6 +6,8 @@ mod check;
 mod compare;
 mod config;
 mod drain;
+mod duration;
+mod error;
 mod execute;
 mod hash_password;
 mod import;
@@ -13,8 +15,10 @@ mod list;
 mod members;
 mod monitor;
 mod mqtt;
+mod mqtt_client;
 mod output;
 mod recover;
+mod reference;
 mod retained;
 mod rules;
 mod run;
@@ -26,240 +30,206 @@ mod trust;
 mod upgrade;
 mod users;
 
-use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
-pub(crate) use self::backup::{BackupArguments, backup};
-pub(crate) use self::check::{CheckArguments, check};
-pub(crate) use self::compare::{CompareArguments, compare};
-pub(crate) use self::config::{ConfigArguments, config};
-pub(crate) use self::drain::{DrainArguments, UndrainArguments, drain, undrain};
+pub(crate) use self::error::CliError;
+use self::error::{Failure, UsageError};
 pub use self::execute::main;
-pub(crate) use self::hash_password::{HashPasswordArguments, hash_password};
-pub(crate) use self::import::{ImportArguments, import};
-pub(crate) use self::members::{MembersArguments, members};
-pub(crate) use self::monitor::{
-    AlertsArguments, EventsArguments, LogArguments, alerts, events, log,
-};
-pub(crate) use self::mqtt::{PublishArguments, SubscribeArguments, publish, subscribe};
-pub(crate) use self::recover::{RecoverArguments, recover};
-pub(crate) use self::retained::{RetainedArguments, retained};
-pub(crate) use self::rules::{RulesArguments, rules};
-pub(crate) use self::run::RunArguments;
-pub(crate) use self::sessions::{
-    SessionsArguments, SubscriptionsArguments, TopicsArguments, sessions, subscriptions, topics,
-};
-pub(crate) use self::status::{
-    HealthcheckArguments, LeaderArguments, StatusArguments, healthcheck, leader, status,
-};
-pub(crate) use self::tls::{TlsArguments, tls};
-pub(crate) use self::trace::{TraceArguments, trace};
-pub(crate) use self::upgrade::{UpgradeArguments, upgrade};
-pub(crate) use self::users::{UsersArguments, users};
+use self::output::OutputFormat;
+pub(crate) use self::output::{counted, print_line};
 use crate::base::version;
-use crate::error::StartError;
 
-/// A clustered MQTT broker that neither loses nor repeats messages when a node dies.
+const GLOBAL_OPTIONS: &str = "Global options";
+const EXAMPLE_PREFIX: &str = "Example: ";
+/// The short form of [`error::EXIT_CODES`].
+const EXIT_CODES_LINE: &str = "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration, 3 unreachable, 4 no quorum.";
+
+/// A clustered MQTT broker that neither loses nor duplicates messages when a node fails.
 ///
-/// Without a command: one durable node on 127.0.0.1:1883.
+/// Without a command, `holdfast` runs a single durable node on 127.0.0.1:1883.
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version = version::VERSION, after_help = EXIT_CODES)]
-pub(crate) struct Arguments {
+#[command(
+    name = "holdfast",
+    version = version::VERSION,
+    after_help = EXIT_CODES_LINE,
+    after_long_help = exit_codes_help()
+)]
+struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Answer in JSON, where there is an answer.
-    #[arg(long, global = true)]
+    /// Print the result as JSON.
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS)]
     json: bool,
 }
 
-const EXIT_CODES: &str =
-    "Exit codes: 0 ok, 1 failed, 2 usage or configuration, 3 cannot reach a node, 4 no quorum.";
-
-/// What stands below the flags in the help of a command.
+/// Returns the text that follows the options in a command's help.
 fn example(command: &str) -> String {
-    format!("Example: {command}\n\n{EXIT_CODES}")
+    format!("{EXAMPLE_PREFIX}{command}\n\n{EXIT_CODES_LINE}")
 }
 
-/// The commands of `holdfast`.
+fn exit_codes_help() -> String {
+    let lines = error::EXIT_CODES.map(|(code, meaning)| format!("  {code}  {meaning}"));
+    format!("Exit codes:\n{}", lines.join("\n"))
+}
+
+/// The commands of `holdfast`, in the order in which the help lists them.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Run one node in the foreground.
-    Run(RunArguments),
-    /// Run a cluster on this machine, to try it: one process per node, Ctrl-C stops it.
+enum Command {
+    /// Run a node in the foreground.
+    ///
+    /// SIGTERM and SIGINT stop the node gracefully. SIGHUP reloads the configuration.
+    Run(run::RunArguments),
+    /// Run a local demo cluster.
+    ///
+    /// Starts one process per node and prints commands to try. Ctrl-C stops all nodes.
     Demo(DemoArguments),
-    /// Look at a configuration without starting anything, or write an example.
-    Config(ConfigArguments),
-    /// Show the cluster: nodes, leaders, sessions.
-    Status(StatusArguments),
-    /// List the nodes of the cluster.
-    Members(MembersArguments),
-    /// Move the leaderships of shards.
-    Leader(LeaderArguments),
-    /// Empty a node of clients and leaderships, before it is stopped.
-    Drain(DrainArguments),
-    /// Let a drained node serve again.
-    Undrain(UndrainArguments),
-    /// Verify a data folder while no node uses it.
-    Check(CheckArguments),
-    /// Clients and their sessions.
-    Sessions(SessionsArguments),
-    /// Subscriptions of all clients.
-    Subscriptions(SubscriptionsArguments),
-    /// Who would get a message.
-    Topics(TopicsArguments),
-    /// Messages that new subscribers get.
-    Retained(RetainedArguments),
-    /// Publish one message to a topic.
-    Publish(PublishArguments),
-    /// Print messages as they come.
-    Subscribe(SubscribeArguments),
-    /// Certificates of a node.
-    Tls(TlsArguments),
-    /// List what somebody should look at now.
-    Alerts(AlertsArguments),
-    /// Print what happens in the cluster, as it happens.
-    Events(EventsArguments),
-    /// How much a node logs.
-    Log(LogArguments),
-    /// Users that all nodes know.
-    Users(UsersArguments),
-    /// Who may publish and subscribe where, on all nodes.
-    Rules(RulesArguments),
-    /// Turn a password into a line of a credentials file.
-    HashPassword(HashPasswordArguments),
-    /// Say whether a node is well, for health checks of containers.
-    Healthcheck(HealthcheckArguments),
-    /// Print completions for a shell.
+    /// Create, validate, print or reload a configuration.
+    Config(config::ConfigArguments),
+    /// Show cluster health, nodes and shard leaders.
+    ///
+    /// Exits with 4 if the queried node has no quorum.
+    Status(status::StatusArguments),
+    /// Check whether a node is ready or live.
+    ///
+    /// Exits with 0 if the check passes. Intended for container health checks and exec probes.
+    Healthcheck(status::HealthcheckArguments),
+    /// List the active alerts.
+    Alerts(monitor::AlertsArguments),
+    /// Stream cluster events until interrupted.
+    Events(monitor::EventsArguments),
+    /// Show or change the log level of a node.
+    Log(monitor::LogArguments),
+    /// List, add or remove cluster members.
+    Members(members::MembersArguments),
+    /// Transfer or rebalance shard leadership.
+    Leader(status::LeaderArguments),
+    /// Move clients and shard leadership off a node before stopping it.
+    ///
+    /// Returns when the node is drained. Fails if the cluster would lose its quorum without the
+    /// node.
+    Drain(drain::DrainArguments),
+    /// Return a drained node to service.
+    Undrain(drain::UndrainArguments),
+    /// Show or finalize a rolling upgrade.
+    Upgrade(upgrade::UpgradeArguments),
+    /// List, inspect or disconnect clients and their sessions.
+    Sessions(sessions::SessionsArguments),
+    /// List the subscriptions of all clients.
+    Subscriptions(sessions::SubscriptionsArguments),
+    /// Find the subscriptions that match a topic.
+    Topics(sessions::TopicsArguments),
+    /// List, show or delete retained messages.
+    Retained(retained::RetainedArguments),
+    /// Trace messages through the cluster.
+    Trace(trace::TraceArguments),
+    /// Publish a message to a topic.
+    ///
+    /// Connects with MQTT 5.0. At QoS 1 and 2, waits until the broker acknowledges the message.
+    Publish(mqtt::PublishArguments),
+    /// Subscribe to a topic filter and print incoming messages.
+    ///
+    /// Connects with MQTT 5.0, and prints the topic and payload of each message.
+    Subscribe(mqtt::SubscribeArguments),
+    /// Manage the MQTT users stored in the cluster.
+    Users(users::UsersArguments),
+    /// Manage the ACL rules stored in the cluster.
+    Rules(rules::RulesArguments),
+    /// Hash a password for a password file.
+    ///
+    /// Prompts for the password on a terminal, or reads the first line of standard input.
+    HashPassword(hash_password::HashPasswordArguments),
+    /// Check or reload TLS certificates.
+    Tls(tls::TlsArguments),
+    /// Create, verify or restore a backup.
+    Backup(backup::BackupArguments),
+    /// Verify the data directory of a stopped node.
+    Check(check::CheckArguments),
+    /// Verify that all replicas hold the same data.
+    ///
+    /// Each node reads and hashes all of its data, at about 32 MiB/s. Exits with 1 if the replicas
+    /// differ.
+    Compare(compare::CompareArguments),
+    /// Recover from a permanent loss of quorum, using the data of one node.
+    ///
+    /// Turns a stopped node into a single-node cluster. Data that only the other nodes had is lost,
+    /// and in-flight messages are delivered again, even at QoS 2.
+    Recover(recover::RecoverArguments),
+    /// Import Mosquitto configuration and data.
+    Import(import::ImportArguments),
+    /// Print a shell completion script.
     Completions(CompletionsArguments),
-    /// Say which version this is.
-    Version(VersionArguments),
-    /// Bring an installation of mosquitto along.
-    Import(ImportArguments),
-    /// Find out where a message is.
-    Trace(TraceArguments),
-    /// Compare the copies that the nodes have of all data.
-    Compare(CompareArguments),
-    /// Save all that a cluster stores in a file, and make a cluster of it.
-    Backup(BackupArguments),
-    /// The way out of a lost majority: one node's data becomes a cluster of its own.
-    Recover(RecoverArguments),
-    /// Show or finalize an upgrade of the cluster.
-    Upgrade(UpgradeArguments),
+    /// Print the man page in roff format.
+    #[command(after_help = example("holdfast man > /usr/local/share/man/man1/holdfast.1"))]
+    Man,
+    /// Print version and build information.
+    ///
+    /// `holdfast --version` prints only the version.
+    #[command(after_help = example("holdfast version --json"))]
+    Version,
 }
 
-/// Flags of `holdfast demo`.
+/// Arguments of `holdfast demo`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = example("holdfast demo --nodes 3 --ephemeral"))]
 pub(crate) struct DemoArguments {
-    /// How many nodes to start.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
+    /// Number of nodes to start.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) nodes: u8,
-    /// Where configuration, data and logs of the nodes go; kept for the next time.
+    /// Directory for configuration, data and logs; reused on the next run.
     #[arg(long, default_value = "./holdfast-demo", value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Use a temporary folder instead, and remove it at the end.
+    /// Use a temporary directory, and delete it on exit.
     #[arg(long, conflicts_with = "dir")]
     pub(crate) ephemeral: bool,
-    /// MQTT port of the first node; the others follow.
-    #[arg(long, default_value_t = 1883, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    /// MQTT port of the first node; the other nodes use consecutive ports.
+    #[arg(long, value_name = "PORT", default_value_t = 1883, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) mqtt_port: u16,
-    /// Port of the first node for the other nodes.
-    #[arg(long, default_value_t = 7401, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    /// Cluster port of the first node.
+    #[arg(long, value_name = "PORT", default_value_t = 7401, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) cluster_port: u16,
-    /// Port of the first node for health and metrics.
-    #[arg(long, default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    /// Admin port of the first node.
+    #[arg(long, value_name = "PORT", default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) admin_port: u16,
 }
 
-/// Flags of `holdfast completions`.
+/// Arguments of `holdfast completions`.
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast completions bash > /etc/bash_completion.d/holdfast"))]
-pub(crate) struct CompletionsArguments {
-    /// For which shell to print completions.
+struct CompletionsArguments {
+    /// Shell to generate the script for.
     shell: Shell,
 }
 
-/// Flags of `holdfast version`.
-#[derive(Debug, Args)]
-#[command(after_help = example("holdfast version --json"))]
-pub(crate) struct VersionArguments {}
-
 impl Arguments {
-    /// The command; `run` when none was given.
-    pub(crate) fn command(self) -> (Command, AnswerFormat) {
+    /// Returns the command, which defaults to `run`, and the output format.
+    fn into_command(self) -> (Command, OutputFormat) {
         let format = if self.json {
-            AnswerFormat::Json
+            OutputFormat::Json
         } else {
-            AnswerFormat::Text
+            OutputFormat::Text
         };
-        (
-            self.command
-                .unwrap_or_else(|| Command::Run(RunArguments::default())),
-            format,
-        )
+        let run = || Command::Run(run::RunArguments::default());
+        (self.command.unwrap_or_else(run), format)
     }
-}
-
-/// How a command answers on standard output.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AnswerFormat {
-    /// Text for people to read.
-    Text,
-    /// One JSON value, for programs.
-    Json,
-}
-
-/// Carries out `holdfast completions`.
-pub(crate) fn completions(arguments: &CompletionsArguments) {
-    let mut script = Vec::new();
-    // Its own method `command` is something else.
-    let mut command = <Arguments as clap::CommandFactory>::command();
-    clap_complete::generate(arguments.shell, &mut command, "holdfast", &mut script);
-    io::stdout().write_all(&script).ok();
-}
-
-/// Carries out `holdfast version`.
-pub(crate) fn print_version(format: AnswerFormat) {
-    match format {
-        AnswerFormat::Json => say(&version::as_json().to_string()),
-        AnswerFormat::Text => say(&format!(
-            "holdfast {} (revision {}, {})",
-            version::VERSION,
-            version::REVISION,
-            version::RUSTC
-        )),
-    }
-}
-
-/// Prints a line for people. That nobody reads it (a closed pipe) is no error.
-pub(crate) fn say(line: &str) {
-    writeln!(io::stdout(), "{line}").ok();
-}
-
-/// Prints why the process ends, one line per problem, and gives its exit code.
-pub(crate) fn report(error: &StartError) -> ExitCode {
-    for line in error.to_string().lines() {
-        writeln!(io::stderr(), "holdfast: {line}").ok();
-    }
-    ExitCode::from(error.exit_code())
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
 
     #[test]
     fn the_command_line_is_well_formed() {
-        <Arguments as clap::CommandFactory>::command().debug_assert();
+        Arguments::command().debug_assert();
     }
 
     #[test]
     fn no_command_means_run() {
-        let (command, _) = Arguments::parse_from(["holdfast"]).command();
+        let (command, _) = Arguments::parse_from(["holdfast"]).into_command();
         assert!(matches!(command, Command::Run(_)));
     }
 
@@ -274,7 +244,7 @@ mod tests {
                 let help = inner.get_after_help().map(ToString::to_string);
                 let help = help.unwrap_or_default();
                 assert!(help.contains("Example: holdfast "), "{path}: {help:?}");
-                assert!(help.contains("Exit codes: 0 ok"), "{path}: {help:?}");
+                assert!(help.contains("Exit codes: 0 success"), "{path}: {help:?}");
                 let has_json = inner
                     .get_arguments()
                     .any(|argument| argument.get_id() == "json");
@@ -283,7 +253,7 @@ mod tests {
                 walk(inner, &path, seen);
             }
         }
-        let mut command = <Arguments as clap::CommandFactory>::command();
+        let mut command = Arguments::command();
         command.build();
         let mut seen = 0;
         walk(&command, "holdfast", &mut seen);
@@ -291,7 +261,23 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_folder_and_an_ephemeral_one_exclude_each_other() {
+    fn duration_options_accept_units_and_plain_seconds() {
+        for command in [
+            "trace start --client a --for",
+            "drain --timeout",
+            "compare --wait",
+            "members add 4@node-4:7400 --wait",
+            "members remove 4 --wait",
+        ] {
+            for value in ["1h", "90"] {
+                let line = format!("holdfast {command} {value}");
+                assert!(Arguments::try_parse_from(line.split(' ')).is_ok(), "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn demo_rejects_dir_together_with_ephemeral() {
         assert!(
             Arguments::try_parse_from(["holdfast", "demo", "--dir", "x", "--ephemeral"]).is_err()
         );

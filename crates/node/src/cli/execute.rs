@@ -1,79 +1,92 @@
-//! Which command does what: from the arguments to the exit code.
+//! Runs the selected command, and turns its result into an exit code.
 
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::{CommandFactory as _, Parser as _};
+use clap_complete::Shell;
 
-use crate::cli::{
-    AnswerFormat, Arguments, Command, DemoArguments, RunArguments, alerts, backup, check, compare,
-    completions, config, drain, events, hash_password, healthcheck, import, leader, log, members,
-    print_version, publish, recover, report, retained, rules, sessions, status, subscribe,
-    subscriptions, tls, topics, trace, undrain, upgrade, users,
+use super::output::{OutputFormat, print_line, print_result};
+use super::run::RunArguments;
+use super::{
+    Arguments, CliError, Command, backup, check, compare, config, drain, hash_password, import,
+    members, monitor, mqtt, recover, reference, retained, rules, sessions, status, tls, trace,
+    upgrade, users,
 };
+use crate::api::probes::BuildInfo;
 use crate::config::logging;
 use crate::demo;
-use crate::error::StartError;
 
-/// What the command line asks for, from its arguments to the exit code.
+/// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
-    let (command, format) = Arguments::parse().command();
-    match carry_out(&command, format) {
+    let (command, format) = Arguments::parse().into_command();
+    match execute(&command, format) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => report(&error),
+        Err(error) => {
+            // An error may list several problems, one per line.
+            for line in error.to_string().lines() {
+                writeln!(io::stderr(), "holdfast: {line}").ok();
+            }
+            ExitCode::from(error.exit_code())
+        }
     }
 }
 
-fn carry_out(command: &Command, format: AnswerFormat) -> Result<(), StartError> {
+fn execute(command: &Command, format: OutputFormat) -> Result<(), CliError> {
     match command {
         Command::Run(arguments) => run_node(arguments),
-        Command::Demo(arguments) => run_demo(arguments),
-        Command::Config(arguments) => config(arguments, format),
-        Command::Status(arguments) => status(arguments, format),
-        Command::Members(arguments) => members(arguments, format),
-        Command::Upgrade(arguments) => upgrade(arguments, format),
-        Command::Leader(arguments) => leader(arguments, format),
-        Command::Drain(arguments) => drain(arguments, format),
-        Command::Undrain(arguments) => undrain(arguments, format),
-        Command::Check(arguments) => check(arguments, format),
-        Command::Sessions(arguments) => sessions(arguments, format),
-        Command::Subscriptions(arguments) => subscriptions(arguments, format),
-        Command::Topics(arguments) => topics(arguments, format),
-        Command::Retained(arguments) => retained(arguments, format),
-        Command::Publish(arguments) => runtime()?.block_on(publish(arguments, format)),
-        Command::Subscribe(arguments) => runtime()?.block_on(subscribe(arguments, format)),
-        Command::Users(arguments) => users(arguments, format),
-        Command::Rules(arguments) => rules(arguments, format),
-        Command::HashPassword(arguments) => hash_password(arguments, format),
-        Command::Tls(arguments) => tls(arguments, format),
-        Command::Alerts(arguments) => alerts(arguments, format),
-        Command::Events(arguments) => events(arguments, format),
-        Command::Log(arguments) => log(arguments, format),
-        Command::Healthcheck(arguments) => healthcheck(arguments, format),
+        Command::Demo(arguments) => runtime()?.block_on(demo::run(arguments)),
+        Command::Config(arguments) => config::config(arguments, format),
+        Command::Status(arguments) => status::status(arguments, format),
+        Command::Healthcheck(arguments) => status::healthcheck(arguments, format),
+        Command::Alerts(arguments) => monitor::alerts(arguments, format),
+        Command::Events(arguments) => monitor::events(arguments, format),
+        Command::Log(arguments) => monitor::log(arguments, format),
+        Command::Members(arguments) => members::members(arguments, format),
+        Command::Leader(arguments) => status::leader(arguments, format),
+        Command::Drain(arguments) => drain::drain(arguments, format),
+        Command::Undrain(arguments) => drain::undrain(arguments, format),
+        Command::Upgrade(arguments) => upgrade::upgrade(arguments, format),
+        Command::Sessions(arguments) => sessions::sessions(arguments, format),
+        Command::Subscriptions(arguments) => sessions::subscriptions(arguments, format),
+        Command::Topics(arguments) => sessions::topics(arguments, format),
+        Command::Retained(arguments) => retained::retained(arguments, format),
+        Command::Trace(arguments) => trace::trace(arguments, format),
+        Command::Publish(arguments) => runtime()?.block_on(mqtt::publish(arguments, format)),
+        Command::Subscribe(arguments) => runtime()?.block_on(mqtt::subscribe(arguments, format)),
+        Command::Users(arguments) => users::users(arguments, format),
+        Command::Rules(arguments) => rules::rules(arguments, format),
+        Command::HashPassword(arguments) => hash_password::hash_password(arguments, format),
+        Command::Tls(arguments) => tls::tls(arguments, format),
+        Command::Backup(arguments) => runtime()?.block_on(backup::backup(arguments, format)),
+        Command::Check(arguments) => check::check(arguments, format),
+        Command::Compare(arguments) => compare::compare(arguments, format),
+        Command::Recover(arguments) => runtime()?.block_on(recover::recover(arguments, format)),
+        Command::Import(arguments) => runtime()?.block_on(import::import(arguments, format)),
         Command::Completions(arguments) => {
-            completions(arguments);
+            print_completions(arguments.shell);
             Ok(())
         }
-        Command::Version(_) => {
+        Command::Man => {
+            print_line(reference::man_page().trim_end());
+            Ok(())
+        }
+        Command::Version => {
             print_version(format);
             Ok(())
         }
-        Command::Import(arguments) => runtime()?.block_on(import(arguments, format)),
-        Command::Trace(arguments) => trace(arguments, format),
-        Command::Backup(arguments) => runtime()?.block_on(backup(arguments, format)),
-        Command::Compare(arguments) => compare(arguments, format),
-        Command::Recover(arguments) => runtime()?.block_on(recover(arguments, format)),
     }
 }
 
-/// Runs one node until a signal stops it.
-fn run_node(arguments: &RunArguments) -> Result<(), StartError> {
+/// Runs a node until a signal stops it.
+fn run_node(arguments: &RunArguments) -> Result<(), CliError> {
     let loaded = arguments.load()?;
     logging::init(&loaded.config.log);
-    arguments.announce(&loaded.config);
+    arguments.log_start(&loaded.config);
     arguments.watch_stdin();
     let entries = loaded.entries.clone();
-    let again = arguments.clone();
-    let reread = Box::new(move || again.load());
+    let sources = arguments.clone();
+    let reread = Box::new(move || sources.load());
     let runtime = runtime_with(loaded.config.node.worker_threads())?;
     let stopped = runtime.block_on(crate::run(loaded, reread));
     stopped.map_err(|error| error.located(&entries))?;
@@ -81,20 +94,31 @@ fn run_node(arguments: &RunArguments) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Runs a cluster of processes until a signal stops it.
-fn run_demo(arguments: &DemoArguments) -> Result<(), StartError> {
-    runtime()?.block_on(demo::run(arguments))
+fn print_completions(shell: Shell) {
+    // Buffered, because `generate` panics if it cannot write.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "holdfast", &mut script);
+    io::stdout().write_all(&script).ok();
 }
 
-/// For a command, which does one thing at a time.
-fn runtime() -> Result<tokio::runtime::Runtime, StartError> {
+fn print_version(format: OutputFormat) {
+    let build = BuildInfo::current();
+    let text = format!(
+        "holdfast {} (revision {}, {})",
+        build.version, build.revision, build.rustc
+    );
+    print_result(format, &build, &text);
+}
+
+/// Builds the runtime for a command other than `run`, which needs only one worker thread.
+fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     runtime_with(1)
 }
 
-fn runtime_with(workers: usize) -> Result<tokio::runtime::Runtime, StartError> {
+fn runtime_with(workers: usize) -> Result<tokio::runtime::Runtime, CliError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .enable_all()
         .build()
-        .map_err(|error| StartError::failed("cannot start the async runtime", error))
+        .map_err(|error| CliError::io("start", "the async runtime", error))
 }
