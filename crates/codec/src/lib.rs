@@ -39,6 +39,7 @@ mod error;
 mod message;
 mod packet;
 mod packet_id;
+mod peek;
 mod primitive;
 mod property;
 mod qos;
@@ -59,6 +60,7 @@ pub use packet::{
     SubscriptionOptions, Unsuback, Unsubscribe, Will,
 };
 pub use packet_id::PacketId;
+pub use peek::Peek;
 pub use primitive::Utf8;
 pub use property::PropertyId;
 pub use qos::Qos;

@@ -292,7 +292,10 @@ mod tests {
             serde_json::from_str(verbose.split("\r\n\r\n").nth(1).unwrap()).unwrap();
         assert_eq!(body["ready"], false);
         assert_eq!(body["checks"][5]["name"], "draining");
-        assert_eq!(body["checks"][5]["reason"], "the node is stopping");
+        assert_eq!(
+            body["checks"][5]["reason"],
+            "the node is draining or shutting down"
+        );
     }
 
     #[tokio::test]

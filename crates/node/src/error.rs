@@ -41,7 +41,7 @@ pub(crate) enum CredentialsError {
         /// The line number, starting at 1.
         line: usize,
         /// The problem, and what is expected instead.
-        problem: &'static str,
+        problem: String,
     },
     /// The file as a whole is invalid.
     #[error("{key}: {}: {problem}", .path.display())]

@@ -228,15 +228,12 @@ async fn stop_admin(admin: admin::Serving, stop: &CancellationToken) -> Result<(
 }
 
 /// Wraps a reload method as a handler for the admin API.
-fn reload_handler<T: serde::Serialize + 'static, E: std::fmt::Display + 'static>(
+fn reload_handler<T: 'static, E: Into<Box<dyn std::error::Error>> + 'static>(
     reloader: &Arc<Reloader>,
     reload: fn(&Reloader) -> Result<T, E>,
-) -> admin::Reload {
+) -> admin::Reload<T> {
     let reloader = Arc::clone(reloader);
-    Box::new(move || {
-        let reloaded = reload(&reloader).map_err(|error| error.to_string())?;
-        serde_json::to_value(reloaded).map_err(|error| error.to_string())
-    })
+    Box::new(move || reload(&reloader).map_err(Into::into))
 }
 
 /// Notifies systemd of a state change (`Type=notify`). Does nothing without systemd.

@@ -11,9 +11,9 @@ use std::error::Error;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde::Serialize;
 
 use self::cluster_secret::ClusterSecret;
+use crate::api::config::{ConfigReloaded, TlsReloaded};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
@@ -53,24 +53,6 @@ impl CredentialFiles {
             auth_files: FileWatch::new(config.auth.files()),
         }
     }
-}
-
-/// The result of a configuration reload.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Reloaded {
-    /// Keys whose new values are in effect.
-    changed: Vec<String>,
-    /// Keys whose new values take effect only after a restart.
-    needs_restart: Vec<String>,
-}
-
-/// The result of a certificate reload.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct TlsReloaded {
-    /// Listeners with a new certificate.
-    changed: Vec<String>,
-    /// Listeners whose files have not changed.
-    unchanged: Vec<String>,
 }
 
 /// The listeners whose new certificates cannot be loaded, each with the reason.
@@ -133,7 +115,7 @@ impl Reloader {
     ///
     /// # Errors
     /// [`StartError`] if the configuration or a credential file is invalid. Nothing is changed.
-    pub(crate) fn reload(&self) -> Result<Reloaded, StartError> {
+    pub(crate) fn reload(&self) -> Result<ConfigReloaded, StartError> {
         let mut entries = self.entries.lock();
         let outcome = (self.reread)().and_then(|loaded| {
             self.apply(&loaded)?;
@@ -201,8 +183,8 @@ impl Reloader {
 }
 
 /// Reports the keys that differ, and applies the reloadable ones to `current`.
-fn compare(current: &mut Vec<Entry>, new: Vec<Entry>) -> Reloaded {
-    let mut reloaded = Reloaded::default();
+fn compare(current: &mut Vec<Entry>, new: Vec<Entry>) -> ConfigReloaded {
+    let mut reloaded = ConfigReloaded::default();
     let mut effective = Vec::with_capacity(new.len());
     let removed = current.iter().filter(|old| find(&new, old).is_none());
     let removed: Vec<Entry> = removed.cloned().collect();

@@ -288,8 +288,9 @@ impl Server {
             .spawn(settings::create_first_user(Arc::clone(broker)));
         if !broker.config.otlp.endpoint.is_empty() {
             let (otlp, node) = (broker.config.otlp.clone(), broker.config.node.name.clone());
-            let trusted = ("SSL_CERT_FILE", None);
-            match trust::http_agent(&otlp.endpoint, trusted, SPAN_EXPORT_TIMEOUT) {
+            let ca = trust::CaSource::system("SSL_CERT_FILE");
+            let limits = trust::HttpLimits::new(SPAN_EXPORT_TIMEOUT);
+            match trust::http_agent(&otlp.endpoint, ca, limits) {
                 Ok(agent) => drop(self.tasks.spawn(trace::export(agent, otlp, node))),
                 Err(error) => {
                     tracing::error!(%error, "cannot start the OTLP exporter; spans will not be exported")

@@ -9,7 +9,7 @@ use super::response::json_body;
 use crate::api::problem::{ProblemCode, ProblemDetails};
 use crate::api::shards::{FailedTransfer, Transfer};
 use crate::api::users::Role;
-use crate::cluster::member_changes::Refused;
+use crate::cluster::change_error::{ChangeError, ChangeErrorKind};
 
 /// The response to a request that failed. It is boxed to keep `Result` small.
 #[derive(Debug)]
@@ -115,12 +115,13 @@ impl Problem {
     }
 }
 
-impl From<Refused> for Problem {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::Unknown(reason) => Self::not_found(reason),
-            Refused::Conflict(reason) => Self::conflict(reason),
-            Refused::Unavailable(reason) => Self::unavailable(reason),
+impl From<ChangeError> for Problem {
+    fn from(error: ChangeError) -> Self {
+        let detail = error.to_string();
+        match error.kind() {
+            ChangeErrorKind::NotFound => Self::not_found(detail),
+            ChangeErrorKind::Conflict => Self::conflict(detail),
+            ChangeErrorKind::Unavailable => Self::unavailable(detail),
         }
     }
 }

@@ -13,7 +13,7 @@ use super::response::{Reply, ok};
 use crate::access::rules;
 use crate::api::UnknownFields;
 use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
-use crate::cluster::member_changes::Refused;
+use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 use crate::config::{AclRule, RuleText};
 
@@ -56,9 +56,7 @@ pub(super) async fn replace(
     let replace = |settings: &Settings| {
         let (_, version) = rules::in_words(settings);
         if body.version.is_some_and(|known| known != version) {
-            return Err(Refused::Conflict(
-                "the ACL rules were changed concurrently: read them again and retry".to_owned(),
-            ));
+            return Err(ChangeError::RulesChanged);
         }
         Ok(Wanted::from([(rules::setting(), value.clone())]))
     };

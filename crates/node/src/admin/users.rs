@@ -19,7 +19,7 @@ use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
 };
 use crate::cluster::broker::Broker;
-use crate::cluster::member_changes::Refused;
+use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 
 /// The maximum size of a `POST /users` request.
@@ -116,9 +116,7 @@ pub(super) async fn add(
             .keys()
             .find(|name| ClusterUser::find(settings, name).is_some());
         match known {
-            Some(name) if !body.replace => Err(Refused::Conflict(format!(
-                "user {name:?} already exists: change its password, or remove it first"
-            ))),
+            Some(name) if !body.replace => Err(ChangeError::UserExists { name: name.clone() }),
             Some(_) | None => Ok(wanted.clone()),
         }
     };
@@ -175,8 +173,10 @@ pub(super) async fn remove(
     ok(UserRemoved { removed: name.0 })
 }
 
-fn unknown_user(name: &Name) -> Refused {
-    Refused::Unknown(format!("user {:?} not found", name.0))
+fn unknown_user(name: &Name) -> ChangeError {
+    ChangeError::UnknownUser {
+        name: name.0.clone(),
+    }
 }
 
 /// Returns the cluster settings that store these users.

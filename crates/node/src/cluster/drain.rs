@@ -52,19 +52,6 @@ pub(crate) enum Stage {
     Drained,
 }
 
-impl Stage {
-    /// Returns the name of the stage in the admin API.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Serving => "serving",
-            Self::Announced => "announced",
-            Self::Closed => "closed",
-            Self::Leaving { .. } | Self::AtOnce => "leaving",
-            Self::Drained => "drained",
-        }
-    }
-}
-
 /// Why stopping a node would leave the cluster without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

@@ -10,7 +10,6 @@ use parking_lot::{Mutex, MutexGuard};
 use raft_store::storage::history::{Activity, HistoryReport, Origin, Provenance};
 use raft_store::transport::local_history::{LocalHistory, Relation};
 use raft_store::{Introduction, NodeId};
-use serde::Serialize;
 use tokio::sync::watch;
 
 use self::verdict::{Foreign, Observations, Phase};
@@ -25,10 +24,10 @@ use crate::metrics::count::{self, Idle};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A peer whose data directory holds a different history from this node's.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Conflict {
     pub(crate) node: u16,
-    cluster_id: Option<String>,
+    pub(crate) cluster_id: Option<String>,
     /// The id, age and size of both histories, for operators.
     pub(crate) detail: String,
 }

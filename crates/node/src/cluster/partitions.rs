@@ -28,10 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// A direction in which one running node cannot call another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BrokenLink {
-    from: u16,
-    to: u16,
+    pub(crate) from: u16,
+    pub(crate) to: u16,
 }
 
 impl std::fmt::Display for BrokenLink {

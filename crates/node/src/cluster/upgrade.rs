@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raft_store::storage::history::{DirectoryId, History, Origin, Provenance};
 use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, ShardId};
-use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
@@ -238,18 +238,10 @@ pub(crate) struct Version {
     pub(crate) waits_for: Vec<NodeId>,
 }
 
-/// [`Version`] in the admin API.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct VersionReport {
-    pub(crate) active: u32,
-    pub(crate) next: Option<u32>,
-    pub(crate) waits_for: Vec<u16>,
-}
-
 impl Version {
     /// Converts the version for the admin API.
-    pub(crate) fn report(&self) -> VersionReport {
-        VersionReport {
+    pub(crate) fn report(&self) -> ClusterVersion {
+        ClusterVersion {
             active: self.active,
             next: self.next,
             waits_for: self.waits_for.iter().map(|node| node.0).collect(),

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use super::reader::Entry;
 use super::value::Origin;
+use crate::api::config::ConfigEntry;
 
 /// Which values to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +51,16 @@ fn header(section: &str) -> String {
 pub(crate) fn as_json(entries: &[Entry], printed: Printed) -> serde_json::Value {
     let is_shown =
         |entry: &&Entry| printed == Printed::Effective || entry.origin != Origin::Default;
-    let object = |entry: &Entry| serde_json::json!({ "key": entry.full_key(), "value": entry.value, "origin": entry.origin.to_string() });
-    entries.iter().filter(is_shown).map(object).collect()
+    let shown = entries.iter().filter(is_shown).map(ConfigEntry::from);
+    serde_json::to_value(shown.collect::<Vec<_>>()).unwrap_or_default()
+}
+
+impl From<&Entry> for ConfigEntry {
+    fn from(entry: &Entry) -> Self {
+        Self {
+            key: entry.full_key(),
+            value: entry.value.clone(),
+            origin: entry.origin.to_string(),
+        }
+    }
 }

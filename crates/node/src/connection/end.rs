@@ -2,9 +2,8 @@
 
 use codec::{DecodeError, Disconnect, ProtocolVersion, ReasonCode};
 use raft_store::{CloseReason, Ending};
-use serde_json::json;
 
-use crate::base::events;
+use crate::api::events::Event;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::metrics::causes::CloseCause;
@@ -155,25 +154,30 @@ impl End {
 
     /// Emits an admin event if the connection was kicked or taken over.
     fn emit_event(&self, client: &Client) {
-        let kind = match self {
+        let client_id = || client.client_id.as_str().to_owned();
+        let node = client.holder.node.0;
+        let event = match self {
             Self::Closed {
                 cause: CloseCause::Takeover,
                 ..
-            } => "client_taken_over",
+            } => Event::ClientTakenOver {
+                client_id: client_id(),
+                node,
+            },
             Self::Closed {
                 cause: CloseCause::Kicked,
                 ..
-            } => "client_kicked",
+            } => Event::ClientKicked {
+                client_id: client_id(),
+                node,
+            },
             Self::Closed { .. }
             | Self::Revoked(_)
             | Self::ClientGone
             | Self::Disconnected { .. }
             | Self::IncarnationOver => return,
         };
-        events::note(kind, || {
-            let client_id = client.client_id.as_str();
-            json!({ "client_id": client_id, "node": client.holder.node.0 })
-        });
+        event.emit();
     }
 
     /// Returns the end of a connection that a shard has asked to close.

@@ -228,7 +228,7 @@ impl Login<'_> {
             let is_same = user.is_none_or(|user| user == verified.user.as_str());
             is_same
                 .then_some(verified)
-                .ok_or("the sub claim does not match the user name in CONNECT")
+                .ok_or(jwt::TokenError::UserMismatch)
         });
         if let Ok(verified) = &verified {
             record_attempt(broker, origin, Some(verified.user.as_str()), true);
@@ -238,6 +238,7 @@ impl Login<'_> {
         }
         let verified = verified.map_err(|problem| {
             let (client_id, address) = (connect.client_id.as_str(), origin.address);
+            let problem = problem.to_string();
             tracing::info!(client_id, user, %address, problem, "JWT rejected");
             bad
         })?;
