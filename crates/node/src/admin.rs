@@ -103,7 +103,7 @@ struct AdminState {
 impl AdminState {
     fn cluster(&self) -> Result<&Cluster, Problem> {
         let cluster = self.cluster.get();
-        cluster.ok_or_else(|| match self.health.takes_no_part() {
+        cluster.ok_or_else(|| match self.health.membership_failure() {
             Some(reason) => Problem::unavailable(reason).code(ProblemCode::Idle),
             None => Problem::unavailable("the node is starting"),
         })

@@ -149,7 +149,7 @@ impl BridgeTask {
         bridges::bridge_is_up(name, direction, true);
         tracing::info!(name, direction, url = self.bridge.url, "bridge connected");
         relay(forwarder, source, target, |count| {
-            bridges::bridge_passed(name, direction, count);
+            bridges::bridge_forwarded(name, direction, count);
         })
         .await
     }
@@ -271,8 +271,8 @@ impl BridgeTask {
 
 fn mapping(topic: &BridgeTopic, direction: Direction) -> Mapping {
     let (source, target) = match direction {
-        Direction::In => (&topic.there, &topic.here),
-        Direction::Out | Direction::Both => (&topic.here, &topic.there),
+        Direction::In => (&topic.remote_prefix, &topic.local_prefix),
+        Direction::Out | Direction::Both => (&topic.local_prefix, &topic.remote_prefix),
     };
     Mapping {
         filter: format!("{source}{}", topic.filter),

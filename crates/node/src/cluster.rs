@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 use raft_store::NodeId;
 
 /// Interval between log messages about a persistent condition.
-pub(crate) const REMIND_EVERY: Duration = Duration::from_mins(1);
+pub(crate) const REMINDER_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Formats node ids as "node 1" or "nodes 1, 3".
 pub(crate) fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
@@ -58,7 +58,9 @@ struct Reminder {
 
 impl Reminder {
     fn is_due(&mut self) -> bool {
-        let is_due = self.last.is_none_or(|last| last.elapsed() >= REMIND_EVERY);
+        let is_due = self
+            .last
+            .is_none_or(|last| last.elapsed() >= REMINDER_INTERVAL);
         if is_due {
             self.last = Some(Instant::now());
         }

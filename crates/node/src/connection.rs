@@ -77,7 +77,7 @@ use crate::connection::wire::Wire;
 use crate::delivery::connect_order::Turn;
 use crate::delivery::former_wills::{FormerWillsDelivered, wait_for_wills};
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
-use crate::delivery::mailbox::{Mail, Mailbox, waking_at_the_end};
+use crate::delivery::mailbox::{Mail, Mailbox, with_deferred_wakeups};
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::Tally;
@@ -261,7 +261,8 @@ impl Connection {
             since: forwards.then_some(self.arrived),
         };
         self.outstanding = self.outstanding.saturating_add(1);
-        self.local.propose_within(max_delay, shard, command, waiter);
+        self.local
+            .propose_delayed(max_delay, shard, command, waiter);
         self.wait_if_full(Destination::Shard(shard));
     }
 
@@ -283,8 +284,8 @@ impl Connection {
         let deadline = sleep_until(self.deadline());
         tokio::pin!(deadline);
         loop {
-            let worked = waking_at_the_end(|| self.work(&mut lease, &mut access));
-            self.tally.tell(&mut self.wire.packets_sent);
+            let worked = with_deferred_wakeups(|| self.work(&mut lease, &mut access));
+            self.tally.flush(&mut self.wire.packets_sent);
             let end = worked.err().or_else(|| self.end_of_drain());
             if let Some(end) = end.or_else(|| self.end_of_input()) {
                 return end;

@@ -13,10 +13,6 @@ use crate::config::{ConfigError, Entry};
 const FAILED: u8 = 1;
 /// Exit code for a usage or configuration error, which a restart does not fix.
 const USAGE: u8 = 2;
-/// Exit code of a command that cannot reach its node.
-const UNREACHABLE: u8 = 3;
-/// Exit code of a command that failed because the node has no quorum.
-const NO_QUORUM: u8 = 4;
 
 /// The reason why a credentials file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -98,20 +94,6 @@ pub(crate) enum StartError {
         /// Why the file cannot be used.
         problem: String,
     },
-    /// A node cannot be reached. Check that it is running and that the URL is its admin port.
-    #[error("cannot reach {url}: {source}")]
-    Unreachable {
-        /// The URL of the request.
-        url: String,
-        /// Why the request failed.
-        source: Box<dyn Error + Send + Sync>,
-    },
-    /// A node responded, but it cannot reach a majority of the cluster.
-    #[error("{0}")]
-    NoQuorum(String),
-    /// A node rejected the request, or a check failed.
-    #[error("{0}")]
-    Refused(String),
     /// A command cannot be executed as specified.
     #[error("{0}")]
     Usage(String),
@@ -210,9 +192,6 @@ impl StartError {
             | Self::InvalidDataDir(_)
             | Self::OtherShards(_)
             | Self::Usage(_)
-            | Self::Unreachable { .. }
-            | Self::NoQuorum(_)
-            | Self::Refused(_)
             | Self::Failed { .. } => self,
         }
     }
@@ -229,11 +208,7 @@ impl StartError {
             | Self::OtherShards(_)
             | Self::Usage(_) => USAGE,
             Self::DataDir(error) if error.is_permanent() => USAGE,
-            Self::DataDir(_) | Self::InvalidDataDir(_) | Self::Refused(_) | Self::Failed { .. } => {
-                FAILED
-            }
-            Self::Unreachable { .. } => UNREACHABLE,
-            Self::NoQuorum(_) => NO_QUORUM,
+            Self::DataDir(_) | Self::InvalidDataDir(_) | Self::Failed { .. } => FAILED,
         }
     }
 }

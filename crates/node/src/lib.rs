@@ -36,7 +36,7 @@ use crate::admin::Admin;
 use crate::base::data_dir::{DataDir, Identity};
 use crate::base::file_watch::FileWatch;
 use crate::cluster::health::{Check, Health};
-use crate::cluster::{REMIND_EVERY, join};
+use crate::cluster::{REMINDER_INTERVAL, join};
 use crate::config::value::Origin;
 use crate::config::{Config, Loaded};
 use crate::error::StartError;
@@ -178,8 +178,8 @@ async fn stay_idle(health: &Health, reason: &str, signals: &mut StopSignals) {
     health.started();
     notify_systemd(NotifyState::Ready);
     loop {
-        join::report(Idle::StaysOut, reason);
-        if timeout(REMIND_EVERY, signals.any()).await.is_ok() {
+        join::report(Idle::Excluded, reason);
+        if timeout(REMINDER_INTERVAL, signals.any()).await.is_ok() {
             return;
         }
     }

@@ -123,7 +123,7 @@ pub(crate) async fn listen(broker: Arc<Broker>, mut listener: Listener, connecti
         listener
             .run(Arc::clone(&broker), connections.clone(), accepting)
             .await;
-        broker.drain.served_again().await;
+        broker.drain.wait_until_serving().await;
         listener = loop {
             match closed.bind().await {
                 Ok(listener) => break listener,

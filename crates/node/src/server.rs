@@ -35,12 +35,12 @@ use crate::cluster::broker::Broker;
 use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
-use crate::cluster::epochs::{Epochs, note_epochs};
+use crate::cluster::epochs::{Epochs, record_epochs};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::heartbeat;
 use crate::cluster::histories::{self, Histories};
 use crate::cluster::incarnations;
-use crate::cluster::join::Entrance;
+use crate::cluster::join::JoinCheck;
 use crate::cluster::last_heard::LastHeard;
 use crate::cluster::leader_duties;
 use crate::cluster::lease::Lease;
@@ -138,7 +138,7 @@ impl Prepared {
         config.cluster.shards = shards;
         tokio::task::block_in_place(|| {
             drop(store);
-            data_dir.begin_again(&identity_of(&config))
+            data_dir.reinitialize(&identity_of(&config))
         })?;
         Ok(Self {
             store: open_store(&config, &self.members, &self.security).await?,
@@ -162,14 +162,14 @@ impl Prepared {
             };
             return tokio::task::block_in_place(founded).map_err(StartError::storage);
         };
-        let entrance = Entrance {
+        let join_check = JoinCheck {
             store: &self.store,
             socket,
             health: &self.health,
             adopts_shards: self.config.cluster.adopts_shards,
             close_listeners: &mut || self.listeners.clear(),
         };
-        entrance.pass().await?;
+        join_check.pass().await?;
         if self.listeners.is_empty() {
             self.listeners = bind_listeners(&self.config).await?;
         }
@@ -221,7 +221,7 @@ impl Server {
             broker,
             tasks: JoinSet::new(),
         };
-        server.broker.epochs.note(&server.broker.shards);
+        server.broker.epochs.record(&server.broker.shards);
         server.spawn_cluster(cluster_socket);
         server.spawn_outboxes();
         for listener in listeners {
@@ -239,7 +239,7 @@ impl Server {
         if let Some(socket) = socket {
             let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
             let own = Arc::clone(broker);
-            if let Some(source) = clock::source_that_pauses() {
+            if let Some(source) = clock::pausing_clock_source() {
                 tracing::info!(
                     source,
                     "the clock of this virtual machine stops while the machine is paused; drain the node before pausing it"
@@ -266,7 +266,7 @@ impl Server {
                 }
             });
             self.tasks
-                .spawn(peer_probe::look_for_twin(Arc::clone(broker)));
+                .spawn(peer_probe::detect_duplicate_node(Arc::clone(broker)));
         }
         self.tasks.spawn(membership::follow(Arc::clone(broker)));
         self.tasks.spawn(membership::run(Arc::clone(broker)));
@@ -275,15 +275,15 @@ impl Server {
         self.tasks.spawn(histories::run(Arc::clone(broker)));
         self.tasks.spawn(incarnations::run(Arc::clone(broker)));
         self.tasks.spawn(leader_duties::run(Arc::clone(broker)));
-        self.tasks.spawn(note_epochs(Arc::clone(broker)));
+        self.tasks.spawn(record_epochs(Arc::clone(broker)));
         self.tasks
             .spawn(readiness::watch_health(Arc::clone(broker)));
         self.tasks
             .spawn(slow_subscribers::relieve(Arc::clone(broker)));
-        self.tasks.spawn(gauges::keep(Arc::clone(broker)));
+        self.tasks.spawn(gauges::run(Arc::clone(broker)));
         self.tasks.spawn(disk::watch(Arc::clone(broker)));
         self.tasks.spawn(sys_topics::run(Arc::clone(broker)));
-        self.tasks.spawn(history::keep());
+        self.tasks.spawn(history::run());
         self.tasks
             .spawn(settings::create_first_user(Arc::clone(broker)));
         if !broker.config.otlp.endpoint.is_empty() {
@@ -333,7 +333,7 @@ impl Server {
         let mut tick = ticks::every(HEALTH_CHECK_INTERVAL);
         loop {
             tick.tick().await;
-            if let Some(reason) = self.broker.must_end.get() {
+            if let Some(reason) = self.broker.fatal_error.get() {
                 return StartError::Usage(reason.clone());
             }
             if let Some(failure) = self.broker.shards.storage_health().failure {
@@ -421,7 +421,7 @@ fn broker(
         epochs: Epochs::default(),
         disk: Disk::default(),
         upgrade,
-        must_end: OnceLock::new(),
+        fatal_error: OnceLock::new(),
     })
 }
 

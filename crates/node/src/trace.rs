@@ -71,7 +71,7 @@ const PREFIX: &str = "trace/";
 
 /// The definition of a trace: which messages it records, and until when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Trail {
+pub(crate) struct TraceFilter {
     /// Selects the messages that this client publishes or receives.
     pub(crate) client: Option<String>,
     /// Selects the messages that match this topic filter.
@@ -93,7 +93,7 @@ type PacketKey = (Direction, String, PacketId);
 
 #[derive(Debug)]
 struct Recorder {
-    traces: Vec<Trail>,
+    traces: Vec<TraceFilter>,
     /// The steps that match a trace.
     steps: VecDeque<TrailStep>,
     /// All other steps, kept while a client is traced so that its messages can be followed to their
@@ -125,7 +125,7 @@ fn is_enabled() -> bool {
     IS_ENABLED.load(Ordering::Relaxed)
 }
 
-impl Trail {
+impl TraceFilter {
     /// Returns the name of the cluster setting that stores the trace `id`.
     pub(crate) fn setting(id: &str) -> Utf8 {
         Utf8::try_from(format!("{PREFIX}{id}").as_str()).unwrap_or_default()
@@ -146,7 +146,7 @@ impl Trail {
         })
     }
 
-    pub(crate) fn is_over(&self, now: SystemTime) -> bool {
+    pub(crate) fn is_expired(&self, now: SystemTime) -> bool {
         millis(now) >= self.until_ms
     }
 
@@ -165,10 +165,10 @@ impl Trail {
 }
 
 /// Activates the unexpired traces in the cluster settings, and deactivates all others.
-pub(crate) fn look_for(settings: &Settings) {
+pub(crate) fn activate(settings: &Settings) {
     let now = SystemTime::now();
-    let traces = Trail::all(settings).map(|(_, trace)| trace);
-    let traces: Vec<Trail> = traces.filter(|trace| !trace.is_over(now)).collect();
+    let traces = TraceFilter::all(settings).map(|(_, trace)| trace);
+    let traces: Vec<TraceFilter> = traces.filter(|trace| !trace.is_expired(now)).collect();
     if traces.is_empty() && !is_enabled() {
         return;
     }
@@ -180,7 +180,7 @@ pub(crate) fn look_for(settings: &Settings) {
 }
 
 /// Returns the steps that match `trace`, and the steps of the messages with the given fingerprints.
-pub(crate) fn steps(trace: &Trail, messages: &[u64]) -> Vec<TrailStep> {
+pub(crate) fn steps(trace: &TraceFilter, messages: &[u64]) -> Vec<TrailStep> {
     let recorder = recorder();
     let is_requested = |step: &TrailStep| messages.contains(&step.message);
     let steps = recorder
@@ -212,8 +212,8 @@ impl Recorder {
 
     fn add(&mut self, step: TrailStep) {
         let now = SystemTime::now();
-        if self.traces.iter().any(|trace| trace.is_over(now)) {
-            self.traces.retain(|trace| !trace.is_over(now));
+        if self.traces.iter().any(|trace| trace.is_expired(now)) {
+            self.traces.retain(|trace| !trace.is_expired(now));
             self.update_flags();
         }
         let steps = if self.traces.iter().any(|trace| trace.matches(&step)) {
@@ -327,7 +327,7 @@ pub(crate) fn stored(client_id: &str, packet_id: PacketId, detail: impl FnOnce()
 }
 
 /// Records that a PUBLISH was acknowledged to its publisher.
-pub(crate) fn answered(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
+pub(crate) fn acknowledged(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
     if is_enabled() {
         end(
             Direction::FromClient,
@@ -418,15 +418,15 @@ fn format_latency(latency: Duration) -> String {
 mod tests {
     use super::*;
 
-    fn trace(client: Option<&str>, topic: Option<&str>) -> Trail {
-        Trail {
+    fn trace(client: Option<&str>, topic: Option<&str>) -> TraceFilter {
+        TraceFilter {
             client: client.map(str::to_owned),
             topic: topic.map(str::to_owned),
             until_ms: u64::MAX,
         }
     }
 
-    fn recorder_of(traces: Vec<Trail>) -> Recorder {
+    fn recorder_of(traces: Vec<TraceFilter>) -> Recorder {
         Recorder {
             traces,
             steps: VecDeque::new(),

@@ -29,7 +29,7 @@ use crate::metrics::causes::RejectCause;
 
 pub(crate) use certificate::key_of_certificate;
 pub(crate) use origin::Origin;
-pub(crate) use sniff::Spoken;
+pub(crate) use sniff::WireProtocol;
 pub(crate) use stream::{Reader, Transport, Writer};
 pub(crate) use tls::{CheckedCertificates, ListenerCertificate, TlsStore, check_certificates};
 use websocket::WebSocket;
@@ -107,7 +107,7 @@ impl Gate {
     ) -> Result<Transport, Refusal> {
         match socket {
             Accepted::Tcp(stream) if !self.proxied && self.kind == ListenerKind::Mqtt => {
-                expect(Spoken::Mqtt, &stream).await?;
+                expect(WireProtocol::Mqtt, &stream).await?;
                 Ok(Transport::Tcp(stream))
             }
             // Boxed because the future is large, and is not needed after the handshakes.
@@ -126,8 +126,8 @@ impl Gate {
     ) -> Result<Transport, Refusal> {
         self.read_proxy_header(&mut stream, origin).await?;
         match self.kind {
-            ListenerKind::Mqtt | ListenerKind::Unix => expect(Spoken::Mqtt, &stream).await?,
-            ListenerKind::Mqtts | ListenerKind::Wss => expect(Spoken::Tls, &stream).await?,
+            ListenerKind::Mqtt | ListenerKind::Unix => expect(WireProtocol::Mqtt, &stream).await?,
+            ListenerKind::Mqtts | ListenerKind::Wss => expect(WireProtocol::Tls, &stream).await?,
             // The upgrade responds with an HTTP error to any other protocol.
             ListenerKind::Ws => {}
         }
@@ -205,8 +205,8 @@ impl Gate {
 ///
 /// # Errors
 /// The client uses another protocol.
-async fn expect(expected: Spoken, stream: &TcpStream) -> Result<(), Refusal> {
-    let cause = if expected == Spoken::Tls {
+async fn expect(expected: WireProtocol, stream: &TcpStream) -> Result<(), Refusal> {
+    let cause = if expected == WireProtocol::Tls {
         RejectCause::Tls
     } else {
         RejectCause::Protocol

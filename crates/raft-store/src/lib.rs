@@ -91,9 +91,9 @@ pub use machine::{
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{
-    Acknowledgement, Answers, CloseReason, Command, Connect, Effect, Ending, Lane, OutboxItem,
-    OutboxTarget, Recover, Refusal, Response, RetainedCopy, RetainedLimits, RetainedRest,
-    RouteTarget, SetMembers, SettingChange, WaitingItem,
+    Acknowledgement, CloseReason, Command, Connect, Effect, Ending, Lane, OutboxItem, OutboxTarget,
+    Recover, Refusal, Response, Responses, RetainedCopy, RetainedLimits, RetainedRest, RouteTarget,
+    SetMembers, SettingChange, WaitingItem,
 };
 pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
@@ -136,7 +136,7 @@ pub use storage::error::{StoreError, WriteError};
 #[cfg(feature = "raft")]
 pub use transport::dialer::{Dialer, PeerChannel, Stamp};
 #[cfg(feature = "raft")]
-pub use transport::identify::{IdentifyService, Inquiry, Introduction, NoAnswer};
+pub use transport::identify::{IdentifyClient, IdentifyError, IdentifyService, Introduction};
 #[cfg(feature = "raft")]
 pub use transport::identity::caller;
 #[cfg(feature = "raft")]

@@ -38,7 +38,7 @@ use router::{Match, Router};
 use session::{Output, Session};
 
 use crate::model::batch::{Batch, ProposerId};
-use crate::model::command::{Answers, Command, Effect, Refusal, Response};
+use crate::model::command::{Command, Effect, Refusal, Response, Responses};
 use crate::model::encoding::decode_command;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
 use crate::model::member_table::MemberTable;
@@ -145,7 +145,7 @@ struct NodeRecord {
     incarnation: Incarnation,
     down: bool,
     last_sequence: u64,
-    answers: Answers,
+    answers: Responses,
 }
 
 /// A client's registration, and its session if it lives in this shard.
@@ -176,7 +176,7 @@ struct SessionRecord {
 /// Whether a batch is applied, treated as a duplicate, or refused.
 enum Admission {
     Apply,
-    Repeat(Answers),
+    Repeat(Responses),
     Refuse(Refusal),
 }
 
@@ -356,8 +356,8 @@ impl Machine {
         batch: &Batch,
         effects: &mut Vec<Effect>,
         effects_after: &mut Vec<usize>,
-    ) -> Answers {
-        let answers: Answers = batch
+    ) -> Responses {
+        let answers: Responses = batch
             .commands
             .iter()
             .map(|bytes| {

@@ -36,7 +36,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::machine::{Applied, Machine};
 use crate::model::batch::ProposerId;
-use crate::model::command::Answers;
+use crate::model::command::Responses;
 use crate::model::ids::ShardId;
 use crate::replica::clock::ShardClock;
 use crate::replica::clock::kept::KeptClock;
@@ -309,7 +309,7 @@ impl Replica {
         // This is no proposer's batch. Batches covered by the snapshot are resent, and get their
         // stored responses.
         Applied {
-            answers: Answers::from([]),
+            answers: Responses::from([]),
             effects,
             effects_after: Vec::new(),
             proposer: ProposerId::Idempotent,
@@ -325,7 +325,7 @@ impl Replica {
     }
 
     /// Applies one entry and delivers its effects. Returns the responses to each of its batches.
-    pub(crate) fn apply(&self, entry: Entry) -> Arc<[Answers]> {
+    pub(crate) fn apply(&self, entry: Entry) -> Arc<[Responses]> {
         let index = entry.log_id.index;
         let (applied, counters) = self.apply_to_state(entry);
         self.watches.applied(counters);

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use codec::Timestamp;
 use prost::Message;
 use raft_store::model::encoding::{
-    decode_answers, decode_batch, decode_command, decode_key, decode_message, decode_record,
-    encode_answers, encode_batch, encode_command, encode_key, encode_message, encode_record,
+    decode_batch, decode_command, decode_key, decode_message, decode_record, decode_responses,
+    encode_batch, encode_command, encode_key, encode_message, encode_record, encode_responses,
 };
 use raft_store::proto::holdfast::raft::v1 as wire;
 use raft_store::replica::snapshot::incoming::{head_from_wire, rows};
@@ -29,7 +29,7 @@ pub(crate) fn check(input: &[u8]) {
         0 => again(bytes, decode_entry, |entry| encode_entry(entry).into()),
         1 => again(bytes, decode_batch, encode_batch),
         2 => again(bytes, decode_command, encode_command),
-        3 => again(bytes, decode_answers, encode_answers),
+        3 => again(bytes, decode_responses, encode_responses),
         4 => again(bytes, decode_message, encode_message),
         5 => again(
             bytes,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use codec::{ClientId, TopicFilter};
 use prost::Message;
 use raft_store::decode_message;
-use raft_store::model::encoding::{decode_answers, decode_batch, decode_command};
+use raft_store::model::encoding::{decode_batch, decode_command, decode_responses};
 use raft_store::proto::holdfast::propose::v1 as propose;
 use raft_store::proto::holdfast::raft::v1 as raft;
 use raft_store::raft::network::{append_result, transfer_answer};
@@ -85,7 +85,7 @@ fn proposal(bytes: Bytes) {
 fn answers(bytes: Bytes) {
     let reply = again::<propose::ProposeReply>(bytes).and_then(|reply| reply.outcome);
     if let Some(propose::propose_reply::Outcome::Answers(answers)) = reply {
-        drop(decode_answers(answers));
+        drop(decode_responses(answers));
     }
 }
 

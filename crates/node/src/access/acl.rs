@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use codec::TopicFilter;
 
-use crate::base::pattern::is_like;
+use crate::base::pattern::matches_pattern;
 use crate::config::{AclRule, Actions, Permission, Who};
 
 pub(crate) use rights::{Grant, Rights};
@@ -57,8 +57,10 @@ fn applies_to(who: &Who, subject: Subject<'_>) -> bool {
     match who {
         Who::All => true,
         Who::Anonymous => subject.user.is_none(),
-        Who::User(pattern) => subject.user.is_some_and(|user| is_like(pattern, user)),
-        Who::Client(pattern) => is_like(pattern, subject.client_id),
+        Who::User(pattern) => subject
+            .user
+            .is_some_and(|user| matches_pattern(pattern, user)),
+        Who::Client(pattern) => matches_pattern(pattern, subject.client_id),
         Who::Group(name) => subject.groups.contains(name),
     }
 }

@@ -80,7 +80,7 @@ impl CredentialsFile<'_> {
     }
 
     /// Returns an error about the file as a whole.
-    pub(crate) fn wrong(&self, problem: impl ToString) -> CredentialsError {
+    pub(crate) fn content_error(&self, problem: impl ToString) -> CredentialsError {
         CredentialsError::Content {
             key: self.key,
             path: self.path.to_owned(),
@@ -90,7 +90,7 @@ impl CredentialsFile<'_> {
 
     /// Reads the whole file as text.
     pub(crate) fn text(&self) -> Result<String, CredentialsError> {
-        text_file::decode(&self.read()?).map_err(|problem| self.wrong(problem))
+        text_file::decode(&self.read()?).map_err(|problem| self.content_error(problem))
     }
 
     /// Calls `parse` for each line, except empty lines and lines that start with `#`.
@@ -98,11 +98,11 @@ impl CredentialsFile<'_> {
         &self,
         parse: impl FnMut(&str) -> Result<(), LineError>,
     ) -> Result<(), CredentialsError> {
-        each_line(&self.text()?, parse).map_err(|(line, problem)| self.wrong_line(line, problem))
+        each_line(&self.text()?, parse).map_err(|(line, problem)| self.line_error(line, problem))
     }
 
     /// Returns an error about one line. Lines are numbered from 1.
-    pub(crate) fn wrong_line(&self, line: usize, problem: impl ToString) -> CredentialsError {
+    pub(crate) fn line_error(&self, line: usize, problem: impl ToString) -> CredentialsError {
         CredentialsError::Line {
             key: self.key,
             path: self.path.to_owned(),

@@ -43,7 +43,7 @@ type CacheEntry = (Instant, Option<Admission>);
 
 /// The login that the service is to decide on.
 #[derive(Debug)]
-pub(crate) struct Question {
+pub(crate) struct AuthRequest {
     pub(crate) user: String,
     pub(crate) password: String,
     pub(crate) client_id: String,
@@ -130,10 +130,10 @@ impl LoginService {
     ///
     /// # Errors
     /// The decision is not cached, and the service is unavailable.
-    pub(crate) async fn ask(
+    pub(crate) async fn authenticate(
         self: Arc<Self>,
         digest: [u8; 32],
-        login: Question,
+        login: AuthRequest,
     ) -> Result<Option<Admission>, Unavailable> {
         if let Some(cached) = self.cached(&digest) {
             return Ok(cached);
@@ -165,7 +165,7 @@ impl LoginService {
         (since.elapsed() < ttl).then(|| decision.clone())
     }
 
-    fn send(&self, login: &Question) -> Result<Option<Admission>, Unavailable> {
+    fn send(&self, login: &AuthRequest) -> Result<Option<Admission>, Unavailable> {
         let body = RequestBody {
             clientid: &login.client_id,
             password: &login.password,
@@ -258,7 +258,7 @@ impl ServiceRule {
             .topic
             .replace("${clientid}", "%c")
             .replace("${username}", "%u");
-        AclRule::about_topics(
+        AclRule::with_topics(
             Who::All,
             permission,
             Actions { publish, subscribe },

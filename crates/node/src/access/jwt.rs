@@ -252,21 +252,21 @@ fn read_key_set(path: &Path) -> Result<Vec<Key>, CredentialsError> {
     let text = file.text()?;
     let set: KeySet = serde_json::from_str(&text).map_err(|error| {
         if text.contains("-----BEGIN ") {
-            return file.wrong(KeySetError::Pem);
+            return file.content_error(KeySetError::Pem);
         }
         // The parser's message may quote a secret, so report only the position.
         let (line, column) = (error.line(), error.column());
-        file.wrong(KeySetError::Syntax { line, column })
+        file.content_error(KeySetError::Syntax { line, column })
     })?;
     let keys = set.keys.into_iter();
     // Parse each key separately, so that an unknown key type does not invalidate the others.
     let keys = keys.filter_map(|key| serde_json::from_value(key).ok());
     let keys: Vec<Key> = keys.filter_map(|key| key_from_jwk(&key)).collect();
     if keys.is_empty() {
-        return Err(file.wrong(KeySetError::NoUsableKey));
+        return Err(file.content_error(KeySetError::NoUsableKey));
     }
     if keys.len() > KEYS_MAX {
-        return Err(file.wrong(KeySetError::TooManyKeys));
+        return Err(file.content_error(KeySetError::TooManyKeys));
     }
     Ok(keys)
 }
@@ -325,7 +325,7 @@ fn read_key_file(path: &Path) -> Result<Vec<Key>, CredentialsError> {
         path,
     };
     let content = file.read()?;
-    let keys = match key_file::read(&content).map_err(|problem| file.wrong(problem))? {
+    let keys = match key_file::read(&content).map_err(|problem| file.content_error(problem))? {
         KeyFile::PublicKeys(keys) => keys.into_iter().map(public_key).collect(),
         KeyFile::Secret(variants) => {
             // All variants count as the same key.

@@ -42,16 +42,16 @@ const ARGON2_PASSES_MAX: u32 = 64;
 /// The users in a password file.
 #[derive(Debug)]
 pub(crate) struct Passwords {
-    users: HashMap<Box<str>, Stored>,
+    users: HashMap<Box<str>, PasswordHash>,
     /// The hashes that unknown users are checked against, only to spend the same time.
-    decoys: Vec<Stored>,
+    decoys: Vec<PasswordHash>,
     /// Selects the decoy: unpredictably, but always the same one for a name.
     hasher: RandomState,
 }
 
 /// The stored hash of one password.
 #[derive(Clone)]
-pub(crate) struct Stored {
+pub(crate) struct PasswordHash {
     hash: Hash,
     fingerprint: Fingerprint,
 }
@@ -96,8 +96,8 @@ impl Passwords {
             }
         })?;
         if decoys.is_empty() {
-            let decoy = hash_password("").map_err(|error| file.wrong(error))?;
-            let decoy = parse_hash(&decoy).map_err(|problem| file.wrong(problem))?;
+            let decoy = hash_password("").map_err(|error| file.content_error(error))?;
+            let decoy = parse_hash(&decoy).map_err(|problem| file.content_error(problem))?;
             decoys.push(decoy);
         }
         Ok(Self {
@@ -119,13 +119,13 @@ impl Passwords {
 
     /// Verifies a user's password, and returns the fingerprint if it matches. Takes tens of
     /// milliseconds of CPU time.
-    pub(crate) fn fits(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
+    pub(crate) fn matches(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
         if let Some(stored) = self.users.get(user) {
-            return stored.fits(password);
+            return stored.matches(password);
         }
         let decoy = self.decoy_hash(user).checked_rem(self.decoys.len());
         if let Some(decoy) = self.decoys.get(decoy.unwrap_or_default()) {
-            decoy.hash.fits(password);
+            decoy.hash.matches(password);
         }
         None
     }
@@ -143,7 +143,7 @@ impl Passwords {
     }
 }
 
-impl Stored {
+impl PasswordHash {
     /// Parses a password hash of the form `$TYPE$…`.
     ///
     /// # Errors
@@ -159,13 +159,13 @@ impl Stored {
 
     /// Verifies a password, and returns the fingerprint if it matches. Takes tens of milliseconds
     /// of CPU time.
-    pub(crate) fn fits(&self, password: &[u8]) -> Option<Fingerprint> {
-        self.hash.fits(password).then_some(self.fingerprint)
+    pub(crate) fn matches(&self, password: &[u8]) -> Option<Fingerprint> {
+        self.hash.matches(password).then_some(self.fingerprint)
     }
 }
 
 impl Hash {
-    fn fits(&self, password: &[u8]) -> bool {
+    fn matches(&self, password: &[u8]) -> bool {
         match self {
             Self::Argon2 {
                 parameters,
@@ -198,7 +198,7 @@ impl Hash {
 ///
 /// # Errors
 /// The file cannot be read, or a line is invalid. The error has the number of the first such line.
-pub(crate) fn lines_of(path: &Path) -> Result<Vec<(String, String)>, CredentialsError> {
+pub(crate) fn read_entries(path: &Path) -> Result<Vec<(String, String)>, CredentialsError> {
     let file = CredentialsFile { key: "FILE", path };
     let mut lines = Vec::new();
     file.each_line(|line| {
@@ -220,7 +220,7 @@ pub(crate) fn hash_password(password: &str) -> Result<String, HashError> {
     Ok(hash.to_string())
 }
 
-fn parse_line(line: &str) -> Result<(&str, Stored), LineError> {
+fn parse_line(line: &str) -> Result<(&str, PasswordHash), LineError> {
     let (name, hash) = split(line)?;
     Ok((name, parse_hash(&hash)?))
 }
@@ -232,7 +232,7 @@ fn split(line: &str) -> Result<(&str, String), LineError> {
     Ok((user_name(name)?, format!("${hash}")))
 }
 
-fn parse_hash(text: &str) -> Result<Stored, LineError> {
+fn parse_hash(text: &str) -> Result<PasswordHash, LineError> {
     let parts: Vec<&str> = text.split('$').collect();
     let hash = match parts.as_slice() {
         ["", "argon2id", "v=19", costs, salt, hash] => argon2id(costs, salt, hash)?,
@@ -253,7 +253,7 @@ fn parse_hash(text: &str) -> Result<Stored, LineError> {
         },
         _ => return Err(LineError::UnsupportedHash),
     };
-    Ok(Stored {
+    Ok(PasswordHash {
         hash,
         fingerprint: Fingerprint::of(text),
     })
@@ -307,7 +307,7 @@ fn hash_of(text: &str) -> Result<[u8; HASH_BYTES], LineError> {
 }
 
 /// Omits the hash, which must not appear in logs.
-impl fmt::Debug for Stored {
+impl fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PasswordHash").finish_non_exhaustive()
     }
@@ -340,15 +340,16 @@ mod tests {
         assert!(own.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{own}");
         for hash in [&own, MOSQUITTO[0], MOSQUITTO[1], LONG_SALT] {
             let passwords = passwords(&[format!("a:b:{hash}"), String::new()]).unwrap();
-            let fits = |user, password: &str| passwords.fits(user, password.as_bytes()).is_some();
-            assert!(fits("a:b", "pencil"), "{hash}");
+            let matches =
+                |user, password: &str| passwords.matches(user, password.as_bytes()).is_some();
+            assert!(matches("a:b", "pencil"), "{hash}");
             for (user, password) in [
                 ("a:b", "pencil2"),
                 ("a:b", ""),
                 ("a", "pencil"),
                 ("", "pencil"),
             ] {
-                assert!(!fits(user, password), "{hash}: {user} {password}");
+                assert!(!matches(user, password), "{hash}: {user} {password}");
             }
         }
     }
@@ -356,7 +357,7 @@ mod tests {
     #[test]
     fn an_empty_file_authenticates_no_user() {
         let passwords = passwords(&[]).unwrap();
-        assert_eq!(passwords.fits("alice", b""), None);
+        assert_eq!(passwords.matches("alice", b""), None);
         assert_eq!(passwords.fingerprint("alice"), None);
     }
 

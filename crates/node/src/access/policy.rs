@@ -121,7 +121,7 @@ impl AccessPolicy {
     }
 
     /// Logs `message` with the number of users, keys, bans and rules.
-    pub(crate) fn tell(&self, message: &'static str) {
+    pub(crate) fn log_summary(&self, message: &'static str) {
         tracing::info!(
             users = self.users.file.as_ref().map(|passwords| passwords.len()),
             scram_users = self.scram.as_ref().map(|scram| scram.len()),

@@ -16,7 +16,7 @@ pub(crate) fn setting() -> Utf8 {
 
 /// Returns the cluster's rules as text, or `None` if this version cannot parse them, and the
 /// version of their setting.
-pub(crate) fn in_words(settings: &Settings) -> (Option<Vec<RuleText>>, u64) {
+pub(crate) fn rule_texts(settings: &Settings) -> (Option<Vec<RuleText>>, u64) {
     let Some(setting) = settings.get(&setting()) else {
         return (Some(Vec::new()), 0);
     };
@@ -26,7 +26,7 @@ pub(crate) fn in_words(settings: &Settings) -> (Option<Vec<RuleText>>, u64) {
 /// Returns the cluster's rules. If they cannot be parsed, for example because a newer version wrote
 /// them, returns a rule that denies everything: a deny rule must never be skipped.
 pub(crate) fn from_settings(settings: &Settings) -> Vec<AclRule> {
-    let rules = in_words(settings).0;
+    let rules = rule_texts(settings).0;
     let rules = rules.and_then(|rules| {
         let rules = rules.iter().map(AclRule::parse);
         rules.collect::<Result<Vec<_>, _>>().ok()

@@ -32,7 +32,7 @@ pub(crate) fn claimed_user(first: &[u8]) -> Option<String> {
     Some(name.replace("=2C", ",").replace("=3D", "="))
 }
 
-/// One exchange, which ends with [`Step::Accepted`] or [`Step::Refused`].
+/// One exchange, which ends with [`ScramStep::Accepted`] or [`ScramStep::Refused`].
 pub(crate) struct Exchange {
     session: Session<Name>,
     has_started: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Exchange {
 
 /// The broker's response to one message of the client.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ScramStep {
     /// A challenge to send as Authentication Data. The client must respond.
     Continue(Vec<u8>),
     /// The client is authenticated.
@@ -91,7 +91,7 @@ impl Scram {
     ///
     /// # Errors
     /// Only on an internal error; no client causes one.
-    pub(crate) fn begin(&self) -> Result<Exchange, SASLError> {
+    pub(crate) fn start(&self) -> Result<Exchange, SASLError> {
         let server = SASLServer::new(Arc::clone(&self.config));
         // `METHOD` is a valid mechanism name, so this cannot fail.
         let method =
@@ -107,14 +107,14 @@ impl Scram {
 impl Exchange {
     /// Processes the client's Authentication Data. In SCRAM the client sends the first message, so
     /// a client that starts without data receives an empty challenge.
-    pub(crate) fn step(&mut self, data: Option<&[u8]>) -> Step {
+    pub(crate) fn step(&mut self, data: Option<&[u8]>) -> ScramStep {
         if data.is_none() && !self.has_started {
             self.has_started = true;
-            return Step::Continue(Vec::new());
+            return ScramStep::Continue(Vec::new());
         }
         self.has_started = true;
         if self.is_finished {
-            return Step::Refused;
+            return ScramStep::Refused;
         }
         let mut response = Vec::new();
         let state = self
@@ -123,17 +123,17 @@ impl Exchange {
         // The library must not be called again after it has finished or failed.
         self.is_finished = !matches!(state, Ok(State::Running));
         match state {
-            Ok(State::Running) => Step::Continue(response),
+            Ok(State::Running) => ScramStep::Continue(response),
             Ok(State::Finished(_)) => match self.session.validation() {
-                Some(user) => Step::Accepted {
+                Some(user) => ScramStep::Accepted {
                     user,
                     data: response,
                 },
-                None => Step::Refused,
+                None => ScramStep::Refused,
             },
             Err(error) => {
                 tracing::debug!(%error, "SCRAM exchange failed");
-                Step::Refused
+                ScramStep::Refused
             }
         }
     }
@@ -230,27 +230,32 @@ mod tests {
 
     /// Runs an exchange with the `rsasl` client. Also returns whether the client verified the
     /// server.
-    fn exchange(scram: &Scram, name: &str, password: &str, acts_for: Option<&str>) -> (Step, bool) {
+    fn exchange(
+        scram: &Scram,
+        name: &str,
+        password: &str,
+        acts_for: Option<&str>,
+    ) -> (ScramStep, bool) {
         let acts_for = acts_for.map(str::to_owned);
         let config =
             SASLConfig::with_credentials(acts_for, name.to_owned(), password.to_owned()).unwrap();
         let method = Mechname::parse(METHOD.as_bytes()).unwrap();
         let client = SASLClient::new(config);
         let mut client = client.start_suggested(&[method]).unwrap();
-        let mut server = scram.begin().unwrap();
+        let mut server = scram.start().unwrap();
         let mut to_server = Vec::new();
         client.step(None, &mut to_server).unwrap();
         loop {
             match server.step(Some(&to_server)) {
-                Step::Continue(data) => {
+                ScramStep::Continue(data) => {
                     to_server.clear();
                     client.step(Some(&data), &mut to_server).unwrap();
                 }
-                Step::Accepted { user, data } => {
+                ScramStep::Accepted { user, data } => {
                     let proved = client.step(Some(&data), &mut Vec::new()).is_ok();
-                    return (Step::Accepted { user, data }, proved);
+                    return (ScramStep::Accepted { user, data }, proved);
                 }
-                Step::Refused => return (Step::Refused, false),
+                ScramStep::Refused => return (ScramStep::Refused, false),
             }
         }
     }
@@ -273,7 +278,7 @@ mod tests {
         let scram = scram(&["alice", "a=b,c"]);
         for name in ["alice", "a=b,c"] {
             let (step, proved) = exchange(&scram, name, "pencil", None);
-            assert!(matches!(step, Step::Accepted { user, .. } if user == name));
+            assert!(matches!(step, ScramStep::Accepted { user, .. } if user == name));
             assert!(proved);
         }
     }
@@ -291,7 +296,7 @@ mod tests {
         std::fs::write(&path, line).unwrap();
         let scram = Scram::new(ScramUsers::read(&path).unwrap()).unwrap();
         let (step, proved) = exchange(&scram, "K\u{e4}the", "pencil 2", None);
-        assert!(matches!(step, Step::Accepted { user, .. } if user == "Ka\u{308}the"));
+        assert!(matches!(step, ScramStep::Accepted { user, .. } if user == "Ka\u{308}the"));
         assert!(proved);
     }
 
@@ -305,7 +310,7 @@ mod tests {
             ("alice", "pencil", Some("bob")),
         ] {
             let (step, _) = exchange(&scram, name, password, acts_for);
-            assert_eq!(step, Step::Refused, "{name}");
+            assert_eq!(step, ScramStep::Refused, "{name}");
         }
     }
 
@@ -318,9 +323,9 @@ mod tests {
     #[test]
     fn a_client_that_starts_without_data_gets_one_empty_challenge() {
         let scram = scram(&["alice"]);
-        let mut exchange = scram.begin().unwrap();
-        assert_eq!(exchange.step(None), Step::Continue(Vec::new()));
-        assert_eq!(exchange.step(None), Step::Refused);
+        let mut exchange = scram.start().unwrap();
+        assert_eq!(exchange.step(None), ScramStep::Continue(Vec::new()));
+        assert_eq!(exchange.step(None), ScramStep::Refused);
     }
 
     #[test]
@@ -332,13 +337,16 @@ mod tests {
             b"p=tls-unique,,n=alice,r=x",
             &[0xFF; 64],
         ] {
-            assert_eq!(scram.begin().unwrap().step(Some(data)), Step::Refused);
+            assert_eq!(scram.start().unwrap().step(Some(data)), ScramStep::Refused);
         }
-        let mut exchange = scram.begin().unwrap();
+        let mut exchange = scram.start().unwrap();
         let first = exchange.step(Some(b"n,,n=alice,r=nonce"));
-        assert!(matches!(first, Step::Continue(_)));
+        assert!(matches!(first, ScramStep::Continue(_)));
         for _ in 0..2 {
-            assert_eq!(exchange.step(Some(b"c=biws,r=other,p=AAAA")), Step::Refused);
+            assert_eq!(
+                exchange.step(Some(b"c=biws,r=other,p=AAAA")),
+                ScramStep::Refused
+            );
         }
     }
 
@@ -348,7 +356,8 @@ mod tests {
         let scram = scram(&["alice"]);
         let salt_of = |name: &str| {
             let first = format!("n,,n={name},r=nonce");
-            let Step::Continue(data) = scram.begin().unwrap().step(Some(first.as_bytes())) else {
+            let ScramStep::Continue(data) = scram.start().unwrap().step(Some(first.as_bytes()))
+            else {
                 panic!("{name} gets no challenge")
             };
             let text = String::from_utf8(data).unwrap();

@@ -119,7 +119,7 @@ proptest! {
         let read = |text: &str| Passwords::read(&file(directory.path(), text)).unwrap();
         let (plain, passwords) = (read(&text), read(&edited(&text, &edits)));
         for user in ["alice", "bob"] {
-            prop_assert!(passwords.fits(user, b"pencil").is_some());
+            prop_assert!(passwords.matches(user, b"pencil").is_some());
             // A reload after such an edit closes no connection.
             prop_assert_eq!(passwords.fingerprint(user), plain.fingerprint(user));
         }

@@ -10,7 +10,7 @@ use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 
 use crate::access::credentials::Fingerprint;
-use crate::access::passwords::{Passwords, Stored};
+use crate::access::passwords::{PasswordHash, Passwords};
 
 /// The prefix of the name of a user's setting.
 const PREFIX: &str = "user/";
@@ -54,8 +54,8 @@ impl ClusterUser {
         users.filter_map(|(name, user)| Some((name, user?)))
     }
 
-    fn stored(&self) -> Option<Stored> {
-        Stored::parse(&self.hash).ok()
+    fn stored(&self) -> Option<PasswordHash> {
+        PasswordHash::parse(&self.hash).ok()
     }
 }
 
@@ -83,13 +83,13 @@ impl Users {
 
     /// Verifies a user's password, and returns the fingerprint if it matches. Takes tens of
     /// milliseconds of CPU time, even for an unknown user.
-    pub(crate) fn fits(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
+    pub(crate) fn matches(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
         let in_file = |file: &&Arc<Passwords>| file.fingerprint(user).is_some();
         if let Some(file) = self.file.as_ref().filter(in_file) {
-            return file.fits(user, password);
+            return file.matches(user, password);
         }
         if let Some(stored) = ClusterUser::find(&self.settings, user).and_then(|it| it.stored()) {
-            return stored.fits(password);
+            return stored.matches(password);
         }
         self.verify_decoy(user, password);
         None
@@ -100,13 +100,13 @@ impl Users {
         if let Some(file) = &self.file
             && file.is_chosen(user, self.settings.len())
         {
-            file.fits(user, password);
+            file.matches(user, password);
             return;
         }
         let next = ClusterUser::all_from(&self.settings, user).next();
         let next = next.or_else(|| ClusterUser::all_from(&self.settings, "").next());
         if let Some(stored) = next.and_then(|(_, decoy)| decoy.stored()) {
-            stored.fits(password);
+            stored.matches(password);
         }
     }
 
@@ -164,13 +164,13 @@ mod tests {
     #[test]
     fn the_file_takes_precedence_over_the_cluster() {
         let users = users(&[("alice", "file")], &[("alice", "kept"), ("bob", "kept")]);
-        let fits = |name, password: &str| users.fits(name, password.as_bytes()).is_some();
-        assert!(fits("alice", "file") && !fits("alice", "kept"));
-        assert!(fits("bob", "kept") && !fits("bob", "file"));
-        assert!(!fits("carol", "kept") && !fits("", "kept"));
+        let matches = |name, password: &str| users.matches(name, password.as_bytes()).is_some();
+        assert!(matches("alice", "file") && !matches("alice", "kept"));
+        assert!(matches("bob", "kept") && !matches("bob", "file"));
+        assert!(!matches("carol", "kept") && !matches("", "kept"));
         assert_eq!(users.groups("alice"), [""; 0]);
         assert_eq!(users.groups("bob"), ["ops"]);
-        assert_eq!(users.fingerprint("bob"), users.fits("bob", b"kept"));
+        assert_eq!(users.fingerprint("bob"), users.matches("bob", b"kept"));
         assert_eq!(users.fingerprint("carol"), None);
     }
 

@@ -47,7 +47,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Alerts> {
-    let cluster = match (state.cluster(), state.health.takes_no_part()) {
+    let cluster = match (state.cluster(), state.health.membership_failure()) {
         (Ok(cluster), _) => cluster,
         (Err(_), Some(reason)) => {
             let detail = format!("This node is not participating in the cluster: {reason}");

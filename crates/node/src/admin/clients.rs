@@ -17,7 +17,7 @@ use super::response::{Reply, ok};
 use crate::admin::query::{Cluster, Connections};
 use crate::api::clients::{self, Client, ClientDetails, ClientPage, Disconnection, Kicked, Losses};
 use crate::api::sessions::Session;
-use crate::base::pattern::is_like;
+use crate::base::pattern::matches_pattern;
 use crate::base::proto::query::Connection;
 use crate::base::timestamp::rfc_3339;
 use crate::metrics::count::losses;
@@ -94,8 +94,8 @@ impl Filter {
         let node = view.holder.map(|holder| holder.node.0);
         let stored = view.stored.as_ref();
         let offline_s = stored.and_then(offline_s);
-        client.is_none_or(|pattern| is_like(pattern, view.client_id.as_str()))
-            && user.is_none_or(|pattern| is_like(pattern, owner))
+        client.is_none_or(|pattern| matches_pattern(pattern, view.client_id.as_str()))
+            && user.is_none_or(|pattern| matches_pattern(pattern, owner))
             && self.node.is_none_or(|wanted| node == Some(wanted))
             && self
                 .connected

@@ -86,13 +86,14 @@ fn member_events(cluster: &Cluster) -> Vec<MemberEvent> {
     let mut events = zero.with_machine(|machine| machine.later_replicas().collect::<Vec<_>>());
     // A current member without a log has not been removed; it has yet to join.
     let members = cluster.broker.members();
-    events
-        .retain(|(node, later)| !later.replica.is_nobody() || !members.members.contains_key(node));
+    events.retain(|(node, later)| {
+        !later.replica.is_tombstone() || !members.members.contains_key(node)
+    });
     events.sort_by_key(|(_, later)| later.unix_s);
     let events = events.into_iter().map(|(node, later)| MemberEvent {
         at: date(later.unix_s),
         node: node.0,
-        event: if later.replica.is_nobody() {
+        event: if later.replica.is_tombstone() {
             MemberEventKind::Removed
         } else {
             MemberEventKind::Rejoined

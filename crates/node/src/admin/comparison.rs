@@ -165,7 +165,7 @@ pub(super) async fn compare(
 
 /// Compares the shards that this node leads once a day, and reports the results. Never returns.
 pub(super) async fn run(state: Arc<AdminState>) {
-    count::expect_rare_events();
+    count::initialize_rare_counters();
     let started = Instant::now();
     let mut reported: BTreeMap<ShardId, u64> = BTreeMap::new();
     let mut tick = ticks::every(POLL_INTERVAL);

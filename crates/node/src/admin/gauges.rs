@@ -37,7 +37,7 @@ struct Totals {
 }
 
 /// Updates the gauges periodically. Never returns.
-pub(crate) async fn keep(broker: Arc<Broker>) {
+pub(crate) async fn run(broker: Arc<Broker>) {
     let mut tick = ticks::every(UPDATE_INTERVAL);
     loop {
         tick.tick().await;
@@ -124,7 +124,7 @@ fn set_gauges(totals: &Totals) {
     ] {
         gauge.set(real_u64(value));
     }
-    gauge!(INFLIGHT_MESSAGES, "direction" => "in").set(real(sums::under_way()));
+    gauge!(INFLIGHT_MESSAGES, "direction" => "in").set(real(sums::publishes_in_flight()));
 }
 
 fn real(count: usize) -> f64 {

@@ -73,7 +73,7 @@ pub(super) async fn publish(
     }
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     let outcome = forward(broker, &local, &message).await?;
-    if outcome.refused && broker.tells_of_full_queues() {
+    if outcome.refused && broker.reports_full_queues() {
         let detail = "a subscriber's queue is full and is configured to reject new messages; other \
                       subscribers may have received the message";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));

@@ -27,7 +27,7 @@ use crate::delivery::mailbox::Mail;
 use crate::delivery::recent_disconnects;
 use crate::metrics::count::losses;
 use crate::metrics::history;
-use crate::trace::{self, Trail};
+use crate::trace::{self, TraceFilter};
 
 pub(crate) use cluster::{Cluster, Connections, NodeStatus, Nodes, Unreachable, unreachable_nodes};
 
@@ -71,7 +71,7 @@ impl QueryService {
 
 /// Returns the trace steps that this node has recorded.
 fn steps(broker: &Broker, request: &TrailRequest) -> Vec<TrailStep> {
-    let trail = Trail::find(&broker.settings(), &request.id);
+    let trail = TraceFilter::find(&broker.settings(), &request.id);
     trail.map_or_else(Vec::new, |trail| trace::steps(&trail, &request.messages))
 }
 

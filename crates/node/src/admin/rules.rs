@@ -26,7 +26,7 @@ pub(super) async fn list(
     _: Params<NoParams>,
 ) -> Reply<Rules> {
     let access = state.cluster()?.broker.access();
-    let (stored, version) = rules::in_words(&access.users.settings);
+    let (stored, version) = rules::rule_texts(&access.users.settings);
     let stored = stored.ok_or_else(|| {
         Problem::conflict("cannot parse ACL rules written by a newer release: upgrade this node")
     })?;
@@ -54,7 +54,7 @@ pub(super) async fn replace(
     let value = value.map_err(|error| Problem::bad_request(error.to_string()))?;
     let value = (!body.rules.is_empty()).then(|| Bytes::from(value));
     let replace = |settings: &Settings| {
-        let (_, version) = rules::in_words(settings);
+        let (_, version) = rules::rule_texts(settings);
         if body.version.is_some_and(|known| known != version) {
             return Err(ChangeError::RulesChanged);
         }

@@ -18,7 +18,7 @@ use super::response::{Reply, ok};
 use super::retained::qos_number;
 use crate::admin::query::{Cluster, Connections};
 use crate::api::sessions::{Subscription, SubscriptionPage};
-use crate::base::pattern::is_like;
+use crate::base::pattern::matches_pattern;
 use crate::base::proto::query;
 
 /// The number of clients that are collected before their nodes are queried.
@@ -67,7 +67,7 @@ struct Selector {
 impl Selector {
     fn client(&self, client_id: &ClientId) -> bool {
         let pattern = self.client.as_deref();
-        pattern.is_none_or(|pattern| is_like(pattern, client_id.as_str()))
+        pattern.is_none_or(|pattern| matches_pattern(pattern, client_id.as_str()))
     }
 
     fn filter(&self, filter: &TopicFilter) -> bool {

@@ -62,11 +62,13 @@ impl Tokens {
     fn parse(file: &CredentialsFile<'_>, text: &str) -> Result<Self, CredentialsError> {
         let mut tokens = Vec::new();
         for (line, text) in text_file::lines(text) {
-            let token = parse_line(line, text).map_err(|problem| file.wrong_line(line, problem))?;
+            let token = parse_line(line, text).map_err(|problem| file.line_error(line, problem))?;
             tokens.push(token);
         }
         if tokens.is_empty() {
-            return Err(file.wrong("the file contains no tokens; add a line such as: admin TOKEN"));
+            return Err(
+                file.content_error("the file contains no tokens; add a line such as: admin TOKEN")
+            );
         }
         Ok(Self(tokens))
     }

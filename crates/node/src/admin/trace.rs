@@ -17,7 +17,7 @@ use crate::api::trace::{self, NewTrace, StepKind, TraceStarted, TraceStep, Trace
 use crate::base::proto::query::TrailStep;
 use crate::base::timestamp::{millis, rfc_3339};
 use crate::cluster::settings::Wanted;
-use crate::trace::Trail;
+use crate::trace::TraceFilter;
 
 /// The maximum duration of a trace, which adds overhead to every message while it runs.
 const DURATION_MAX_S: u64 = 24 * 60 * 60;
@@ -49,7 +49,7 @@ pub(super) async fn start(
         )));
     }
     let until = SystemTime::now() + Duration::from_secs(seconds);
-    let trail = Trail {
+    let trail = TraceFilter {
         client: body.client,
         topic: body.topic,
         until_ms: millis(until),
@@ -60,9 +60,9 @@ pub(super) async fn start(
     let start = |settings: &Settings| {
         // Delete the traces that expired more than a day ago.
         let cutoff = SystemTime::now() - Duration::from_secs(DURATION_MAX_S);
-        let expired = Trail::all(settings).filter(|(_, trail)| trail.is_over(cutoff));
+        let expired = TraceFilter::all(settings).filter(|(_, trail)| trail.is_expired(cutoff));
         let mut wanted: Wanted = expired.map(|(name, _)| (name.clone(), None)).collect();
-        wanted.insert(Trail::setting(&id), Some(value.clone()));
+        wanted.insert(TraceFilter::setting(&id), Some(value.clone()));
         Ok(wanted)
     };
     broker.change_settings(start).await?;
@@ -80,7 +80,7 @@ pub(super) async fn stop(
 ) -> Reply<TraceStopped> {
     let broker = &state.cluster()?.broker;
     find(&broker.settings(), &name)?;
-    let stop = |_: &Settings| Ok(Wanted::from([(Trail::setting(&name.0), None)]));
+    let stop = |_: &Settings| Ok(Wanted::from([(TraceFilter::setting(&name.0), None)]));
     broker.change_settings(stop).await?;
     ok(TraceStopped { stopped: name.0 })
 }
@@ -113,9 +113,9 @@ pub(super) async fn show(
     })
 }
 
-fn find(settings: &Settings, name: &Name) -> Result<Trail, Problem> {
+fn find(settings: &Settings, name: &Name) -> Result<TraceFilter, Problem> {
     let id = &name.0;
-    Trail::find(settings, id).ok_or_else(|| {
+    TraceFilter::find(settings, id).ok_or_else(|| {
         Problem::not_found(format!(
             "trace {id:?} not found: start one with POST /trace"
         ))

@@ -13,7 +13,7 @@ use super::cursor;
 use super::problem::Problem;
 use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use super::response::{Reply, ok};
-use crate::access::passwords::Stored;
+use crate::access::passwords::PasswordHash;
 use crate::access::users::ClusterUser;
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
@@ -208,7 +208,7 @@ async fn hash_to_store(
         (Some(_), Some(_)) => Err(Problem::bad_request(
             "specify either password or hash, not both",
         )),
-        (None, Some(hash)) => match Stored::parse(&hash) {
+        (None, Some(hash)) => match PasswordHash::parse(&hash) {
             Ok(_) => Ok(Some(hash)),
             Err(problem) => Err(Problem::bad_request(format!("invalid hash: {problem}"))),
         },

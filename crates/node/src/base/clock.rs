@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 const SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
 /// Returns the clock source if it is known to stop while the host pauses this virtual machine.
-pub(crate) fn source_that_pauses() -> Option<String> {
+pub(crate) fn pausing_clock_source() -> Option<String> {
     let source = std::fs::read_to_string(SOURCE).ok()?;
     let source = source.trim();
     (source == "kvm-clock").then(|| source.to_owned())

@@ -236,7 +236,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub(crate) fn begin_again(&self, identity: &Identity) -> Result<(), DataDirError> {
+    pub(crate) fn reinitialize(&self, identity: &Identity) -> Result<(), DataDirError> {
         let directory = Directory { path: &self.path };
         for name in ["log", "state"] {
             // Rename first, so that a crash cannot leave a partial database that looks corrupt.

@@ -10,7 +10,7 @@ use super::list::{List, ListArguments, Page, Remainder};
 use super::output::{OutputFormat, counted, print_result, words};
 use super::{CliError, Failure, example};
 use crate::access::hash_password;
-use crate::access::passwords::lines_of;
+use crate::access::passwords::read_entries;
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
 };
@@ -169,7 +169,7 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
             print_result(format, &changed, &text);
         }
         UsersCommand::Import { api, file, replace } => {
-            import(&api.api()?, &lines_of(file)?, *replace, format)?;
+            import(&api.api()?, &read_entries(file)?, *replace, format)?;
         }
     }
     Ok(())

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_store::{
-    Answers, Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, ShardId, Shards,
-    WriteError, encode_command,
+    Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses, ShardId,
+    Shards, WriteError, encode_command,
 };
 
 use tokio::sync::watch;
@@ -87,7 +87,7 @@ pub(crate) struct Broker {
     /// The state of an upgrade that is not finalized yet.
     pub(crate) upgrade: Upgrade,
     /// If set, the reason why this process must exit immediately and not be restarted unchanged.
-    pub(crate) must_end: OnceLock<String>,
+    pub(crate) fatal_error: OnceLock<String>,
 }
 
 impl Broker {
@@ -105,7 +105,7 @@ impl Broker {
     ///
     /// A session keeps the overflow policy that it connected with, so it may still reject messages
     /// after the policy has changed. What the publisher sees follows the current policy.
-    pub(crate) fn tells_of_full_queues(&self) -> bool {
+    pub(crate) fn reports_full_queues(&self) -> bool {
         self.limits.borrow().queue_overflow == QueueOverflow::Reject
     }
 
@@ -194,7 +194,7 @@ impl Broker {
         &self,
         shard: ShardId,
         commands: &[Command],
-    ) -> Result<Answers, WriteError> {
+    ) -> Result<Responses, WriteError> {
         self.write(shard, ProposerId::Idempotent, commands).await
     }
 
@@ -204,7 +204,7 @@ impl Broker {
         shard: ShardId,
         proposer: ProposerId,
         commands: &[Command],
-    ) -> Result<Answers, WriteError> {
+    ) -> Result<Responses, WriteError> {
         let batch = Batch {
             proposer,
             sequence: 0,
@@ -269,13 +269,13 @@ impl Broker {
         self.dispatch.access.send_modify(|access| {
             *access = Arc::new(loaded.with_settings(&access.users.settings));
         });
-        self.access().tell("access control reloaded");
+        self.access().log_summary("access control reloaded");
         Ok(())
     }
 }
 
 /// Returns the incarnation from the responses to a batch with a single `NodeUp`.
-pub(crate) fn incarnation_of(responses: &Answers) -> Option<raft_store::Incarnation> {
+pub(crate) fn incarnation_of(responses: &Responses) -> Option<raft_store::Incarnation> {
     match responses.first() {
         Some(Response::NodeUp { incarnation }) => Some(*incarnation),
         _ => None,

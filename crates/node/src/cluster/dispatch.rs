@@ -24,7 +24,7 @@ use crate::base::clock;
 use crate::cluster::fences::{ExpiredFence, ExpiredFences};
 use crate::config::Config;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::mailbox::{Mail, waking_at_the_end};
+use crate::delivery::mailbox::{Mail, with_deferred_wakeups};
 use crate::delivery::registry::LiveMessage;
 use crate::delivery::routes::RouteMap;
 use crate::delivery::shared::{Claimed, SharedMessage};
@@ -114,7 +114,7 @@ impl Dispatch {
 
     /// Applies the cluster settings: users, ACL rules and traces.
     pub(crate) fn set_settings(&self, settings: &Arc<Settings>) {
-        trace::look_for(settings);
+        trace::activate(settings);
         self.access.send_modify(|access| {
             *access = Arc::new(access.with_settings(settings));
         });
@@ -220,7 +220,7 @@ impl Dispatch {
 
     /// Dispatches the responses and effects of each batch of an applied entry.
     pub(crate) fn on_applied(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
-        waking_at_the_end(|| self.dispatch_entry(shard, index, entry));
+        with_deferred_wakeups(|| self.dispatch_entry(shard, index, entry));
     }
 
     fn dispatch_entry(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
@@ -236,14 +236,14 @@ impl Dispatch {
             for (position, effect) in applied.effects.into_iter().enumerate() {
                 while commands.next_if(|(end, _)| **end <= position).is_some() {}
                 let since = commands.peek().and_then(|(_, since)| *since);
-                self.carry_out(shard, local.as_ref(), effect, since);
+                self.execute_effect(shard, local.as_ref(), effect, since);
             }
         }
-        self.routes.handed_out(shard, index, has_routes);
+        self.routes.mark_dispatched(shard, index, has_routes);
     }
 
     /// Executes one effect. `since` is the arrival time of the PUBLISH that caused it.
-    fn carry_out(
+    fn execute_effect(
         &self,
         shard: ShardId,
         local: Option<&Arc<LocalIncarnation>>,
@@ -302,7 +302,7 @@ impl Dispatch {
                     direction: Direction::ToClient,
                 };
                 // Every node records the loss for later queries; only the leader logs it.
-                losses::note(&loss, self.leads(shard));
+                losses::record(&loss, self.leads(shard));
             }
         }
     }

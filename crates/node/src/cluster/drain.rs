@@ -47,7 +47,7 @@ pub(crate) enum Stage {
         since: Instant,
     },
     /// The remaining clients are disconnected immediately.
-    AtOnce,
+    Immediate,
     /// No client is left.
     Drained,
 }
@@ -138,7 +138,7 @@ impl Drain {
     }
 
     /// Waits until clients are accepted again.
-    pub(crate) async fn served_again(&self) {
+    pub(crate) async fn wait_until_serving(&self) {
         let mut stage = self.watch();
         // The sender lives as long as `self`.
         drop(stage.wait_for(|stage| *stage == Stage::Serving).await);
@@ -156,7 +156,7 @@ impl Drain {
     pub(crate) fn admit(&self) -> Result<(), Refused> {
         match self.stage() {
             Stage::Serving | Stage::Announced => Ok(()),
-            Stage::Closed | Stage::Leaving { .. } | Stage::AtOnce | Stage::Drained => {
+            Stage::Closed | Stage::Leaving { .. } | Stage::Immediate | Stage::Drained => {
                 Err(Refused::of(RejectCause::Drain))
             }
         }
@@ -164,7 +164,7 @@ impl Drain {
 
     /// Tells all remaining connections to close immediately.
     pub(crate) fn close_immediately(&self) {
-        self.set(Stage::AtOnce);
+        self.set(Stage::Immediate);
     }
 
     /// Runs `steps` until the drain is canceled. Each poll holds the lock, so that a step cannot
@@ -354,7 +354,7 @@ impl Broker {
 
     /// Returns the reason code for clients that a drain disconnects. It depends on whether this
     /// node is being removed, and on whether other nodes exist.
-    pub(crate) fn leave_reason(&self) -> ReasonCode {
+    pub(crate) fn drain_reason_code(&self) -> ReasonCode {
         if self.leaves() {
             ReasonCode::ServerMoved
         } else if self.members().members.len() > 1 {

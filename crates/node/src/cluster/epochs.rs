@@ -69,8 +69,8 @@ impl Epochs {
     }
 
     /// Records the newest epochs. Called once before the listeners start, then periodically by
-    /// [`note_epochs`].
-    pub(crate) fn note(&self, shards: &Shards) {
+    /// [`record_epochs`].
+    pub(crate) fn record(&self, shards: &Shards) {
         let newest = shards
             .iter()
             .map(|shard| newest_epoch(Some(shard)))
@@ -87,11 +87,11 @@ pub(crate) fn newest_epoch(shard: Option<&Shard>) -> Epoch {
 }
 
 /// Records the newest epochs periodically until the node stops.
-pub(crate) async fn note_epochs(broker: Arc<Broker>) {
+pub(crate) async fn record_epochs(broker: Arc<Broker>) {
     let mut tick = ticks::every(SAMPLE_INTERVAL);
     loop {
         tick.tick().await;
-        broker.epochs.note(&broker.shards);
+        broker.epochs.record(&broker.shards);
     }
 }
 

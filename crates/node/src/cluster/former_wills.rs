@@ -24,7 +24,7 @@ use crate::delivery::seen::{Change, Seen};
 /// Maximum wait of a client, as a multiple of `node_down_after`. Its former node is declared down
 /// after one such period, and a node that must deliver the will after another. A longer wait
 /// indicates a fault, which must not block a device indefinitely.
-pub(crate) const PATIENCE: u32 = 3;
+pub(crate) const WILL_WAIT_FACTOR: u32 = 3;
 /// The pause between two scans, as a multiple of the duration of a scan. Each scan visits all
 /// waiting connections.
 const SCAN_DELAY_FACTOR: u32 = 10;
@@ -78,7 +78,7 @@ async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
         broker.dispatch.routes.has_seen(&needed).await;
         broker.visibility.everywhere(broker, &needed).await;
     };
-    let wait_max = broker.config.cluster.node_down_after * PATIENCE;
+    let wait_max = broker.config.cluster.node_down_after * WILL_WAIT_FACTOR;
     if timeout(wait_max, everywhere).await.is_err() {
         tracing::warn!(
             "timed out waiting for a shard or node to accept wills; they may arrive late"

@@ -238,7 +238,7 @@ impl Health {
     }
 
     /// Returns the reason why this node is not participating in its cluster, if any.
-    pub(crate) fn takes_no_part(&self) -> Option<String> {
+    pub(crate) fn membership_failure(&self) -> Option<String> {
         let checks = self.checks();
         let membership = checks
             .iter()

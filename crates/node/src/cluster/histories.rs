@@ -230,7 +230,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         if let Some(Exclusion { reason, .. }) = exclusion {
             broker.health.fail(Check::Membership, &reason);
             if exclusion_reminder.is_due() {
-                join::report(Idle::StaysOut, &reason);
+                join::report(Idle::Excluded, &reason);
             }
         } else if was_excluded {
             exclusion_reminder = Reminder::default();

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use raft_store::storage::history::Activity;
 use raft_store::transport::identify::{
-    Answer, NoAnswer, Step, history_to_adopt, next_step, objection,
+    Identification, IdentifyError, JoinAction, history_to_adopt, next_step, objection,
 };
 use raft_store::transport::local_history::Relation;
-use raft_store::{IdentifyService, Inquiry, Introduction, NodeId, Store};
+use raft_store::{IdentifyClient, IdentifyService, Introduction, NodeId, Store};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -47,7 +47,7 @@ const WINDOW_BYTES: u32 = 64 << 10;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The startup check of a node that has not joined its cluster yet.
-pub(crate) struct Entrance<'a> {
+pub(crate) struct JoinCheck<'a> {
     pub(crate) store: &'a Store,
     /// The socket that listens on the cluster port.
     pub(crate) socket: &'a Arc<TcpListener>,
@@ -58,7 +58,7 @@ pub(crate) struct Entrance<'a> {
     pub(crate) close_listeners: &'a mut (dyn FnMut() + Send),
 }
 
-impl Entrance<'_> {
+impl JoinCheck<'_> {
     /// Waits until the node may join its cluster. Cancel-safe.
     ///
     /// # Errors
@@ -122,16 +122,17 @@ impl Entrance<'_> {
             .dialer()
             .address_of(own.borrow().node)
             .unwrap_or_default();
-        let twin = Inquiry::new(self.store.dialer(), &address);
+        let twin = IdentifyClient::new(self.store.dialer(), &address);
         loop {
             let introduction = own.borrow().clone();
             let (mut responses, who) =
                 tokio::join!(self.store.identify_peers(), twin.ask(self.store.history()));
             let address = address.clone();
-            responses.insert(introduction.node, Answer { address, who });
+            responses.insert(introduction.node, Identification { address, who });
             // This node counts toward the majority even if it cannot reach its own address.
-            let has_responded = |(node, response): &(&NodeId, &Answer)| {
-                **node == introduction.node || !matches!(response.who, Err(NoAnswer::Silent(_)))
+            let has_responded = |(node, response): &(&NodeId, &Identification)| {
+                **node == introduction.node
+                    || !matches!(response.who, Err(IdentifyError::Unreachable(_)))
             };
             let has_majority = responses.iter().filter(has_responded).count() * 2 > responses.len();
             let responses = self.observe(&introduction, responses, &mut observations);
@@ -159,7 +160,7 @@ impl Entrance<'_> {
             if let Some(reason) =
                 reason.or_else(|| objection(&introduction, instead_of, &responses, lacks, date))
             {
-                self.wait(&mut waiting, own, Idle::StaysOut, reason).await;
+                self.wait(&mut waiting, own, Idle::Excluded, reason).await;
                 continue;
             }
             if has_majority || waiting.started.elapsed() >= MAJORITY_TIMEOUT {
@@ -174,9 +175,9 @@ impl Entrance<'_> {
     fn observe(
         &self,
         own: &Introduction,
-        mut responses: BTreeMap<NodeId, Answer>,
+        mut responses: BTreeMap<NodeId, Identification>,
         observations: &mut Observations,
-    ) -> Vec<Answer> {
+    ) -> Vec<Identification> {
         responses.retain(|peer, response| {
             let Ok(who) = &response.who else {
                 observations.record_silent(*peer);
@@ -202,37 +203,37 @@ impl Entrance<'_> {
             let introduction = own.borrow().clone();
             let responses = self.store.identify_peers().await;
             let (idle, reason) = match next_step(&introduction, &responses) {
-                Step::TakePart => {
+                JoinAction::Participate => {
                     let history = history_to_adopt(&introduction, &responses);
                     let adopted = tokio::task::block_in_place(|| self.store.adopt(history));
                     return adopted.map_err(StartError::storage);
                 }
-                Step::Admit => {
+                JoinAction::Admit => {
                     tokio::task::block_in_place(|| self.store.admit())
                         .map_err(StartError::storage)?;
                     own.send_replace(self.store.introduction().map_err(StartError::storage)?);
                     continue;
                 }
-                Step::BeginAgain(instead_of) => {
+                JoinAction::ReplaceLog(instead_of) => {
                     let store = self.store;
                     tokio::task::block_in_place(|| store.begin_again(instead_of))
                         .map_err(StartError::storage)?;
                     own.send_replace(store.introduction().map_err(StartError::storage)?);
                     continue;
                 }
-                Step::OtherShards(shards) if self.adopts_shards => {
+                JoinAction::OtherShards(shards) if self.adopts_shards => {
                     return Err(StartError::OtherShards(shards));
                 }
-                Step::OtherShards(shards) => {
+                JoinAction::OtherShards(shards) => {
                     let reason = format!(
                         "shard count mismatch: the cluster has cluster.shards = {shards}, but this \
                          node has {}; set the same value or remove the key",
                         introduction.shards
                     );
-                    (Idle::StaysOut, reason)
+                    (Idle::Excluded, reason)
                 }
-                Step::Wait(reason) => (Idle::Waits, reason),
-                Step::StayOut(reason) => (Idle::StaysOut, reason),
+                JoinAction::Wait(reason) => (Idle::Waits, reason),
+                JoinAction::RemainIdle(reason) => (Idle::Excluded, reason),
             };
             self.wait(&mut waiting, own, idle, reason).await;
         }
@@ -299,6 +300,6 @@ pub(crate) fn report(idle: Idle, reason: &str) {
     count::idle(Some(idle));
     match idle {
         Idle::Waits => tracing::warn!(reason, "waiting to join the cluster"),
-        Idle::StaysOut => tracing::error!(reason, "cannot participate in the cluster"),
+        Idle::Excluded => tracing::error!(reason, "cannot participate in the cluster"),
     }
 }

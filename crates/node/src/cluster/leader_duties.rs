@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{Answers, BATCH_FORMAT, Command, Machine, Response, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Machine, Response, Responses, ShardId};
 
 use crate::base::clock;
 use crate::base::ticks;
@@ -135,13 +135,13 @@ pub(crate) async fn propose_as_leader(
     broker: &Broker,
     shard: ShardId,
     commands: &[Command],
-) -> Answers {
+) -> Responses {
     if commands.is_empty() {
-        return Answers::default();
+        return Responses::default();
     }
     let written = broker.propose_idempotent(shard, commands).await;
     written.unwrap_or_else(|error| {
         tracing::debug!(%shard, %error, "leader proposal failed; retrying");
-        Answers::default()
+        Responses::default()
     })
 }

@@ -217,7 +217,7 @@ async fn leave(broker: &Arc<Broker>) {
                 drop(broker.propose_idempotent(ShardId::ZERO, &command).await);
             }
         }
-        Stage::Announced | Stage::Closed | Stage::Leaving { .. } | Stage::AtOnce => {}
+        Stage::Announced | Stage::Closed | Stage::Leaving { .. } | Stage::Immediate => {}
     }
 }
 

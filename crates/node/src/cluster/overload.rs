@@ -29,7 +29,7 @@ pub(crate) struct Overload {
     connects: Mutex<Option<TokenBucket>>,
     /// Resident bytes at which new connections are refused; `u64::MAX`: no limit.
     memory_high: AtomicU64,
-    is_memory_short: AtomicBool,
+    is_memory_low: AtomicBool,
 }
 
 impl Overload {
@@ -38,7 +38,7 @@ impl Overload {
         let overload = Self {
             connects: Mutex::new(None),
             memory_high: AtomicU64::new(u64::MAX),
-            is_memory_short: AtomicBool::new(false),
+            is_memory_low: AtomicBool::new(false),
         };
         overload.set_limits(limits);
         overload
@@ -68,9 +68,9 @@ impl Overload {
         let high = self.memory_high.load(Ordering::Relaxed);
         // If usage is unknown, assume that memory is sufficient.
         let used = metrics::resident_bytes().unwrap_or(0);
-        let was_short = self.is_memory_short.load(Ordering::Relaxed);
+        let was_short = self.is_memory_low.load(Ordering::Relaxed);
         let is_short = is_short(used, high, was_short);
-        self.is_memory_short.store(is_short, Ordering::Relaxed);
+        self.is_memory_low.store(is_short, Ordering::Relaxed);
         count::overload("memory", is_short);
         if is_short && !was_short {
             tracing::warn!(
@@ -89,8 +89,8 @@ impl Overload {
     }
 
     /// Returns whether new connections are refused because memory is low.
-    pub(crate) fn is_memory_short(&self) -> bool {
-        self.is_memory_short.load(Ordering::Relaxed)
+    pub(crate) fn is_memory_low(&self) -> bool {
+        self.is_memory_low.load(Ordering::Relaxed)
     }
 
     /// Checks the connect rate and the memory limit before a CONNECT is processed. This is cheap.
@@ -102,7 +102,7 @@ impl Overload {
             return Err(Refused::of(RejectCause::ConnectRate));
         }
         drop(connects);
-        if self.is_memory_short.load(Ordering::Relaxed) {
+        if self.is_memory_low.load(Ordering::Relaxed) {
             return Err(Refused::of(RejectCause::MemoryHigh));
         }
         Ok(())

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use metrics::counter;
 use raft_store::storage::history::Provenance;
-use raft_store::transport::identify::{Answer, objection};
+use raft_store::transport::identify::{Identification, objection};
 use raft_store::transport::local_history::Relation;
-use raft_store::{Command, Inquiry, Introduction, NodeId, ReplicaId, ShardId};
+use raft_store::{Command, IdentifyClient, Introduction, NodeId, ReplicaId, ShardId};
 use tokio::time::sleep;
 
 use super::Reminder;
@@ -37,12 +37,12 @@ struct ProbeState {
 /// Probes this node's own address until it gets a response, which must come from this process. If
 /// another process responds with the same id, one of the two runs on a copy of the other's data
 /// directory, and this one must exit.
-pub(crate) async fn look_for_twin(broker: Arc<Broker>) {
+pub(crate) async fn detect_duplicate_node(broker: Arc<Broker>) {
     let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
     let response = loop {
         let address = broker.address_of(broker.node).unwrap_or_default();
-        match Inquiry::new(dialer, &address).ask(history).await {
-            who @ Ok(_) => break Answer { address, who },
+        match IdentifyClient::new(dialer, &address).ask(history).await {
+            who @ Ok(_) => break Identification { address, who },
             // A node of the first release cannot identify itself, so it counts as no response.
             Err(_) => sleep(PROBE_INTERVAL).await,
         }
@@ -55,7 +55,7 @@ pub(crate) async fn look_for_twin(broker: Arc<Broker>) {
         && let Some(reason) = objection(&own, None, &[response], None, join::date)
     {
         // Only this task sets it.
-        broker.must_end.set(reason).ok();
+        broker.fatal_error.set(reason).ok();
     }
 }
 
@@ -156,7 +156,7 @@ fn observe(
     broker: &Broker,
     own: &Introduction,
     peer: NodeId,
-    response: &Answer,
+    response: &Identification,
 ) -> Option<Relation> {
     let Some(who) = response.who.as_ref().ok().filter(|who| who.node == peer) else {
         broker.histories.observations().record_silent(peer);
@@ -203,7 +203,7 @@ async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
         Relation::Same => who.node == peer && broker.shards.is_current(who.replica),
         Relation::OtherCluster | Relation::Diverged => false,
     };
-    if !Inquiry::new(dialer, &address)
+    if !IdentifyClient::new(dialer, &address)
         .ask(history)
         .await
         .is_ok_and(is_peer)

@@ -25,9 +25,9 @@ use crate::base::proto::{
 };
 use crate::cluster::broker::Broker;
 use crate::cluster::{failure_detection, heartbeat, statistics};
-use crate::delivery::delayed_acks::{News, Receipts};
+use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
 use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
-use crate::delivery::mailbox::waking_at_the_end;
+use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::delivery::received::ReceivedItems;
 use crate::delivery::registry::LiveMessage;
 use crate::delivery::routes::Announcements;
@@ -293,7 +293,7 @@ impl LiveReceiver {
                 }
             }
             let taken = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-            upto = waking_at_the_end(|| self.take_all(batch))?;
+            upto = with_deferred_wakeups(|| self.take_all(batch))?;
             unacknowledged = unacknowledged.saturating_add(taken);
             if unacknowledged >= ITEMS_PER_ACK_MAX {
                 acks.send(Ok(self.ack(upto)))
@@ -306,7 +306,7 @@ impl LiveReceiver {
     }
 
     fn ack(&self, upto: u64) -> LiveAck {
-        let News { held, released } = self.receipts.take();
+        let ReceiptUpdates { held, released } = self.receipts.take();
         LiveAck {
             kind: Some(AckKind::Upto(upto)),
             held,

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::shared_choice::{Place, SharedRoute};
+use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
@@ -140,7 +140,7 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Opt
                     reason: LossCause::RetainedFull,
                     direction: Direction::FromClient,
                 };
-                losses::note(&loss, true);
+                losses::record(&loss, true);
                 stored.insert(will.epoch, None);
             }
         }
@@ -199,21 +199,21 @@ fn outbox_target(
     local: &LocalIncarnation,
     filter: &TopicFilter,
     qos: Qos,
-    place: Place,
+    place: GroupTarget,
 ) -> OutboxTarget {
     let mut tried = Vec::new();
     let mut next = Some(place);
     while let Some(place) = next {
         match place {
-            Place::Shard(shard) => return OutboxTarget::Shard(shard),
-            Place::Node(node) => {
+            GroupTarget::Shard(shard) => return OutboxTarget::Shard(shard),
+            GroupTarget::Node(node) => {
                 if let Some(incarnation) = local.incarnation_of(node) {
                     return OutboxTarget::Node(node, incarnation);
                 }
             }
         }
         tried.push(place);
-        next = local.routes.shared_place(filter, qos, &tried, None);
+        next = local.routes.pick_group_target(filter, qos, &tried, None);
     }
     OutboxTarget::Unplaced
 }
@@ -224,7 +224,7 @@ pub(crate) fn target_of_item(
     filter: &TopicFilter,
     qos: Qos,
 ) -> Option<OutboxTarget> {
-    let place = local.routes.shared_place(filter, qos, &[], None)?;
+    let place = local.routes.pick_group_target(filter, qos, &[], None)?;
     Some(outbox_target(local, filter, qos, place))
 }
 

@@ -144,14 +144,14 @@ impl AclRule {
         let who = who(&text.who).ok_or_else(|| RuleError::Who {
             who: text.who.clone(),
         })?;
-        Self::about_topics(who, permission, actions, &text.topics)
+        Self::with_topics(who, permission, actions, &text.topics)
     }
 
     /// Creates a rule for the given topic filters.
     ///
     /// # Errors
     /// [`RuleError`] if a filter is invalid or the list is empty.
-    pub(crate) fn about_topics(
+    pub(crate) fn with_topics(
         who: Who,
         permission: Permission,
         actions: Actions,

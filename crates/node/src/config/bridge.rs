@@ -49,9 +49,9 @@ pub(crate) struct BridgeTopic {
     /// The maximum QoS. Default 1.
     pub(crate) qos: Qos,
     /// The topic prefix in this cluster. May be empty.
-    pub(crate) here: String,
+    pub(crate) local_prefix: String,
     /// The topic prefix at the remote broker. May be empty.
-    pub(crate) there: String,
+    pub(crate) remote_prefix: String,
 }
 
 /// The forwarding direction, relative to this cluster.
@@ -217,12 +217,12 @@ fn topic(entry: &str) -> Result<BridgeTopic, ValueError> {
         Some("2") => Qos::ExactlyOnce,
         Some(_) => return Err(invalid()),
     };
-    let here = word().unwrap_or_default().to_owned();
-    let there = word().unwrap_or_default().to_owned();
+    let local_prefix = word().unwrap_or_default().to_owned();
+    let remote_prefix = word().unwrap_or_default().to_owned();
     if word().is_some() {
         return Err(invalid());
     }
-    for prefix in [&here, &there] {
+    for prefix in [&local_prefix, &remote_prefix] {
         let filter = format!("{prefix}{filter}");
         match TopicFilter::try_from(filter.as_str()) {
             Ok(found) if !found.is_shared() && !prefix.contains(['+', '#']) => {}
@@ -233,8 +233,8 @@ fn topic(entry: &str) -> Result<BridgeTopic, ValueError> {
         filter,
         direction,
         qos,
-        here,
-        there,
+        local_prefix,
+        remote_prefix,
     })
 }
 
@@ -249,8 +249,8 @@ mod tests {
             filter: "#".to_owned(),
             direction: Direction::Both,
             qos: Qos::ExactlyOnce,
-            here: String::new(),
-            there: "plant/7/".to_owned(),
+            local_prefix: String::new(),
+            remote_prefix: "plant/7/".to_owned(),
         };
         assert_eq!(parsed, expected);
         let plain = topic("a/+").unwrap();

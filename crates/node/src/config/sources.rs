@@ -25,7 +25,7 @@ enum SecretError {
     #[error("the file is larger than {SECRET_BYTES_MAX} bytes")]
     TooLarge,
     #[error(transparent)]
-    Encoding(#[from] text_file::NotText),
+    Encoding(#[from] text_file::EncodingError),
 }
 
 /// A key that is set by a command-line flag.

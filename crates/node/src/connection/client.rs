@@ -127,7 +127,7 @@ impl Client {
             reason,
             direction,
         };
-        losses::note(&loss, true);
+        losses::record(&loss, true);
     }
 }
 

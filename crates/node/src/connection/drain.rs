@@ -50,7 +50,7 @@ impl DrainState {
         }
         let stage = *stage.borrow_and_update();
         match (self, stage) {
-            (_, Stage::AtOnce | Stage::Drained) => Self::Over,
+            (_, Stage::Immediate | Stage::Drained) => Self::Over,
             // Continue even if the drain is canceled: messages skipped in the meantime are resent
             // only on a new connection.
             (Self::Finishing(_) | Self::Over, _) => self,
@@ -90,7 +90,7 @@ impl Connection {
             DrainState::Over => true,
         };
         is_over.then(|| End::Closed {
-            reason_code: self.broker.leave_reason(),
+            reason_code: self.broker.drain_reason_code(),
             cause: CloseCause::Drain,
             rule: None,
         })

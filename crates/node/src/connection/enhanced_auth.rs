@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::access::policy::AccessPolicy;
 use crate::access::refused::Refused;
-use crate::access::scram::{self, Exchange, Step};
+use crate::access::scram::{self, Exchange, ScramStep};
 use crate::cluster::broker::Broker;
 use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
@@ -65,7 +65,7 @@ pub(super) async fn authenticate(
     let Some(method) = &connect.authentication_method else {
         return Err(PROTOCOL);
     };
-    let exchange = begin(policy, method)?;
+    let exchange = start(policy, method)?;
     let exchanged = exchange_packets(exchange, wire, connect, method);
     let timed = timeout(broker.config.mqtt.connect_timeout, exchanged).await;
     timed.unwrap_or(Err(Failure::Gone))
@@ -75,10 +75,10 @@ pub(super) async fn authenticate(
 ///
 /// # Errors
 /// The method is not supported [MQTT-4.12.0-1].
-fn begin(policy: &AccessPolicy, method: &Utf8) -> Result<Exchange, Failure> {
+fn start(policy: &AccessPolicy, method: &Utf8) -> Result<Exchange, Failure> {
     let unknown = Failure::refused(RejectCause::AuthenticationMethod);
     match &policy.scram {
-        Some(scram) if method.as_str() == scram::METHOD => scram.begin().map_err(|error| {
+        Some(scram) if method.as_str() == scram::METHOD => scram.start().map_err(|error| {
             tracing::error!(%error, "failed to start SCRAM exchange");
             Failure::refused(RejectCause::Internal)
         }),
@@ -95,7 +95,7 @@ async fn exchange_packets(
     let mut data = connect.authentication_data.clone();
     loop {
         match exchange.step(data.as_deref()) {
-            Step::Continue(challenge) => {
+            ScramStep::Continue(challenge) => {
                 let auth = auth(ReasonCode::ContinueAuthentication, method, challenge);
                 let auth = Packet::Auth(auth);
                 if !Recipient::of(connect).takes(&auth) {
@@ -105,7 +105,7 @@ async fn exchange_packets(
                 wire.send(&auth, ProtocolVersion::V5);
                 wire.flush().await.map_err(|_why| Failure::Gone)?;
             }
-            Step::Accepted { user, data } => {
+            ScramStep::Accepted { user, data } => {
                 let method = method.clone();
                 return Ok(Proof {
                     identity: Arc::new(Identity { user, method }),
@@ -113,7 +113,7 @@ async fn exchange_packets(
                 });
             }
             // [MQTT-4.12.0-4]
-            Step::Refused => {
+            ScramStep::Refused => {
                 return Err(Failure::refused(RejectCause::Authentication));
             }
         }

@@ -9,7 +9,7 @@ use codec::PacketType;
 use tokio::time::sleep;
 
 use crate::cluster::broker::Broker;
-use crate::cluster::former_wills::PATIENCE;
+use crate::cluster::former_wills::WILL_WAIT_FACTOR;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::delivery::former_wills::FormerWillsDelivered;
@@ -29,7 +29,7 @@ pub(super) async fn before_connack(
     client: &Client,
     mailbox: &Mailbox,
 ) -> Option<FormerWillsDelivered> {
-    let max_wait = broker.config.cluster.node_down_after * PATIENCE;
+    let max_wait = broker.config.cluster.node_down_after * WILL_WAIT_FACTOR;
     let mut out = local.former_wills.wait(
         &broker.shards,
         client.shard,

@@ -178,7 +178,7 @@ impl Connection {
             Mail::LiveShared(shared) => self.on_live_shared(*shared),
             Mail::Shared { tag, outcome } => self
                 .publishes
-                .shared(tag, outcome, self.broker.tells_of_full_queues())
+                .shared(tag, outcome, self.broker.reports_full_queues())
                 .or_else(|refusal| self.on_refused(refusal)),
             Mail::Close(reason) => Err(End::by(reason)),
         }

@@ -16,7 +16,7 @@ use codec::{Connect, Utf8};
 use tokio::time::{Instant, timeout};
 
 use crate::access::credentials::Fingerprint;
-use crate::access::http_auth::{LoginService, Question};
+use crate::access::http_auth::{AuthRequest, LoginService};
 use crate::access::jwt;
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
@@ -325,13 +325,13 @@ impl Login<'_> {
         // The response may depend on any of these, so all are part of the cache key.
         let cache_key = [user.unwrap_or_default(), client_id, &address].join("\0");
         let digest = broker.logins.digest(&cache_key, None, Some(password));
-        let request = Question {
+        let request = AuthRequest {
             user: user.unwrap_or_default().to_owned(),
             password: String::from_utf8_lossy(password).into_owned(),
             client_id: client_id.to_owned(),
             address,
         };
-        let response = Arc::clone(service).ask(digest, request).await;
+        let response = Arc::clone(service).authenticate(digest, request).await;
         let admission = response.map_err(|error| {
             tracing::warn!(
                 client_id, user, reason = %error,
@@ -383,10 +383,10 @@ impl Login<'_> {
         let user = claimed(connect).unwrap_or_default().to_owned();
         let password = connect.password.clone().unwrap_or_default();
         let computed = tokio::task::spawn_blocking(move || {
-            let fits = users.fits(&user, &password);
+            let matches = users.matches(&user, &password);
             // Hold the permit until the hash is done, even if the caller has stopped waiting.
             drop(turn);
-            fits
+            matches
         });
         computed.await.map_err(|error| {
             tracing::error!(%error, "failed to verify password");

@@ -145,7 +145,7 @@ impl PendingPublish {
 
 impl Drop for PendingPublishes {
     fn drop(&mut self) {
-        sums::publishes_over(self.publishes.len());
+        sums::publishes_finished(self.publishes.len());
     }
 }
 
@@ -163,7 +163,7 @@ impl PendingPublishes {
 
     /// Adds a PUBLISH that is now in flight.
     pub(super) fn begin(&mut self, publish: PendingPublish) {
-        sums::publish_begun();
+        sums::publish_started();
         self.bytes = self.bytes.saturating_add(publish.bytes);
         self.publishes.push_back(publish);
     }
@@ -181,7 +181,7 @@ impl PendingPublishes {
             .publishes
             .pop_front_if(|publish| publish.awaited == 0)?;
         self.bytes = self.bytes.saturating_sub(completed.bytes);
-        sums::publishes_over(1);
+        sums::publishes_finished(1);
         count::acknowledged(completed.qos, completed.since.elapsed());
         Some(completed)
     }
@@ -282,7 +282,7 @@ impl Connection {
                 (None, false) => ReasonCode::NoMatchingSubscribers,
             };
             let detail = || format!("{reason_code:?}");
-            trace::answered(self.client.client_id.as_str(), publish.packet_id, detail);
+            trace::acknowledged(self.client.client_id.as_str(), publish.packet_id, detail);
             let ack = Ack::new(publish.packet_id, self.for_version(reason_code));
             let packet = match publish.qos {
                 Qos::ExactlyOnce => Packet::Pubrec(ack),

@@ -19,7 +19,7 @@ use crate::delivery::incarnation::Destination;
 use crate::delivery::registry::LiveMessage;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared::{SharedMessage, SharedWaiter};
-use crate::delivery::shared_choice::{Place, SharedRoute};
+use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -196,8 +196,8 @@ impl Connection {
             self.local.share(shared, place);
             self.wait_if_full(Destination::Shared);
             match place {
-                Some(Place::Shard(shard)) => self.wait_if_full(Destination::Shard(shard)),
-                Some(Place::Node(node)) => self.shared_with(node),
+                Some(GroupTarget::Shard(shard)) => self.wait_if_full(Destination::Shard(shard)),
+                Some(GroupTarget::Node(node)) => self.shared_with(node),
                 None => {}
             }
         }
@@ -368,7 +368,7 @@ impl Connection {
         let client_id = self.client.client_id.as_str();
         match response {
             Response::Published { matched, rejected } => {
-                let report = self.broker.tells_of_full_queues();
+                let report = self.broker.reports_full_queues();
                 if let Some(publish) = self.publishes.find(tag) {
                     let stored = || format!("log entry {index}, matched sessions: {matched}");
                     trace::stored(client_id, publish.packet_id, stored);

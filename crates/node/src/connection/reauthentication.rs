@@ -2,7 +2,7 @@
 
 use codec::{Auth, Packet, ReasonCode};
 
-use crate::access::scram::{Exchange, Step};
+use crate::access::scram::{Exchange, ScramStep};
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::{auth, response_data};
@@ -31,7 +31,7 @@ impl Connection {
             let Some(scram) = &self.client.policy.scram else {
                 return Err(refused());
             };
-            let exchange = scram.begin().map_err(|error| {
+            let exchange = scram.start().map_err(|error| {
                 tracing::error!(%error, "failed to start SCRAM exchange");
                 refused()
             })?;
@@ -59,16 +59,16 @@ impl Connection {
             return Ok(());
         };
         let (reason_code, data) = match exchange.step(data) {
-            Step::Continue(challenge) => {
+            ScramStep::Continue(challenge) => {
                 self.reauthentication = Some(Box::new(Reauthentication(exchange)));
                 (ReasonCode::ContinueAuthentication, challenge)
             }
             // The session belongs to the original user, so the user must not change.
-            Step::Accepted { user, data } if user == identity.user => {
+            ScramStep::Accepted { user, data } if user == identity.user => {
                 count::login(LoginResult::Accepted);
                 (ReasonCode::Success, data)
             }
-            Step::Accepted { .. } | Step::Refused => {
+            ScramStep::Accepted { .. } | ScramStep::Refused => {
                 count::login(LoginResult::Refused);
                 return Err(refused());
             }

@@ -10,7 +10,7 @@ use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 use crate::transport::Origin;
-use crate::transport::Spoken;
+use crate::transport::WireProtocol;
 
 /// Rejects a CONNECT and closes the socket. Always returns `None`.
 pub(super) async fn refuse(
@@ -60,8 +60,8 @@ pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &De
     let reason_code = error.reason_code();
     let rule = error.rule(version.unwrap_or(ProtocolVersion::V311));
     // Over TLS, this is the first chance to recognize another protocol.
-    let mistaken = Spoken::Mqtt.mistaken(&wire.input);
-    let rule = mistaken.unwrap_or_else(|| format!("{error} [{rule}]"));
+    let mismatch = WireProtocol::Mqtt.mismatch(&wire.input);
+    let rule = mismatch.unwrap_or_else(|| format!("{error} [{rule}]"));
     tracing::warn!(
         address = %origin.address, ?reason_code, rule,
         "protocol violation before CONNACK"

@@ -202,7 +202,7 @@ impl Connection {
             return true;
         }
         let grant = rights.grant(filter);
-        self.filters_deliveries |= grant == Grant::InPart;
+        self.filters_deliveries |= grant == Grant::Partial;
         count::acl_check(AclAction::Subscribe, grant != Grant::Denied)
     }
 

@@ -31,13 +31,13 @@ impl Hold {
 /// messages.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
-    news: Mutex<News>,
+    news: Mutex<ReceiptUpdates>,
     released: Notify,
 }
 
 /// Sequence numbers of messages in the peer's stream.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct ReceiptUpdates {
     /// Newly delayed messages, in ascending order.
     pub(crate) held: Vec<u64>,
     /// Released messages. Each was reported as delayed in this update or an earlier one.
@@ -63,7 +63,7 @@ impl Receipts {
     }
 
     /// Takes the updates since the last call.
-    pub(crate) fn take(&self) -> News {
+    pub(crate) fn take(&self) -> ReceiptUpdates {
         std::mem::take(&mut *self.lock())
     }
 
@@ -75,7 +75,7 @@ impl Receipts {
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, News> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, ReceiptUpdates> {
         self.news.lock()
     }
 }

@@ -198,7 +198,7 @@ impl LocalIncarnation {
     }
 
     /// Proposes a command that may be delayed by up to `max_delay` to share a batch with others.
-    pub(crate) fn propose_within(
+    pub(crate) fn propose_delayed(
         &self,
         max_delay: Duration,
         shard: ShardId,
@@ -206,7 +206,7 @@ impl LocalIncarnation {
         waiter: CommandWaiter,
     ) {
         if let Some(proposer) = self.proposer(shard) {
-            proposer.propose_within(max_delay, command, waiter);
+            proposer.propose_delayed(max_delay, command, waiter);
         }
     }
 

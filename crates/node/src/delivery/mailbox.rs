@@ -52,7 +52,7 @@ thread_local! {
 
 /// Runs `work` and defers mailbox wakeups until it returns, so that each receiver wakes once and
 /// writes all its mail in one call.
-pub(crate) fn waking_at_the_end<R>(work: impl FnOnce() -> R) -> R {
+pub(crate) fn with_deferred_wakeups<R>(work: impl FnOnce() -> R) -> R {
     /// Wakes the receivers even if `work` panics.
     struct Wake;
     impl Drop for Wake {

@@ -87,7 +87,7 @@ impl LiveConnection {
                     reason,
                     direction: Direction::ToClient,
                 };
-                losses::note(&loss, true);
+                losses::record(&loss, true);
                 Some(outcome)
             }
             // QoS 0 messages may be dropped, so they never slow a publisher down.

@@ -15,7 +15,7 @@ use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
 
 use crate::delivery::seen::Seen;
-use crate::delivery::shared_choice::{Place, SharedRoute, SharedRoutes};
+use crate::delivery::shared_choice::{GroupTarget, SharedRoute, SharedRoutes};
 
 thread_local! {
     /// Reusable buffer for the targets of one message; empty between uses.
@@ -152,13 +152,13 @@ impl RouteMap {
     }
 
     /// Picks a target that is not in `tried` for a shared subscription message.
-    pub(crate) fn shared_place(
+    pub(crate) fn pick_group_target(
         &self,
         filter: &TopicFilter,
         qos: Qos,
-        tried: &[Place],
+        tried: &[GroupTarget],
         affinity: Option<Affinity>,
-    ) -> Option<Place> {
+    ) -> Option<GroupTarget> {
         let tables = self.tables.read();
         tables.shared.place(filter, qos, tried, affinity)
     }
@@ -194,7 +194,7 @@ impl RouteMap {
 
     /// Marks an entry as seen after all its effects have been dispatched on this node. `changed` is
     /// the result of [`Self::take_routes`].
-    pub(crate) fn handed_out(&self, shard: ShardId, index: u64, changed: bool) {
+    pub(crate) fn mark_dispatched(&self, shard: ShardId, index: u64, changed: bool) {
         if let Some(applied) = self.applied.get(usize::from(shard.0)) {
             applied.store(index, Ordering::Release);
         }

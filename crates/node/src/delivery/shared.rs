@@ -22,7 +22,7 @@ use crate::base::proto::{LiveShared, SharedOutcome, SharedOutcomeKind};
 use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::registry::LiveMessage;
-use crate::delivery::shared_choice::Place;
+use crate::delivery::shared_choice::GroupTarget;
 use crate::delivery::shared_in_flight::HeldItem;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
@@ -48,7 +48,7 @@ pub(crate) struct SharedMessage {
     /// The publisher, until it has been notified of the outcome.
     waiter: Option<SharedWaiter>,
     /// Targets to which the message was already offered.
-    tried: Vec<Place>,
+    tried: Vec<GroupTarget>,
     /// Whether a member's queue was full.
     full: bool,
 }
@@ -164,7 +164,7 @@ fn notify(waiter: Option<SharedWaiter>, outcome: ShareResult) {
 
 impl LocalIncarnation {
     /// Offers a message to `target`, or to the next target that has a member. Never waits.
-    pub(crate) fn share(self: &Arc<Self>, mut shared: SharedMessage, target: Option<Place>) {
+    pub(crate) fn share(self: &Arc<Self>, mut shared: SharedMessage, target: Option<GroupTarget>) {
         let mut target = target;
         loop {
             if shared
@@ -179,12 +179,12 @@ impl LocalIncarnation {
             };
             shared.tried.push(next);
             let back = match next {
-                Place::Shard(shard) => {
+                GroupTarget::Shard(shard) => {
                     self.offer_to_shard(shard, shared);
                     None
                 }
-                Place::Node(node) if node == self.id.node => self.offer_here(shared),
-                Place::Node(node) => self.offer_to_peer(node, shared),
+                GroupTarget::Node(node) if node == self.id.node => self.offer_here(shared),
+                GroupTarget::Node(node) => self.offer_to_peer(node, shared),
             };
             let Some(back) = back else { return };
             shared = back;
@@ -192,10 +192,10 @@ impl LocalIncarnation {
         }
     }
 
-    fn next_target(&self, shared: &SharedMessage) -> Option<Place> {
+    fn next_target(&self, shared: &SharedMessage) -> Option<GroupTarget> {
         let (qos, affinity) = (shared.message.qos, self.affinity_of(shared));
         self.routes
-            .shared_place(&shared.filter, qos, &shared.tried, affinity)
+            .pick_group_target(&shared.filter, qos, &shared.tried, affinity)
     }
 
     fn affinity_of(&self, shared: &SharedMessage) -> Option<Affinity> {
@@ -479,7 +479,7 @@ impl Claimed {
     pub(crate) fn answered(self, response: &Response) {
         if let (Response::Claimed { claimed: true }, Some(local)) = (response, self.local.upgrade())
         {
-            let here = Place::Node(local.id.node);
+            let here = GroupTarget::Node(local.id.node);
             local.share(self.shared, Some(here));
         }
     }

@@ -13,7 +13,7 @@ use router::{Affinity, Members, SharedTable, choose};
 
 /// A shard or node that can deliver a message to one of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum GroupTarget {
     /// A shard, for a persistent session granted QoS 1 or 2.
     Shard(ShardId),
     /// A node, for one of its connections.
@@ -26,7 +26,7 @@ pub(crate) struct SharedRoute {
     /// The group's filter, including `$share/`.
     pub(crate) filter: Arc<TopicFilter>,
     /// The chosen target; `None` if there is none for this QoS.
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<GroupTarget>,
 }
 
 /// How to choose among the eligible targets.
@@ -86,9 +86,9 @@ impl SharedRoutes {
         &self,
         filter: &TopicFilter,
         qos: Qos,
-        tried: &[Place],
+        tried: &[GroupTarget],
         affinity: Option<Affinity>,
-    ) -> Option<Place> {
+    ) -> Option<GroupTarget> {
         let members = counted(self.table.members(filter));
         pick(&members, qos, tried, self.choice(affinity))
     }
@@ -112,19 +112,23 @@ fn counted(members: Members<'_, RouteTarget, u32>) -> Vec<(RouteTarget, u32)> {
 fn pick(
     members: &[(RouteTarget, u32)],
     qos: Qos,
-    tried: &[Place],
+    tried: &[GroupTarget],
     choice: Choice,
-) -> Option<Place> {
+) -> Option<GroupTarget> {
     let connected = |target: RouteTarget| match target {
-        RouteTarget::Node(node) => Some(Place::Node(node)),
-        RouteTarget::NodeAtMostOnce(node) if qos == Qos::AtMostOnce => Some(Place::Node(node)),
-        RouteTarget::ConnectedShard(shard) if qos != Qos::AtMostOnce => Some(Place::Shard(shard)),
+        RouteTarget::Node(node) => Some(GroupTarget::Node(node)),
+        RouteTarget::NodeAtMostOnce(node) if qos == Qos::AtMostOnce => {
+            Some(GroupTarget::Node(node))
+        }
+        RouteTarget::ConnectedShard(shard) if qos != Qos::AtMostOnce => {
+            Some(GroupTarget::Shard(shard))
+        }
         RouteTarget::NodeAtMostOnce(_) | RouteTarget::ConnectedShard(_) | RouteTarget::Shard(_) => {
             None
         }
     };
     let persistent = |target: RouteTarget| match target {
-        RouteTarget::Shard(shard) if qos != Qos::AtMostOnce => Some(Place::Shard(shard)),
+        RouteTarget::Shard(shard) if qos != Qos::AtMostOnce => Some(GroupTarget::Shard(shard)),
         RouteTarget::Shard(_)
         | RouteTarget::Node(_)
         | RouteTarget::NodeAtMostOnce(_)
@@ -136,10 +140,10 @@ fn pick(
 
 fn pick_weighted(
     members: &[(RouteTarget, u32)],
-    target_of: impl Fn(RouteTarget) -> Option<Place>,
-    tried: &[Place],
+    target_of: impl Fn(RouteTarget) -> Option<GroupTarget>,
+    tried: &[GroupTarget],
     choice: Choice,
-) -> Option<Place> {
+) -> Option<GroupTarget> {
     let candidates = members.iter().filter_map(|(target, count)| {
         target_of(*target).filter(|place| !tried.contains(place))?;
         Some((*target, usize::try_from(*count).unwrap_or(usize::MAX)))
@@ -180,7 +184,11 @@ mod tests {
     const AT_MOST_ONCE: RouteTarget = RouteTarget::NodeAtMostOnce(NodeId(2));
 
     /// Returns each target's share of 1,200 picks, in twelfths.
-    fn picked(members: &[(RouteTarget, u32)], qos: Qos, tried: &[Place]) -> BTreeMap<Place, u32> {
+    fn picked(
+        members: &[(RouteTarget, u32)],
+        qos: Qos,
+        tried: &[GroupTarget],
+    ) -> BTreeMap<GroupTarget, u32> {
         let mut counts = BTreeMap::new();
         for turn in 0..1200 {
             if let Some(place) = pick(members, qos, tried, Choice::Turn(turn)) {
@@ -196,7 +204,7 @@ mod tests {
     #[test]
     fn connected_members_are_weighted_by_count_and_offline_ones_come_last() {
         let all = [(SHARD, 9), (CONNECTED, 2), (NODE, 1), (AT_MOST_ONCE, 2)];
-        let (shard, node) = (Place::Shard(ShardId(0)), Place::Node(NodeId(1)));
+        let (shard, node) = (GroupTarget::Shard(ShardId(0)), GroupTarget::Node(NodeId(1)));
         let counts = picked(&all, Qos::AtLeastOnce, &[]);
         assert_eq!(counts, [(shard, 8), (node, 4)].into());
         let counts = picked(&all, Qos::ExactlyOnce, &[node]);
@@ -210,7 +218,10 @@ mod tests {
     fn at_qos_0_only_connections_count() {
         let all = [(SHARD, 9), (CONNECTED, 2), (NODE, 1), (AT_MOST_ONCE, 2)];
         let counts = picked(&all, Qos::AtMostOnce, &[]);
-        let expected = [(Place::Node(NodeId(1)), 4), (Place::Node(NodeId(2)), 8)];
+        let expected = [
+            (GroupTarget::Node(NodeId(1)), 4),
+            (GroupTarget::Node(NodeId(2)), 8),
+        ];
         assert_eq!(counts, expected.into());
         let offline = [(SHARD, 1), (CONNECTED, 1)];
         assert!(picked(&offline, Qos::AtMostOnce, &[]).is_empty());
@@ -229,7 +240,7 @@ mod tests {
         let at_first = (0..1200).filter(|number| {
             let publisher = codec::ClientId::new(&format!("p{number}")).unwrap();
             let choice = Choice::Sticky(strategies.affinity(&filter, &publisher, &topic).unwrap());
-            pick(&members, Qos::AtMostOnce, &[], choice) == Some(Place::Node(NodeId(1)))
+            pick(&members, Qos::AtMostOnce, &[], choice) == Some(GroupTarget::Node(NodeId(1)))
         });
         assert!((340..460).contains(&at_first.count()));
     }
@@ -242,7 +253,7 @@ mod tests {
         assert!(routes.route(&topic, Qos::AtMostOnce, |_| None).is_empty());
         routes.add(&filter, NODE, 2);
         routes.remove(&filter, NODE, 1);
-        let place = Some(Place::Node(NodeId(1)));
+        let place = Some(GroupTarget::Node(NodeId(1)));
         let route = SharedRoute {
             filter: Arc::new(filter.clone()),
             place,

@@ -32,7 +32,7 @@ mod integrity;
 pub(crate) mod losses;
 
 pub(crate) use durations::acknowledged;
-pub(crate) use integrity::{backed_up, compared, expect_rare_events};
+pub(crate) use integrity::{backed_up, compared, initialize_rare_counters};
 
 fn label(qos: Qos) -> &'static str {
     match qos {
@@ -190,7 +190,7 @@ impl Tally {
     }
 
     /// Adds the counts to the metrics and resets them. `packets_sent` excludes PUBLISH.
-    pub(crate) fn tell(&mut self, packets_sent: &mut PacketCounts) {
+    pub(crate) fn flush(&mut self, packets_sent: &mut PacketCounts) {
         let publishes = |counts: &[u64; 3]| counts.iter().sum::<u64>();
         let published = publishes(&self.sent);
         SUMS.publishes_received.add(publishes(&self.received));
@@ -471,12 +471,12 @@ pub(crate) enum Idle {
     /// Its log is empty, and not all of its peers respond.
     Waits,
     /// It must not join with its data, such as an empty log when the cluster already exists.
-    StaysOut,
+    Excluded,
 }
 
 /// Records whether this node is idle, and why.
 pub(crate) fn idle(idle: Option<Idle>) {
-    for (known, reason) in [(Idle::Waits, "waits"), (Idle::StaysOut, "stays_out")] {
+    for (known, reason) in [(Idle::Waits, "waits"), (Idle::Excluded, "stays_out")] {
         gauge!(NODE_IDLE, "reason" => reason).set(if idle == Some(known) { 1.0 } else { 0.0 });
     }
 }

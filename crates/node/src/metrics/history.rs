@@ -19,7 +19,7 @@ const SAMPLES_MAX: usize = 180;
 static SAMPLES: LazyLock<Mutex<VecDeque<Sample>>> = LazyLock::new(Mutex::default);
 
 /// Takes a sample periodically. Never returns.
-pub(crate) async fn keep() {
+pub(crate) async fn run() {
     let mut tick = ticks::every(SAMPLE_INTERVAL);
     loop {
         tick.tick().await;

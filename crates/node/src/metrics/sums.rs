@@ -62,16 +62,16 @@ pub(crate) static SUMS: Sums = Sums {
 static PUBLISHES_IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the number of received PUBLISH packets that are not yet acknowledged.
-pub(crate) fn under_way() -> usize {
+pub(crate) fn publishes_in_flight() -> usize {
     PUBLISHES_IN_FLIGHT.load(Ordering::Relaxed)
 }
 
 /// Adds a PUBLISH to the in-flight count.
-pub(crate) fn publish_begun() {
+pub(crate) fn publish_started() {
     PUBLISHES_IN_FLIGHT.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Removes packets that were acknowledged, or whose connection closed, from the in-flight count.
-pub(crate) fn publishes_over(count: usize) {
+pub(crate) fn publishes_finished(count: usize) {
     PUBLISHES_IN_FLIGHT.fetch_sub(count, Ordering::Relaxed);
 }

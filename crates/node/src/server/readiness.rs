@@ -31,7 +31,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
             broker.dispatch.set_leads(shard.id(), shard.is_leader());
         }
         count::quorum_critical(broker.quorum_critical().is_some());
-        if broker.overload.is_memory_short() {
+        if broker.overload.is_memory_low() {
             broker.health.fail(
                 Check::Memory,
                 "memory usage exceeds limits.memory_high: new connections are refused",

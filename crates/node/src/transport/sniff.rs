@@ -22,14 +22,14 @@ const METHODS: [&[u8]; 7] = [
 
 /// A protocol that a client uses or a listener expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Spoken {
+pub(crate) enum WireProtocol {
     Mqtt,
     Tls,
     Http,
     Proxy,
 }
 
-impl fmt::Display for Spoken {
+impl fmt::Display for WireProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Mqtt => "MQTT without TLS (kind mqtt)",
@@ -40,7 +40,7 @@ impl fmt::Display for Spoken {
     }
 }
 
-impl Spoken {
+impl WireProtocol {
     /// Detects the protocol. Returns `None` if it is unknown, or there are too few bytes.
     fn detect(first: &[u8]) -> Option<Self> {
         match first {
@@ -56,7 +56,7 @@ impl Spoken {
     }
 
     /// Returns a description of the mismatch if `first` starts another known protocol than `self`.
-    pub(crate) fn mistaken(self, first: &[u8]) -> Option<String> {
+    pub(crate) fn mismatch(self, first: &[u8]) -> Option<String> {
         let detected = Self::detect(first).filter(|detected| *detected != self)?;
         Some(format!(
             "protocol mismatch: the client uses {detected}, but this listener expects {self}"
@@ -71,7 +71,7 @@ impl Spoken {
         let mut first = [0; FIRST_BYTES];
         let count = stream.peek(&mut first).await?;
         let first = first.get(..count).unwrap_or_default();
-        self.mistaken(first).map_or(Ok(()), |problem| {
+        self.mismatch(first).map_or(Ok(()), |problem| {
             Err(io::Error::new(io::ErrorKind::InvalidData, problem))
         })
     }
@@ -86,23 +86,23 @@ mod tests {
         const HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01";
         const CONNECT: &[u8] = b"\x10\x0C\x00\x04MQTT";
         for (expected, first, detected) in [
-            (Spoken::Mqtt, HELLO, Some("uses TLS")),
-            (Spoken::Mqtt, b"GET / HTTP/1", Some("uses HTTP")),
+            (WireProtocol::Mqtt, HELLO, Some("uses TLS")),
+            (WireProtocol::Mqtt, b"GET / HTTP/1", Some("uses HTTP")),
             (
-                Spoken::Mqtt,
+                WireProtocol::Mqtt,
                 b"PROXY TCP4 1",
                 Some("uses the PROXY protocol"),
             ),
-            (Spoken::Mqtt, CONNECT, None),
-            (Spoken::Mqtt, b"\x16\x03", None),
-            (Spoken::Mqtt, b"", None),
-            (Spoken::Tls, CONNECT, Some("uses MQTT without TLS")),
-            (Spoken::Tls, b"GET / HTTP/1", Some("uses HTTP")),
-            (Spoken::Tls, HELLO, None),
-            (Spoken::Http, HELLO, Some("uses TLS")),
-            (Spoken::Http, CONNECT, Some("uses MQTT")),
+            (WireProtocol::Mqtt, CONNECT, None),
+            (WireProtocol::Mqtt, b"\x16\x03", None),
+            (WireProtocol::Mqtt, b"", None),
+            (WireProtocol::Tls, CONNECT, Some("uses MQTT without TLS")),
+            (WireProtocol::Tls, b"GET / HTTP/1", Some("uses HTTP")),
+            (WireProtocol::Tls, HELLO, None),
+            (WireProtocol::Http, HELLO, Some("uses TLS")),
+            (WireProtocol::Http, CONNECT, Some("uses MQTT")),
         ] {
-            let mismatch = expected.mistaken(first);
+            let mismatch = expected.mismatch(first);
             assert_eq!(
                 mismatch.is_some(),
                 detected.is_some(),

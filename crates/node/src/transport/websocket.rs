@@ -13,7 +13,7 @@ use tungstenite::http::{HeaderValue, Uri};
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 use super::frames::{Event, Frames, append};
-use super::{Spoken, discard};
+use super::{WireProtocol, discard};
 
 /// The subprotocol of the standard [MQTT-6.0.0-4], and the one without which older clients cannot
 /// connect. If a client offers both, the first is selected.
@@ -125,8 +125,8 @@ where
             Ok(None) if raw.len() < REQUEST_BYTES_MAX => {}
             Ok(None) => return Err(bad("the upgrade request is too large".to_owned())),
             Err(error) => {
-                let mistaken = Spoken::Http.mistaken(raw);
-                return Err(bad(mistaken.unwrap_or_else(|| error.to_string())));
+                let mismatch = WireProtocol::Http.mismatch(raw);
+                return Err(bad(mismatch.unwrap_or_else(|| error.to_string())));
             }
         }
         match stream.read_buf(raw).await {

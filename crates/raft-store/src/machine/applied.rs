@@ -2,13 +2,13 @@
 
 use super::Machine;
 use crate::model::batch::ProposerId;
-use crate::model::command::{Answers, Effect, Response};
+use crate::model::command::{Effect, Response, Responses};
 
 /// The result of applying one batch.
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// One response per command.
-    pub answers: Answers,
+    pub answers: Responses,
     /// The resulting effects, in order.
     pub effects: Vec<Effect>,
     /// The length of `effects` after each command, which attributes effects to commands. Empty if

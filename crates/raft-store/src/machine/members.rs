@@ -63,7 +63,7 @@ impl Machine {
                 .later_replica(*node)
                 .map_or(0, |earlier| earlier.unix_s);
             let tombstone = LaterReplica {
-                replica: ReplicaId::nobody(*node, change),
+                replica: ReplicaId::tombstone(*node, change),
                 unix_s: unix_s.max(earlier.saturating_add(1)),
             };
             self.replicas.insert(*node, tombstone);
@@ -80,7 +80,7 @@ impl Machine {
     /// Returns whether an added node has joined with its own replica.
     pub(crate) fn has_log(&self, node: NodeId) -> bool {
         let later = self.later_replica(node);
-        later.is_some_and(|later| !later.replica.is_nobody())
+        later.is_some_and(|later| !later.replica.is_tombstone())
     }
 
     /// Returns the `Members` effect; `None` until the member table exists.

@@ -142,7 +142,7 @@ impl Machine {
             Offered::Dropped => {}
             Offered::Taken => {
                 if let Some(version) = version {
-                    self.note_live_copy(&client_id, &message.topic, version);
+                    self.track_live_copy(&client_id, &message.topic, version);
                 }
             }
             // A QoS 2 publisher cannot be notified, so the loss is counted.

@@ -227,7 +227,12 @@ impl Machine {
 
     /// Records that the session received a live copy, so that only newer versions of the topic may
     /// follow.
-    pub(super) fn note_live_copy(&mut self, client_id: &ClientId, topic: &TopicName, version: u64) {
+    pub(super) fn track_live_copy(
+        &mut self,
+        client_id: &ClientId,
+        topic: &TopicName,
+        version: u64,
+    ) {
         if let Some(read) = self.reads.get_mut(client_id) {
             read.track(topic, version.saturating_add(1));
             self.changes

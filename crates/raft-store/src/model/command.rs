@@ -385,4 +385,4 @@ pub enum Refusal {
 }
 
 /// The responses to a batch, in command order.
-pub type Answers = Arc<[Response]>;
+pub type Responses = Arc<[Response]>;

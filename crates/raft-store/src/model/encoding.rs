@@ -48,7 +48,7 @@ pub use command::{decode_command, encode_command};
 pub use key::{BODIES_FROM, body_key, decode_key, encode_key};
 pub use message::{decode_message, encode_message, message_from_proto, message_to_proto};
 pub use record::{decode_body, decode_record, encode_record};
-pub use responses::{decode_answers, encode_answers};
+pub use responses::{decode_responses, encode_responses};
 
 /// A decoding failure, caused by a peer of another version, corruption or a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

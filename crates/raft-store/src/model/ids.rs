@@ -66,13 +66,13 @@ impl ReplicaId {
     /// Returns a tombstone id for a removed node, which no live node ever has. `unique`
     /// distinguishes removals.
     #[must_use]
-    pub const fn nobody(node: NodeId, unique: u64) -> Self {
+    pub const fn tombstone(node: NodeId, unique: u64) -> Self {
         Self((unique << 16) | TOMBSTONE | node.0 as u64)
     }
 
     /// Returns whether this is the tombstone id of a removed node.
     #[must_use]
-    pub const fn is_nobody(self) -> bool {
+    pub const fn is_tombstone(self) -> bool {
         self.0 & TOMBSTONE != 0
     }
 
@@ -139,8 +139,8 @@ mod tests {
             assert!(!later.is_first());
         }
         assert_ne!(ReplicaId::later(node, 1), ReplicaId::later(node, 2));
-        let nobody = ReplicaId::nobody(node, 1);
-        assert!(nobody.is_nobody() && nobody.node() == node);
-        assert!(!ReplicaId::later(node, u64::MAX).is_nobody());
+        let tombstone = ReplicaId::tombstone(node, 1);
+        assert!(tombstone.is_tombstone() && tombstone.node() == node);
+        assert!(!ReplicaId::later(node, u64::MAX).is_tombstone());
     }
 }

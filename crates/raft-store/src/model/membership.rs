@@ -24,7 +24,7 @@ pub struct Members {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Replicas that responded to the leader recently.
-    pub answering: BTreeSet<ReplicaId>,
+    pub responsive: BTreeSet<ReplicaId>,
     /// Replicas that have nearly all of the leader's log.
     pub caught_up: BTreeSet<ReplicaId>,
     /// New replicas that may be sent this shard's state now.
@@ -35,11 +35,11 @@ pub struct Progress {
 
 /// One membership change that a shard's leader makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipChange {
     /// Transfer leadership to this voter, because the leader's own replica is to be removed.
     HandOver(ReplicaId),
     /// Add this replica as a learner.
-    Fill(ReplicaId),
+    AddLearner(ReplicaId),
     /// Replace the voter set with this one.
     SetVoters(BTreeSet<ReplicaId>),
     /// Remove these learners from the group.
@@ -71,7 +71,7 @@ impl Members {
         let is_lone = self.voters.len() == 1 && self.voters.iter().all(|set| set.len() == 1);
         let is_ready = |replica: &&ReplicaId| {
             has_vote(replica)
-                || (progress.caught_up.contains(replica) && progress.answering.contains(replica))
+                || (progress.caught_up.contains(replica) && progress.responsive.contains(replica))
         };
         let ready = wanted.values().filter(is_ready).count();
         let planned = wanted.len().saturating_add(progress.awaited);
@@ -97,14 +97,14 @@ pub fn next_step(
     members: &Members,
     wanted: &BTreeMap<NodeId, ReplicaId>,
     progress: &Progress,
-) -> Option<Step> {
+) -> Option<MembershipChange> {
     let voters = members.wanted_voters(wanted, progress);
-    let (caught_up, answering) = (&progress.caught_up, &progress.answering);
+    let (caught_up, responsive) = (&progress.caught_up, &progress.responsive);
     if !voters.contains(&leader) {
         let mut successors = voters.iter().filter(|successor| members.votes(**successor));
         let successor = successors
-            .find(|successor| caught_up.contains(successor) && answering.contains(successor));
-        return successor.copied().map(Step::HandOver);
+            .find(|successor| caught_up.contains(successor) && responsive.contains(successor));
+        return successor.copied().map(MembershipChange::HandOver);
     }
     let is_changing = members.voters.len() > 1;
     let is_member = |replica: &ReplicaId| members.all().any(|member| member == *replica);
@@ -112,11 +112,12 @@ pub fn next_step(
     // Adding a learner during joint consensus would end that change.
     let to_fill = missing.find(|replica| progress.may_be_filled.contains(replica));
     if let Some(replica) = to_fill.filter(|_| !is_changing) {
-        return Some(Step::Fill(*replica));
+        return Some(MembershipChange::AddLearner(*replica));
     }
     if is_changing || members.voters.last() != Some(&voters) {
-        let responsive_voters = voters.intersection(answering).count();
-        return (responsive_voters * 2 > voters.len()).then_some(Step::SetVoters(voters));
+        let responsive_voters = voters.intersection(responsive).count();
+        return (responsive_voters * 2 > voters.len())
+            .then_some(MembershipChange::SetVoters(voters));
     }
     let is_unwanted = |learner: &&ReplicaId| !wanted.values().any(|replica| replica == *learner);
     let unwanted: BTreeSet<_> = members
@@ -125,7 +126,7 @@ pub fn next_step(
         .filter(is_unwanted)
         .copied()
         .collect();
-    (!unwanted.is_empty()).then_some(Step::Drop(unwanted))
+    (!unwanted.is_empty()).then_some(MembershipChange::Drop(unwanted))
 }
 
 #[cfg(test)]

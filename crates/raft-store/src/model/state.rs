@@ -9,7 +9,7 @@ use std::sync::Arc;
 use codec::{ClientId, Message, PacketId, Qos, Timestamp, TopicFilter, TopicName, Utf8, Will};
 use session::{DeliveryRecord, SessionMeta, Subscription};
 
-use crate::model::command::{Answers, OutboxTarget, RetainedRest};
+use crate::model::command::{OutboxTarget, Responses, RetainedRest};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::member_table::MemberTable;
 use crate::model::settings::Setting;
@@ -97,7 +97,7 @@ pub enum StateRecord {
         /// Sequence number of the last applied batch; 0 if there is none.
         last_sequence: u64,
         /// Responses to the last applied batch, in case the proposer resends it.
-        answers: Answers,
+        answers: Responses,
     },
     /// How far this shard has taken another shard's outbox.
     Taken {

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use tonic::{Request, Response as GrpcResponse, Status, Streaming};
 
 use crate::model::batch::Batch;
-use crate::model::command::Answers;
-use crate::model::encoding::{decode_answers, encode_answers, encode_batch};
+use crate::model::command::Responses;
+use crate::model::encoding::{decode_responses, encode_batch, encode_responses};
 use crate::model::ids::{NodeId, ShardId};
 use crate::proto::holdfast::propose::v1::proposals_client::ProposalsClient;
 use crate::proto::holdfast::propose::v1::proposals_server::{Proposals, ProposalsServer};
@@ -60,7 +60,7 @@ impl Forwarder {
     ///
     /// # Errors
     /// After any error except `Stopped`, send the same batch again.
-    pub async fn send(&self, shard: ShardId, batch: &Batch) -> Result<Answers, WriteError> {
+    pub async fn send(&self, shard: ShardId, batch: &Batch) -> Result<Responses, WriteError> {
         let Some(local) = self.shards.shard(shard) else {
             return Err(WriteError::Stopped);
         };
@@ -168,7 +168,7 @@ impl ProposalLink {
         }
     }
 
-    async fn send(&self, shard: ShardId, batch: Bytes) -> Result<Answers, WriteError> {
+    async fn send(&self, shard: ShardId, batch: Bytes) -> Result<Responses, WriteError> {
         let stream = self.stream();
         let Some((number, outcome)) = locked(&stream.outcomes).expect() else {
             return Err(WriteError::Unknown);
@@ -187,7 +187,7 @@ impl ProposalLink {
             Ok(Outcome::Leader(leader)) => Err(WriteError::NotLeader {
                 leader: u16::try_from(leader).ok().filter(|id| *id != 0).map(NodeId),
             }),
-            Ok(Outcome::Answers(answers)) => decode_answers(answers).map_err(|error| {
+            Ok(Outcome::Answers(answers)) => decode_responses(answers).map_err(|error| {
                 tracing::error!(
                     peer = %self.peer,
                     %error,
@@ -294,7 +294,7 @@ impl ProposalService {
         let written = timeout(ATTEMPT_TIMEOUT, shard.write_encoded(batch)).await;
         Ok(match written.unwrap_or(Err(WriteError::Unknown)) {
             Ok(_) if numbered => None,
-            Ok(answers) => Some(Outcome::Answers(encode_answers(&answers))),
+            Ok(answers) => Some(Outcome::Answers(encode_responses(&answers))),
             Err(WriteError::NotLeader { leader }) => {
                 Some(Outcome::Leader(leader.map_or(0, |node| u32::from(node.0))))
             }

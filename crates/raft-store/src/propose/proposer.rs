@@ -86,12 +86,12 @@ impl<W: Waiter> Proposer<W> {
 
     /// Appends a command to the stream; `waiter` gets the response once it is applied here.
     pub fn propose(&self, command: &Command, waiter: W) {
-        self.propose_within(Duration::ZERO, command, waiter);
+        self.propose_delayed(Duration::ZERO, command, waiter);
     }
 
     /// Like [`Self::propose`], for a command that may be delayed by up to `max_delay`. It is sent
     /// with the next urgent command, or when the delay expires.
-    pub fn propose_within(&self, max_delay: Duration, command: &Command, waiter: W) {
+    pub fn propose_delayed(&self, max_delay: Duration, command: &Command, waiter: W) {
         let bytes = encode_command(command);
         let due = Instant::now() + max_delay;
         let (is_earlier, before, after) = {
@@ -297,7 +297,7 @@ mod tests {
         let proposer = proposer();
         let linger = Linger::default();
         let mut next = Box::pin(proposer.next_batch(&linger));
-        proposer.propose_within(LONG, &Command::Hello, NoopWaiter);
+        proposer.propose_delayed(LONG, &Command::Hello, NoopWaiter);
         assert!(futures::poll!(next.as_mut()).is_pending());
         proposer.propose(&Command::Hello, NoopWaiter);
         assert_eq!(commands(next).await, 2);
@@ -308,13 +308,13 @@ mod tests {
         let linger = Linger::default();
         let hurried = proposer();
         let mut next = Box::pin(hurried.next_batch(&linger));
-        hurried.propose_within(LONG, &Command::Hello, NoopWaiter);
+        hurried.propose_delayed(LONG, &Command::Hello, NoopWaiter);
         assert!(futures::poll!(next.as_mut()).is_pending());
         hurried.hurry();
         assert_eq!(commands(next).await, 1);
 
         let delayed = proposer();
-        delayed.propose_within(Duration::from_millis(5), &Command::Hello, NoopWaiter);
+        delayed.propose_delayed(Duration::from_millis(5), &Command::Hello, NoopWaiter);
         assert_eq!(commands(delayed.next_batch(&linger)).await, 1);
     }
 }

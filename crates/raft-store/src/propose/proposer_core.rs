@@ -9,7 +9,7 @@ use bytes::Bytes;
 use codec::Timestamp;
 
 use crate::model::batch::{Batch, ProposerId, weight};
-use crate::model::command::{Answers, Response};
+use crate::model::command::{Response, Responses};
 
 /// Maximum number of commands in one batch.
 pub const BATCH_COMMANDS_MAX: usize = 1024;
@@ -92,7 +92,7 @@ impl<W> ProposerCore<W> {
 
     /// Completes the batch in flight with its responses. Responses to any other batch are
     /// duplicates, and are ignored.
-    pub fn on_answers(&mut self, sequence: u64, answers: &Answers) -> Vec<(W, Response)> {
+    pub fn on_answers(&mut self, sequence: u64, answers: &Responses) -> Vec<(W, Response)> {
         let current = self.in_flight.as_ref().is_some_and(|in_flight| {
             in_flight.batch.sequence == sequence && in_flight.waiters.len() == answers.len()
         });

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout_at;
 
-use crate::model::command::Answers;
+use crate::model::command::Responses;
 use crate::raft::linger::{Linger, Load};
 use crate::storage::entry::EncodedBatch;
 use crate::storage::error::WriteError;
@@ -40,18 +40,18 @@ struct Queue {
 
 struct Waiting {
     batch: EncodedBatch,
-    sender: oneshot::Sender<Result<Answers, WriteError>>,
+    sender: oneshot::Sender<Result<Responses, WriteError>>,
 }
 
 /// The batches of one entry.
 pub(crate) struct Group(Vec<Waiting>);
 
 /// The callers waiting for the batches of one entry, in batch order.
-pub(crate) struct Waiters(Vec<oneshot::Sender<Result<Answers, WriteError>>>);
+pub(crate) struct Waiters(Vec<oneshot::Sender<Result<Responses, WriteError>>>);
 
 impl GroupCommit {
     /// Queues a batch and waits for its responses.
-    pub(crate) async fn write(&self, batch: EncodedBatch) -> Result<Answers, WriteError> {
+    pub(crate) async fn write(&self, batch: EncodedBatch) -> Result<Responses, WriteError> {
         let (sender, answers) = oneshot::channel();
         {
             let mut queue = self.lock();
@@ -142,7 +142,7 @@ impl Group {
 
 impl Waiters {
     /// Sends each caller the responses to its batch.
-    pub(crate) fn respond(self, answers: Result<Arc<[Answers]>, WriteError>) {
+    pub(crate) fn respond(self, answers: Result<Arc<[Responses]>, WriteError>) {
         for (position, sender) in self.0.into_iter().enumerate() {
             let response = match &answers {
                 Ok(answers) => answers.get(position).cloned().ok_or(WriteError::Unknown),
@@ -173,8 +173,8 @@ mod tests {
         })
     }
 
-    fn answers(count: usize) -> Arc<[Answers]> {
-        (0..count).map(|_| Answers::from([])).collect()
+    fn answers(count: usize) -> Arc<[Responses]> {
+        (0..count).map(|_| Responses::from([])).collect()
     }
 
     #[tokio::test]

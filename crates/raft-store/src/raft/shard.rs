@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::machine::Machine;
 use crate::model::batch::Batch;
-use crate::model::command::{Answers, OutboxItem, OutboxTarget, WaitingItem};
+use crate::model::command::{OutboxItem, OutboxTarget, Responses, WaitingItem};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::membership::Members;
 use crate::raft::group_commit::GroupCommit;
@@ -96,7 +96,7 @@ impl Counters {
         }
     }
 
-    fn count(&self, result: &Result<Answers, WriteError>) {
+    fn count(&self, result: &Result<Responses, WriteError>) {
         let counter = match result {
             Ok(_) => &self.committed,
             Err(WriteError::NotLeader { .. }) => &self.not_leader,
@@ -138,11 +138,11 @@ impl Shard {
     ///
     /// # Errors
     /// See [`WriteError`]. After [`WriteError::Unknown`], the batch may still be committed.
-    pub async fn write(&self, batch: Batch) -> Result<Answers, WriteError> {
+    pub async fn write(&self, batch: Batch) -> Result<Responses, WriteError> {
         self.write_encoded(EncodedBatch::new(batch)).await
     }
 
-    pub(crate) async fn write_encoded(&self, batch: EncodedBatch) -> Result<Answers, WriteError> {
+    pub(crate) async fn write_encoded(&self, batch: EncodedBatch) -> Result<Responses, WriteError> {
         let result = match self.leadership() {
             // The batch may remain queued for as long as an earlier entry is overdue.
             Ok(_) => {

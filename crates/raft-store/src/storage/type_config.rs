@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use openraft::type_config::alias;
 
-use crate::model::command::Answers;
+use crate::model::command::Responses;
 use crate::storage::entry::Proposal;
 
 openraft::declare_raft_types!(
     /// The types of every shard's Raft group.
     pub TypeConfig:
         D = Proposal,
-        R = Arc<[Answers]>,
+        R = Arc<[Responses]>,
         NodeId = u64,
         Node = PeerAddress,
 );

@@ -30,7 +30,7 @@ use self::route::Route;
 use self::socket::{Dialed, HostPort};
 use crate::model::ids::{NodeId, ReplicaId};
 use crate::model::member_table::MemberTable;
-use crate::transport::identify::{Answer, Inquiry, Introduction, NoAnswer};
+use crate::transport::identify::{Identification, IdentifyClient, IdentifyError, Introduction};
 use crate::transport::identity::{Identity, Mismatch, caller};
 use crate::transport::local_history::LocalHistory;
 use crate::transport::security::{PeerSecurity, refuse_peer};
@@ -215,23 +215,27 @@ impl Dialer {
         peer: NodeId,
         replica: Option<ReplicaId>,
         history: &LocalHistory,
-    ) -> Answer {
+    ) -> Identification {
         let route = self.with_route(peer, |route| {
             (route.address(), route.inquiry(self), route.candidates())
         });
-        let mut who = Err(NoAnswer::Silent("no known address".to_owned()));
+        let mut who = Err(IdentifyError::Unreachable("no known address".to_owned()));
         let Some((address, first, candidates)) = route else {
-            return Answer {
+            return Identification {
                 address: String::new(),
                 who,
             };
         };
         // If the peer is not found, report the response from its listed address.
         let has_candidates = !candidates.is_empty();
-        let others = candidates
-            .into_iter()
-            .map(|at| (Inquiry::at(self, &address, at), HEAD_START, at.is_none()));
-        let ask = async |(inquiry, delay, is_listed): (Inquiry, Duration, bool)| {
+        let others = candidates.into_iter().map(|at| {
+            (
+                IdentifyClient::at(self, &address, at),
+                HEAD_START,
+                at.is_none(),
+            )
+        });
+        let ask = async |(inquiry, delay, is_listed): (IdentifyClient, Duration, bool)| {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
@@ -242,8 +246,8 @@ impl Dialer {
         while let Some((response, inquiry, is_listed)) = pending.next().await {
             let is_found = match &response {
                 Ok(who) => self.is_expected(peer, replica, who),
-                Err(NoAnswer::FirstRelease) => is_listed,
-                Err(NoAnswer::Stranger(_) | NoAnswer::Silent(_)) => false,
+                Err(IdentifyError::FirstRelease) => is_listed,
+                Err(IdentifyError::OtherCluster(_) | IdentifyError::Unreachable(_)) => false,
             };
             if is_found {
                 self.with_route(peer, |route| route.found(&address, inquiry));
@@ -255,7 +259,7 @@ impl Dialer {
             }
         }
         drop(pending);
-        Answer { address, who }
+        Identification { address, who }
     }
 
     fn is_expected(&self, peer: NodeId, replica: Option<ReplicaId>, who: &Introduction) -> bool {

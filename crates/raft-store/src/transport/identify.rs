@@ -24,7 +24,7 @@ mod objection;
 mod rpc;
 
 pub use objection::objection;
-pub use rpc::{IdentifyService, Inquiry};
+pub use rpc::{IdentifyClient, IdentifyService};
 
 /// What a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,25 +101,25 @@ pub static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
 
 /// The reason why the node at an address was not identified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
+pub enum IdentifyError {
     /// A node of the first release, which does not implement `Identify`.
     FirstRelease,
     /// A node of another cluster, with its human-readable response.
-    Stranger(String),
+    OtherCluster(String),
     /// The call failed, with the human-readable cause.
-    Silent(String),
+    Unreachable(String),
 }
 
 /// The result of identifying the node at a peer's address.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Identification {
     /// The address in `cluster.peers`.
     pub address: String,
     /// The introduction of the node at this address, or the reason why there is none.
-    pub who: Result<Introduction, NoAnswer>,
+    pub who: Result<Introduction, IdentifyError>,
 }
 
-impl Answer {
+impl Identification {
     /// Returns why this is not a valid response from `peer`, if it is not. The text is
     /// human-readable, and continues a sentence that starts with "node N".
     #[must_use]
@@ -134,9 +134,9 @@ impl Answer {
                 ));
             }
             Ok(who) if who.node != peer => format!("this is node {}", who.node),
-            Ok(_) | Err(NoAnswer::FirstRelease) => return None,
-            Err(NoAnswer::Stranger(who)) => who.clone(),
-            Err(NoAnswer::Silent(reason)) => {
+            Ok(_) | Err(IdentifyError::FirstRelease) => return None,
+            Err(IdentifyError::OtherCluster(who)) => who.clone(),
+            Err(IdentifyError::Unreachable(reason)) => {
                 return Some(format!("is unreachable at {address}: {reason}"));
             }
         };
@@ -148,47 +148,47 @@ impl Answer {
 
 /// The next action of a node whose log has no vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum JoinAction {
     /// Record in the log that the node may participate, and query the peers again.
     Admit,
     /// Start a new log to replace this earlier log of the node, and query the peers again.
-    BeginAgain(ReplicaId),
+    ReplaceLog(ReplicaId),
     /// Participate in the cluster's Raft groups.
-    TakePart,
+    Participate,
     /// The cluster has this many shards, which differs from this node's number.
     OtherShards(u16),
     /// Query the peers again later, for this human-readable reason.
     Wait(String),
     /// Remain idle and query the peers again later, for this human-readable reason.
-    StayOut(String),
+    RemainIdle(String),
 }
 
 /// Decides the next action from the responses of all other listed nodes. `own` is this node's
 /// introduction.
 #[must_use]
-pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Answer>) -> Step {
+pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Identification>) -> JoinAction {
     let of_cluster = || {
         let responses = responses.values();
         responses.filter_map(|answer| Some((answer.who.as_ref().ok()?, &answer.address)))
     };
     let member = of_cluster().find(|(who, _)| !who.members.is_empty());
     if let Some((member, _)) = member.filter(|(member, _)| member.shards != own.shards) {
-        return Step::OtherShards(member.shards);
+        return JoinAction::OtherShards(member.shards);
     }
     // A member's response counts even if that member is not the node expected at the address.
     if let Some((member, address)) = of_cluster().find(|(who, _)| who.members.contains(&own.node)) {
         let mut known = of_cluster().filter_map(|(who, _)| who.yours);
         return if own.admitted && known.any(|yours| yours == own.replica) {
-            Step::TakePart
+            JoinAction::Participate
         } else if own.joins {
-            Step::Wait(rejoin_reason(own, member.node, address))
+            JoinAction::Wait(rejoin_reason(own, member.node, address))
         } else {
-            Step::BeginAgain(member.yours.unwrap_or_else(|| ReplicaId::first(own.node)))
+            JoinAction::ReplaceLog(member.yours.unwrap_or_else(|| ReplicaId::first(own.node)))
         };
     }
     if let Some((member, address)) = of_cluster().find(|(who, _)| !who.members.is_empty()) {
         let members: Vec<String> = member.members.iter().map(ToString::to_string).collect();
-        return Step::StayOut(format!(
+        return JoinAction::RemainIdle(format!(
             "the cluster of node {} at {address} has the members {}, which do not include node {}: \
              run `holdfast members add {}@HOST:PORT` against one of them to add it",
             member.node,
@@ -198,7 +198,7 @@ pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Answer>) -> St
         ));
     }
     if let Some((member, address)) = of_cluster().find(|(who, _)| who.has_voted) {
-        return Step::Wait(format!(
+        return JoinAction::Wait(format!(
             "node {} at {address} has existing cluster data and is still starting. This node's log \
              is empty, so it is waiting for that node to report the members",
             member.node
@@ -206,13 +206,13 @@ pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Answer>) -> St
     }
     for (peer, answer) in responses {
         if let Some(problem) = answer.problem(own, *peer) {
-            return Step::Wait(format!(
+            return JoinAction::Wait(format!(
                 "node {peer} {problem}. This node's log is empty, so it is waiting for every node \
                  in cluster.peers: any of them may have the cluster's data"
             ));
         }
-        if answer.who == Err(NoAnswer::FirstRelease) {
-            return Step::Wait(format!(
+        if answer.who == Err(IdentifyError::FirstRelease) {
+            return JoinAction::Wait(format!(
                 "node {peer} at {} runs an older version that cannot report whether this node was \
                  a member. This node's log is empty, so it is waiting for that node to be upgraded",
                 answer.address
@@ -220,21 +220,23 @@ pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Answer>) -> St
         }
     }
     if !own.admitted {
-        return Step::Admit;
+        return JoinAction::Admit;
     }
     match of_cluster().find(|(who, _)| !who.admitted) {
-        None => Step::TakePart,
-        Some((who, _)) => Step::Wait(format!("node {} is still discovering its peers", who.node)),
+        None => JoinAction::Participate,
+        Some((who, _)) => {
+            JoinAction::Wait(format!("node {} is still discovering its peers", who.node))
+        }
     }
 }
 
-/// Returns the history that a node with an empty log adopts at [`Step::TakePart`]; `None` if its
+/// Returns the history that a node with an empty log adopts at [`JoinAction::Participate`]; `None` if its
 /// cluster has no id yet. Each founder of a new cluster proposes a history, and that of the lowest
 /// node id wins.
 #[must_use]
 pub fn history_to_adopt(
     own: &Introduction,
-    responses: &BTreeMap<NodeId, Answer>,
+    responses: &BTreeMap<NodeId, Identification>,
 ) -> Option<History> {
     let peers = || {
         responses
@@ -285,37 +287,37 @@ mod tests {
         }
     }
 
-    fn step(admitted: bool, responses: [Result<Introduction, NoAnswer>; 2]) -> Step {
+    fn step(admitted: bool, responses: [Result<Introduction, IdentifyError>; 2]) -> JoinAction {
         let responses = (1..).zip(responses).map(|(peer, who)| {
             let address = format!("host-{peer}:7400");
-            (NodeId(peer), Answer { address, who })
+            (NodeId(peer), Identification { address, who })
         });
         next_step(&introduction(3, admitted, &[]), &responses.collect())
     }
 
-    fn silent() -> Result<Introduction, NoAnswer> {
-        Err(NoAnswer::Silent("Connection refused".to_owned()))
+    fn silent() -> Result<Introduction, IdentifyError> {
+        Err(IdentifyError::Unreachable("Connection refused".to_owned()))
     }
 
-    fn waits_for(step: Step) -> String {
+    fn waits_for(step: JoinAction) -> String {
         match step {
-            Step::Wait(reason) => reason,
-            Step::Admit
-            | Step::BeginAgain(_)
-            | Step::TakePart
-            | Step::OtherShards(_)
-            | Step::StayOut(_) => panic!("{step:?}"),
+            JoinAction::Wait(reason) => reason,
+            JoinAction::Admit
+            | JoinAction::ReplaceLog(_)
+            | JoinAction::Participate
+            | JoinAction::OtherShards(_)
+            | JoinAction::RemainIdle(_) => panic!("{step:?}"),
         }
     }
 
-    fn stays_out(step: Step) -> String {
+    fn stays_out(step: JoinAction) -> String {
         match step {
-            Step::StayOut(reason) => reason,
-            Step::Admit
-            | Step::BeginAgain(_)
-            | Step::TakePart
-            | Step::OtherShards(_)
-            | Step::Wait(_) => panic!("{step:?}"),
+            JoinAction::RemainIdle(reason) => reason,
+            JoinAction::Admit
+            | JoinAction::ReplaceLog(_)
+            | JoinAction::Participate
+            | JoinAction::OtherShards(_)
+            | JoinAction::Wait(_) => panic!("{step:?}"),
         }
     }
 
@@ -323,13 +325,16 @@ mod tests {
     fn new_nodes_are_all_admitted_before_the_first_participates() {
         let new = |node| Ok(introduction(node, false, &[]));
         let admitted = |node| Ok(introduction(node, true, &[]));
-        assert_eq!(step(false, [new(1), new(2)]), Step::Admit);
-        assert_eq!(step(false, [admitted(1), new(2)]), Step::Admit);
+        assert_eq!(step(false, [new(1), new(2)]), JoinAction::Admit);
+        assert_eq!(step(false, [admitted(1), new(2)]), JoinAction::Admit);
         waits_for(step(true, [admitted(1), new(2)]));
-        assert_eq!(step(true, [admitted(1), admitted(2)]), Step::TakePart);
+        assert_eq!(
+            step(true, [admitted(1), admitted(2)]),
+            JoinAction::Participate
+        );
         // The others were faster.
         let formed = Ok(introduction(1, true, &[1, 2, 3]));
-        assert_eq!(step(true, [formed, silent()]), Step::TakePart);
+        assert_eq!(step(true, [formed, silent()]), JoinAction::Participate);
     }
 
     #[test]
@@ -337,11 +342,11 @@ mod tests {
         let member = || Ok(introduction(2, true, &[1, 2, 3]));
         for other in [
             silent(),
-            Err(NoAnswer::FirstRelease),
+            Err(IdentifyError::FirstRelease),
             Ok(introduction(1, false, &[])),
             Ok(introduction(1, true, &[1, 2, 3])),
         ] {
-            let begins = Step::BeginAgain(FIRST);
+            let begins = JoinAction::ReplaceLog(FIRST);
             assert_eq!(step(false, [other, member()]), begins);
         }
     }
@@ -370,7 +375,7 @@ mod tests {
                 let (address, who_is) = (String::new(), Ok(who.clone()));
                 (
                     who.node,
-                    Answer {
+                    Identification {
                         address,
                         who: who_is,
                     },
@@ -425,12 +430,12 @@ mod tests {
             let who = Ok(member);
             next_step(
                 &own,
-                &BTreeMap::from([(NodeId(1), Answer { address, who })]),
+                &BTreeMap::from([(NodeId(1), Identification { address, who })]),
             )
         };
         let reason = waits_for(step(FIRST));
         assert!(reason.contains("its log is empty"), "{reason}");
-        assert_eq!(step(later), Step::TakePart);
+        assert_eq!(step(later), JoinAction::Participate);
     }
 
     #[test]
@@ -442,14 +447,14 @@ mod tests {
                 reason.starts_with("node 1 is unreachable at host-1:7400: Connection refused"),
                 "{reason}"
             );
-            let reason = waits_for(step(admitted, [Err(NoAnswer::FirstRelease), new()]));
+            let reason = waits_for(step(admitted, [Err(IdentifyError::FirstRelease), new()]));
             assert!(reason.contains("an older version"), "{reason}");
         }
     }
 
     #[test]
     fn an_unexpected_node_at_a_peer_address_is_reported() {
-        let stranger = NoAnswer::Stranger("this is node 1 of cluster other".to_owned());
+        let stranger = IdentifyError::OtherCluster("this is node 1 of cluster other".to_owned());
         let new = || Ok(introduction(2, false, &[]));
         let reason = waits_for(step(false, [Err(stranger), new()]));
         assert!(reason.contains("node 1 of cluster other"), "{reason}");
@@ -468,7 +473,10 @@ mod tests {
     fn a_different_shard_count_is_reported() {
         let mut member = introduction(1, true, &[1, 2, 3]);
         member.shards = 8;
-        assert_eq!(step(false, [Ok(member), silent()]), Step::OtherShards(8));
+        assert_eq!(
+            step(false, [Ok(member), silent()]),
+            JoinAction::OtherShards(8)
+        );
     }
 
     #[test]

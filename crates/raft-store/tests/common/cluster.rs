@@ -10,9 +10,9 @@ use bytes::Bytes;
 use codec::Timestamp;
 use raft_store::storage::db::{self, Budget, Owner};
 use raft_store::{
-    Answers, Applied, Batch, Effect, NodeId, OnApplied, PeerSecurity, ProposalService, ProposerId,
-    RaftService, RouteTarget, Shard, ShardId, Shards, StoreConfig, StoreError, WriteError,
-    server_builder,
+    Applied, Batch, Effect, NodeId, OnApplied, PeerSecurity, ProposalService, ProposerId,
+    RaftService, Responses, RouteTarget, Shard, ShardId, Shards, StoreConfig, StoreError,
+    WriteError, server_builder,
 };
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -211,7 +211,7 @@ impl Cluster {
     }
 
     /// Writes a batch to whoever leads, as a proposer does: again until it is known to be applied.
-    pub(crate) async fn write(&self, shard: ShardId, batch: Batch) -> Answers {
+    pub(crate) async fn write(&self, shard: ShardId, batch: Batch) -> Responses {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let leader = self.leader(shard).await;

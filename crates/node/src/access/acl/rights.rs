@@ -19,7 +19,7 @@ pub(crate) enum Grant {
     /// Every matching message may be delivered.
     Full,
     /// Some matching topics are denied, and must be filtered out on delivery.
-    InPart,
+    Partial,
     /// The subscription is rejected.
     Denied,
 }
@@ -75,12 +75,12 @@ impl Rights {
             let is_covered = rule.filters.iter().any(|own| covers(own, filter));
             match rule.permission {
                 Permission::Allow if is_covered => {
-                    let is_refused = is_shared && granted == Grant::InPart;
+                    let is_refused = is_shared && granted == Grant::Partial;
                     return if is_refused { Grant::Denied } else { granted };
                 }
                 Permission::Deny if is_covered => return Grant::Denied,
                 Permission::Deny if rule.filters.iter().any(|own| overlap(own, filter)) => {
-                    granted = Grant::InPart;
+                    granted = Grant::Partial;
                 }
                 Permission::Allow | Permission::Deny => {}
             }
@@ -155,8 +155,8 @@ mod tests {
         for (filter, expected) in [
             ("a/x", Grant::Full),
             ("a/late", Grant::Full),
-            ("a/+", Grant::InPart),
-            ("a/#", Grant::InPart),
+            ("a/+", Grant::Partial),
+            ("a/#", Grant::Partial),
             ("a/secret/+", Grant::Denied),
             ("#", Grant::Denied),
             ("$share/g/a/x", Grant::Full),

@@ -82,7 +82,7 @@ impl From<Stage> for DrainStage {
             Stage::Serving => Self::Serving,
             Stage::Announced => Self::Announced,
             Stage::Closed => Self::Closed,
-            Stage::Leaving { .. } | Stage::AtOnce => Self::Leaving,
+            Stage::Leaving { .. } | Stage::Immediate => Self::Leaving,
             Stage::Drained => Self::Drained,
         }
     }

@@ -11,7 +11,7 @@ pub(crate) fn bridge_is_up(bridge: &str, direction: &'static str, is_up: bool) {
 }
 
 /// Counts messages that a bridge has forwarded.
-pub(crate) fn bridge_passed(bridge: &str, direction: &'static str, messages: u64) {
+pub(crate) fn bridge_forwarded(bridge: &str, direction: &'static str, messages: u64) {
     counter!(BRIDGE_MESSAGES_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
         .increment(messages);
 }

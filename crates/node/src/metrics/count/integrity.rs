@@ -15,7 +15,7 @@ pub(crate) fn backed_up() {
 }
 
 /// Initializes the counters of rare events to 0, so that alerting rules detect the first increase.
-pub(crate) fn expect_rare_events() {
+pub(crate) fn initialize_rare_counters() {
     for result in ["same", "different", "missed"] {
         counter!(REPLICA_CHECKS_TOTAL, "result" => result).increment(0);
     }

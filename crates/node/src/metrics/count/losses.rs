@@ -188,7 +188,7 @@ impl Table {
 
 /// Records a loss for its client. If `should_log` is set, this node also traces the loss and
 /// logs it, at most once per minute and client.
-pub(crate) fn note(loss: &Loss<'_>, should_log: bool) {
+pub(crate) fn record(loss: &Loss<'_>, should_log: bool) {
     if should_log {
         trace::lost(
             loss.direction,

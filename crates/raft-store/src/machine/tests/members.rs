@@ -116,11 +116,11 @@ fn a_removed_node_does_not_serve_and_its_log_never_counts_again() {
     });
     assert_eq!(up, Response::Refused(Refusal::OtherMembers));
     assert!(shard.set_members(2, &[(1, true), (2, false)]));
-    let nobody = shard.machine.replica_of(NODE);
-    assert_ne!(nobody, ReplicaId::first(NODE));
+    let tombstone = shard.machine.replica_of(NODE);
+    assert_ne!(tombstone, ReplicaId::first(NODE));
     let new = ReplicaId::later(NODE, 5);
-    assert_eq!(shard.admit(ReplicaId::first(NODE), new, 8), nobody);
-    assert_eq!(shard.admit(nobody, new, 8), new);
+    assert_eq!(shard.admit(ReplicaId::first(NODE), new, 8), tombstone);
+    assert_eq!(shard.admit(tombstone, new, 8), new);
     let up = shard.answer(&Command::NodeUp {
         node: NODE,
         replica: None,

@@ -127,6 +127,6 @@ fn nodes_that_were_given_up_never_count_again() {
         members: members.into(),
         unix_s: 0,
     }));
-    let counts = [1, 2, 3].map(|node| !shard.machine.replica_of(NodeId(node)).is_nobody());
+    let counts = [1, 2, 3].map(|node| !shard.machine.replica_of(NodeId(node)).is_tombstone());
     assert_eq!(counts, [true, false, false]);
 }

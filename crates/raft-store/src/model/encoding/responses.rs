@@ -12,7 +12,7 @@ use crate::model::ids::{Epoch, Incarnation};
 
 /// Encodes the responses to a batch as protobuf.
 #[must_use]
-pub fn encode_answers(answers: &Arc<[Response]>) -> Bytes {
+pub fn encode_responses(answers: &Arc<[Response]>) -> Bytes {
     to_bytes(&proto::Answers {
         responses: responses_to_proto(answers),
     })
@@ -22,7 +22,7 @@ pub fn encode_answers(answers: &Arc<[Response]>) -> Bytes {
 ///
 /// # Errors
 /// Fails if a response is malformed.
-pub fn decode_answers(bytes: Bytes) -> Result<Arc<[Response]>, EncodingError> {
+pub fn decode_responses(bytes: Bytes) -> Result<Arc<[Response]>, EncodingError> {
     let answers: proto::Answers = from_bytes("Answers", bytes)?;
     responses_from_proto(answers.responses)
 }

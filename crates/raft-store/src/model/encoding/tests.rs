@@ -14,9 +14,9 @@ use session::SessionLimits;
 
 use self::strategies::{answers, batch, command, key, message, row};
 use super::{
-    BATCH_FORMAT, BODIES_FROM, EncodingError, body_key, decode_answers, decode_batch, decode_body,
-    decode_command, decode_key, decode_message, decode_record, encode_answers, encode_batch,
-    encode_command, encode_key, encode_message, encode_record, message_from_proto,
+    BATCH_FORMAT, BODIES_FROM, EncodingError, body_key, decode_batch, decode_body, decode_command,
+    decode_key, decode_message, decode_record, decode_responses, encode_batch, encode_command,
+    encode_key, encode_message, encode_record, encode_responses, message_from_proto,
     message_to_proto, proto,
 };
 use crate::model::batch::{Batch, ProposerId};
@@ -33,8 +33,8 @@ fn decode_with_everything(bytes: &Bytes) {
     if let Ok(batch) = decode_batch(bytes.clone()) {
         assert_eq!(decode_batch(encode_batch(&batch)), Ok(batch));
     }
-    if let Ok(answers) = decode_answers(bytes.clone()) {
-        assert_eq!(decode_answers(encode_answers(&answers)), Ok(answers));
+    if let Ok(answers) = decode_responses(bytes.clone()) {
+        assert_eq!(decode_responses(encode_responses(&answers)), Ok(answers));
     }
     if let Ok(message) = decode_message(bytes.clone()) {
         assert_eq!(decode_message(encode_message(&message)), Ok(message));
@@ -92,7 +92,7 @@ proptest! {
 
     #[test]
     fn answers_come_back_as_they_were(answers in answers()) {
-        prop_assert_eq!(decode_answers(encode_answers(&answers)), Ok(answers));
+        prop_assert_eq!(decode_responses(encode_responses(&answers)), Ok(answers));
     }
 
     #[test]
@@ -126,7 +126,7 @@ proptest! {
         encoded in prop_oneof![
             command().prop_map(|command| encode_command(&command).to_vec()),
             batch().prop_map(|batch| encode_batch(&batch).to_vec()),
-            answers().prop_map(|answers| encode_answers(&answers).to_vec()),
+            answers().prop_map(|answers| encode_responses(&answers).to_vec()),
             key().prop_map(|key| encode_key(&key)),
             row().prop_map(|(_, record)| encode_record(&record)),
         ],

@@ -27,7 +27,7 @@ fn an_emptied_node_is_filled_then_votes_and_the_lost_log_is_gone() {
         learners: BTreeSet::new(),
     };
     let mut progress = Progress {
-        answering: set(&[one, two]),
+        responsive: set(&[one, two]),
         caught_up: set(&[one, two]),
         may_be_filled: BTreeSet::new(),
         awaited: 0,
@@ -35,12 +35,15 @@ fn an_emptied_node_is_filled_then_votes_and_the_lost_log_is_gone() {
     let step = |members: &Members, progress: &Progress| next_step(one, members, &wanted, progress);
     assert_eq!(step(&members, &progress), None);
     progress.may_be_filled = set(&[new]);
-    assert_eq!(step(&members, &progress), Some(Step::Fill(new)));
+    assert_eq!(
+        step(&members, &progress),
+        Some(MembershipChange::AddLearner(new))
+    );
     members.learners = set(&[new]);
     assert_eq!(step(&members, &progress), None);
     progress.caught_up.insert(new);
     let voters = set(&[one, two, new]);
-    let set_voters = Some(Step::SetVoters(voters.clone()));
+    let set_voters = Some(MembershipChange::SetVoters(voters.clone()));
     assert_eq!(step(&members, &progress), set_voters);
 
     // A leader dies in the middle of it: the next one ends it, also if the new log lags again.
@@ -49,14 +52,17 @@ fn an_emptied_node_is_filled_then_votes_and_the_lost_log_is_gone() {
     progress.caught_up.remove(&new);
     assert_eq!(step(&members, &progress), set_voters);
     assert!(!members.votes(new) && !members.votes(lost) && members.votes(one));
-    progress.answering = set(&[one]);
+    progress.responsive = set(&[one]);
     assert_eq!(step(&members, &progress), None);
 
     members.voters = vec![voters];
     assert_eq!(step(&members, &progress), None);
     assert!(members.votes(new));
     members.learners = set(&[lost]);
-    assert_eq!(step(&members, &progress), Some(Step::Drop(set(&[lost]))));
+    assert_eq!(
+        step(&members, &progress),
+        Some(MembershipChange::Drop(set(&[lost])))
+    );
 }
 
 #[test]
@@ -68,7 +74,7 @@ fn a_lone_voter_becomes_one_of_three_in_one_step() {
         learners: set(&[two, three]),
     };
     let mut progress = Progress {
-        answering: all.clone(),
+        responsive: all.clone(),
         caught_up: set(&[one, two]),
         may_be_filled: all.clone(),
         awaited: 0,
@@ -77,19 +83,19 @@ fn a_lone_voter_becomes_one_of_three_in_one_step() {
     assert_eq!(next_step(one, &members, &wanted, &progress), None);
     progress.caught_up.insert(three);
     let step = next_step(one, &members, &wanted, &progress);
-    assert_eq!(step, Some(Step::SetVoters(all)));
+    assert_eq!(step, Some(MembershipChange::SetVoters(all)));
 }
 
 #[test]
 fn a_lone_voter_waits_for_added_nodes_that_have_not_arrived_or_do_not_respond() {
     let [one, two, three] = [first(1), first(2), first(3)];
-    let step = |arrived: &[ReplicaId], answering: &[ReplicaId], awaited| {
+    let step = |arrived: &[ReplicaId], responsive: &[ReplicaId], awaited| {
         let members = Members {
             voters: vec![set(&[one])],
             learners: set(&arrived[1..]),
         };
         let progress = Progress {
-            answering: set(answering),
+            responsive: set(responsive),
             caught_up: set(arrived),
             may_be_filled: set(arrived),
             awaited,
@@ -100,8 +106,14 @@ fn a_lone_voter_waits_for_added_nodes_that_have_not_arrived_or_do_not_respond() 
     assert_eq!(step(&pair, &pair, 1), None);
     assert_eq!(step(&all, &pair, 0), None);
     // Three voters tolerate a failure, and two are what the operator asked for.
-    assert_eq!(step(&all, &all, 2), Some(Step::SetVoters(set(&all))));
-    assert_eq!(step(&pair, &pair, 0), Some(Step::SetVoters(set(&pair))));
+    assert_eq!(
+        step(&all, &all, 2),
+        Some(MembershipChange::SetVoters(set(&all)))
+    );
+    assert_eq!(
+        step(&pair, &pair, 0),
+        Some(MembershipChange::SetVoters(set(&pair)))
+    );
 }
 
 #[test]
@@ -112,13 +124,13 @@ fn a_removed_node_loses_its_vote_also_when_it_is_dead() {
         learners: BTreeSet::new(),
     };
     let progress = Progress {
-        answering: set(&[one, two]),
+        responsive: set(&[one, two]),
         caught_up: set(&[one, two]),
         may_be_filled: BTreeSet::new(),
         awaited: 0,
     };
     let step = next_step(one, &members, &wanted_of(&[one, two]), &progress);
-    assert_eq!(step, Some(Step::SetVoters(set(&[one, two]))));
+    assert_eq!(step, Some(MembershipChange::SetVoters(set(&[one, two]))));
 }
 
 #[test]
@@ -131,22 +143,22 @@ fn a_leader_that_is_not_to_stay_hands_over() {
     };
     let all = set(&[one, two, old, new]);
     let mut progress = Progress {
-        answering: all.clone(),
+        responsive: all.clone(),
         caught_up: all,
         may_be_filled: BTreeSet::new(),
         awaited: 0,
     };
     let wanted = wanted_of(&[one, two, new]);
-    progress.answering.remove(&one);
+    progress.responsive.remove(&one);
     let step = next_step(old, &members, &wanted, &progress);
-    assert_eq!(step, Some(Step::HandOver(two)));
+    assert_eq!(step, Some(MembershipChange::HandOver(two)));
 }
 
 /// What happens to one shard of a cluster.
 #[derive(Clone, Debug)]
 enum Event {
     /// The leader takes the next step; it may die before the change of voters ends.
-    Step { dies_half_way: bool },
+    MembershipChange { dies_half_way: bool },
     /// Another node leads from now on.
     Elect(u16),
     /// A node's disk is wiped, and the cluster has recorded its new replica.
@@ -158,7 +170,7 @@ enum Event {
 fn event() -> impl Strategy<Value = Event> {
     let node = 1..=NODES;
     prop_oneof![
-        4 => any::<bool>().prop_map(|dies_half_way| Event::Step { dies_half_way }),
+        4 => any::<bool>().prop_map(|dies_half_way| Event::MembershipChange { dies_half_way }),
         1 => node.clone().prop_map(Event::Elect),
         1 => node.clone().prop_map(Event::Empty),
         2 => node.prop_map(Event::CatchUp),
@@ -242,7 +254,7 @@ impl World {
     /// Whether there was a step.
     fn step(&mut self, dies_half_way: bool) -> bool {
         let progress = Progress {
-            answering: self.logs.keys().copied().collect(),
+            responsive: self.logs.keys().copied().collect(),
             caught_up: self.full(),
             may_be_filled: self.wanted.values().copied().collect(),
             awaited: 0,
@@ -251,12 +263,12 @@ impl World {
             return false;
         };
         match step {
-            Step::HandOver(to) => self.leader = to,
-            Step::Fill(log) => {
+            MembershipChange::HandOver(to) => self.leader = to,
+            MembershipChange::AddLearner(log) => {
                 assert_eq!(self.members.voters.len(), 1, "it would end the change");
                 self.members.learners.insert(log);
             }
-            Step::SetVoters(voters) => {
+            MembershipChange::SetVoters(voters) => {
                 let nodes: BTreeSet<NodeId> = voters.iter().map(|log| log.node()).collect();
                 assert_eq!((nodes.len(), voters.len()), (3, 3), "one log of each node");
                 self.members.learners.retain(|log| !voters.contains(log));
@@ -264,7 +276,7 @@ impl World {
                 let before = before.filter(|before| *before != voters);
                 self.members.voters = before.into_iter().chain([voters]).collect();
             }
-            Step::Drop(logs) => self.members.learners.retain(|log| !logs.contains(log)),
+            MembershipChange::Drop(logs) => self.members.learners.retain(|log| !logs.contains(log)),
         }
         assert!(self.has_majority(&self.full()), "{:?}", self.members);
         true
@@ -279,7 +291,7 @@ proptest! {
         let mut world = World::new();
         for event in events {
             match event {
-                Event::Step { dies_half_way } => drop(world.step(dies_half_way)),
+                Event::MembershipChange { dies_half_way } => drop(world.step(dies_half_way)),
                 Event::Elect(node) => world.elect(node),
                 Event::Empty(node) => world.empty(node),
                 Event::CatchUp(node) => world.catch_up(node),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Shard, WRITE_TIMEOUT, not_leader};
-use crate::model::command::Answers;
+use crate::model::command::Responses;
 use crate::raft::group_commit::Group;
 use crate::raft::linger::Linger;
 use crate::storage::entry::{EncodedBatch, Proposal};
@@ -18,7 +18,7 @@ use crate::storage::error::WriteError;
 use crate::storage::type_config::TypeConfig;
 
 /// An entry submitted to openraft; completes with its responses, or when they are lost.
-type PendingEntry<'s> = BoxFuture<'s, Result<Arc<[Answers]>, WriteError>>;
+type PendingEntry<'s> = BoxFuture<'s, Result<Arc<[Responses]>, WriteError>>;
 
 impl Shard {
     /// Commits the queued batches, one entry at a time, until the node stops.
@@ -60,7 +60,7 @@ impl Shard {
         &'s self,
         batches: Vec<EncodedBatch>,
         overdue: &mut Option<PendingEntry<'s>>,
-    ) -> Result<Arc<[Answers]>, WriteError> {
+    ) -> Result<Arc<[Responses]>, WriteError> {
         let own = self.leadership()?;
         let leader_time = self.replica.clock.leader_time(own);
         let proposal = Proposal::new(leader_time, batches);
@@ -88,7 +88,7 @@ fn committed(
         ClientWriteResponse<TypeConfig>,
         RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
     >,
-) -> Result<Arc<[Answers]>, WriteError> {
+) -> Result<Arc<[Responses]>, WriteError> {
     match written {
         Ok(written) => Ok(written.data),
         Err(RaftError::Fatal(_)) => Err(WriteError::Stopped),

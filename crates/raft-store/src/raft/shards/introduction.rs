@@ -26,7 +26,7 @@ impl Shards {
         let mut own = Introduction::of_newcomer(self.cluster_name(), self.own(), self.count());
         (own.admitted, own.has_voted) = (true, self.had_voted);
         let (yours, since) = self.known_log(caller);
-        if members.contains(&caller) || yours.is_nobody() {
+        if members.contains(&caller) || yours.is_tombstone() {
             (own.yours, own.yours_since) = (Some(yours), since);
             let confirmed = self.iter().filter_map(|shard| {
                 let (leader, index) = shard.confirmed_by(yours)?;

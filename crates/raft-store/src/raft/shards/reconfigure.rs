@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::Shards;
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::member_table::Member;
-use crate::model::membership::{Members, Progress, Step, next_step};
+use crate::model::membership::{Members, MembershipChange, Progress, next_step};
 use crate::raft::leadership::{HEARTBEAT_AGE_MAX, LAG_MAX};
 use crate::raft::shard::{Shard, members};
 use crate::storage::type_config::{PeerAddress, TypeConfig};
@@ -110,7 +110,7 @@ fn progress(
 ) -> Progress {
     let heartbeat_age_max = HEARTBEAT_AGE_MAX.max(shards.config.heartbeat.saturating_mul(5));
     let heartbeats = metrics.heartbeat.iter().flatten();
-    let answering = heartbeats
+    let responsive = heartbeats
         .filter(|(_, at)| at.is_some_and(|at| at.elapsed() <= heartbeat_age_max))
         .map(|(id, _)| ReplicaId(*id))
         .chain([shard.own()]);
@@ -134,7 +134,7 @@ fn progress(
     let awaited = added.filter(|(node, member)| !member.leaves && !wanted.contains_key(node));
     Progress {
         awaited: awaited.count(),
-        answering: answering.collect(),
+        responsive: responsive.collect(),
         caught_up: caught_up.collect(),
         may_be_filled: wanted
             .values()
@@ -144,21 +144,28 @@ fn progress(
     }
 }
 
-async fn execute(shards: &Shards, shard: &Shard, metrics: &RaftMetrics<TypeConfig>, step: Step) {
+async fn execute(
+    shards: &Shards,
+    shard: &Shard,
+    metrics: &RaftMetrics<TypeConfig>,
+    step: MembershipChange,
+) {
     let ids =
         |replicas: BTreeSet<ReplicaId>| replicas.into_iter().map(|replica| replica.0).collect();
     let (name, change) = match step {
-        Step::HandOver(to) => {
+        MembershipChange::HandOver(to) => {
             let handed = shard.raft().trigger().transfer_leader(to.0).await;
             return report(shard, "hand_over", handed);
         }
-        Step::Fill(replica) => {
+        MembershipChange::AddLearner(replica) => {
             let address = PeerAddress(shards.dialer.address_of(replica.node()).unwrap_or_default());
             let nodes = BTreeMap::from([(replica.0, address)]);
             ("fill", ChangeMembers::AddNodes(nodes))
         }
-        Step::SetVoters(voters) => ("set_voters", ChangeMembers::ReplaceAllVoters(ids(voters))),
-        Step::Drop(replicas) => ("drop", ChangeMembers::RemoveNodes(ids(replicas))),
+        MembershipChange::SetVoters(voters) => {
+            ("set_voters", ChangeMembers::ReplaceAllVoters(ids(voters)))
+        }
+        MembershipChange::Drop(replicas) => ("drop", ChangeMembers::RemoveNodes(ids(replicas))),
     };
     let unchanged = Precondition::LastMembershipLogId {
         last_membership_log_id: *metrics.membership_config.log_id(),

@@ -11,7 +11,9 @@ use crate::storage::db::{self, Budget, LogDb, Owner, StateDb};
 use crate::storage::error::StoreError;
 use crate::storage::history::{Activity, DirectoryId, History, HistoryReport, Origin, Provenance};
 use crate::transport::dialer::Dialer;
-use crate::transport::identify::{Answer, Confirmed, Inquiry, Introduction, NoAnswer};
+use crate::transport::identify::{
+    Confirmed, Identification, IdentifyClient, IdentifyError, Introduction,
+};
 use crate::transport::identity::Identity;
 use crate::transport::local_history::LocalHistory;
 
@@ -87,7 +89,7 @@ impl Store {
 
     /// Identifies the other configured nodes and the members in the log. If the configuration and
     /// the log have different addresses for a node, both are tried.
-    pub async fn identify_peers(&self) -> BTreeMap<NodeId, Answer> {
+    pub async fn identify_peers(&self) -> BTreeMap<NodeId, Identification> {
         let stored = &self.history.members().addresses();
         let peers: BTreeSet<NodeId> = stored
             .keys()
@@ -96,7 +98,7 @@ impl Store {
             .collect();
         let identify = async |peer: NodeId| {
             let listed = self.dialer.identify(peer, None, &self.history).await;
-            let is_found = |who: &Result<Introduction, NoAnswer>| {
+            let is_found = |who: &Result<Introduction, IdentifyError>| {
                 who.as_ref().is_ok_and(|who| who.node == peer)
             };
             let Some(address) = stored
@@ -105,12 +107,14 @@ impl Store {
             else {
                 return (peer, listed);
             };
-            let who = Inquiry::new(&self.dialer, address).ask(&self.history).await;
+            let who = IdentifyClient::new(&self.dialer, address)
+                .ask(&self.history)
+                .await;
             let address = address.clone();
             (
                 peer,
                 if is_found(&who) {
-                    Answer { address, who }
+                    Identification { address, who }
                 } else {
                     listed
                 },

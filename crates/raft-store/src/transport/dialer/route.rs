@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Dialer;
 use super::socket::HostPort;
-use crate::transport::identify::Inquiry;
+use crate::transport::identify::IdentifyClient;
 
 /// Unverified addresses that are kept per peer; the oldest is dropped.
 const HINTS_MAX: usize = 4;
@@ -33,7 +33,7 @@ pub(super) struct Route {
     /// to detect a difference.
     opened: Vec<SocketAddr>,
     /// Reused between calls, so that a frequently queried peer is not dialed each time.
-    inquiry: Option<Inquiry>,
+    inquiry: Option<IdentifyClient>,
     hints: VecDeque<IpAddr>,
     failing_since: Option<Instant>,
     /// Closes the connections that were opened to an earlier location.
@@ -95,9 +95,9 @@ impl Route {
 
     /// Returns the inquiry to try first. While connections are failing, only a new connection
     /// proves anything.
-    pub(super) fn inquiry(&mut self, dialer: &Dialer) -> Inquiry {
+    pub(super) fn inquiry(&mut self, dialer: &Dialer) -> IdentifyClient {
         self.inquiry.take_if(|_| self.failing_since.is_some());
-        let new = || Inquiry::at(dialer, &self.address, self.pinned);
+        let new = || IdentifyClient::at(dialer, &self.address, self.pinned);
         self.inquiry.get_or_insert_with(new).clone()
     }
 
@@ -139,7 +139,7 @@ impl Route {
     }
 
     /// Records that the expected node responded to an inquiry for `address`.
-    pub(super) fn found(&mut self, address: &str, inquiry: Inquiry) {
+    pub(super) fn found(&mut self, address: &str, inquiry: IdentifyClient) {
         if let Some(at) = inquiry.reached().filter(|_| self.address == address) {
             self.inquiry = Some(inquiry);
             self.pin(at);

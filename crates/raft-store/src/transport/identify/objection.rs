@@ -1,6 +1,6 @@
 //! Detects when a node must not participate with its existing log.
 
-use super::{Answer, Introduction};
+use super::{Identification, Introduction};
 use crate::model::ids::{ReplicaId, ShardId};
 
 /// Returns the reason why a node must not participate with a log that has votes, or `None` if its
@@ -13,7 +13,7 @@ use crate::model::ids::{ReplicaId, ShardId};
 pub fn objection(
     own: &Introduction,
     instead_of: Option<ReplicaId>,
-    answers: &[Answer],
+    answers: &[Identification],
     lacks: Option<ShardId>,
     date: impl Fn(u64) -> String,
 ) -> Option<String> {
@@ -39,7 +39,7 @@ pub fn objection(
     let is_other =
         |yours: ReplicaId| yours != own.replica && !yours.is_first() && Some(yours) != instead_of;
     let newest = newest.filter(|(_, yours)| is_other(*yours));
-    if let Some((since, _)) = newest.filter(|(_, yours)| yours.is_nobody()) {
+    if let Some((since, _)) = newest.filter(|(_, yours)| yours.is_tombstone()) {
         return Some(format!(
             "node {} was removed from cluster {:?} at {}. To add it again, run `holdfast members \
              add {}@HOST:PORT` against a current member, and start this node with an empty data \
@@ -78,8 +78,8 @@ mod tests {
 
     const FIRST: ReplicaId = ReplicaId(3);
 
-    fn answer(who: Introduction) -> Answer {
-        Answer {
+    fn answer(who: Introduction) -> Identification {
+        Identification {
             address: "host:7400".to_owned(),
             who: Ok(who),
         }
@@ -101,7 +101,7 @@ mod tests {
         assert_eq!(check(later, Some(FIRST), later), None);
         // The peer has not learned of the new log yet.
         assert_eq!(check(later, Some(FIRST), FIRST), None);
-        let reason = check(FIRST, None, ReplicaId::nobody(NodeId(3), 1)).unwrap();
+        let reason = check(FIRST, None, ReplicaId::tombstone(NodeId(3), 1)).unwrap();
         assert!(
             reason.starts_with("node 3 was removed from cluster"),
             "{reason}"
@@ -121,8 +121,9 @@ mod tests {
         (member.yours, member.yours_since) = (Some(newest), 7);
         let mut lagging = Introduction::of_newcomer("test", ReplicaId(2), 4);
         (lagging.yours, lagging.yours_since) = (Some(first), 5);
-        let check =
-            |answers: &[Answer]| objection(&own, Some(second), answers, None, |_| String::new());
+        let check = |answers: &[Identification]| {
+            objection(&own, Some(second), answers, None, |_| String::new())
+        };
         assert_eq!(check(&[answer(itself)]), None);
         assert_eq!(check(&[answer(lagging), answer(member)]), None);
     }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Confirmed, Introduction, NoAnswer};
+use super::{Confirmed, IdentifyError, Introduction};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::proto::holdfast::membership::v1::membership_client::MembershipClient;
 use crate::proto::holdfast::membership::v1::membership_server::{Membership, MembershipServer};
@@ -92,14 +92,14 @@ impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> Membership for Ident
 /// A client that identifies the node at an address. Clones share one connection, which is opened on
 /// first use.
 #[derive(Clone, Debug)]
-pub struct Inquiry {
+pub struct IdentifyClient {
     identity: Arc<Identity>,
     channel: Channel,
     /// The remote address of the connection.
     reached: Arc<Mutex<Option<SocketAddr>>>,
 }
 
-impl Inquiry {
+impl IdentifyClient {
     /// Prepares a call to the node at `address`, given as `host:port`.
     #[must_use]
     pub fn new(dialer: &Dialer, address: &str) -> Self {
@@ -137,8 +137,8 @@ impl Inquiry {
     /// Sends one `Identify` request, with a timeout of one second.
     ///
     /// # Errors
-    /// [`NoAnswer`].
-    pub async fn ask(&self, history: &LocalHistory) -> Result<Introduction, NoAnswer> {
+    /// [`IdentifyError`].
+    pub async fn ask(&self, history: &LocalHistory) -> Result<Introduction, IdentifyError> {
         let own = &self.identity;
         let request = IdentifyRequest {
             cluster: own.cluster().to_owned(),
@@ -148,12 +148,14 @@ impl Inquiry {
         let mut client = MembershipClient::new(self.channel.clone());
         match timeout(RESPONSE_TIMEOUT, client.identify(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().into()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(NoAnswer::FirstRelease),
-            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-                Err(NoAnswer::Stranger(status.message().to_owned()))
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err(IdentifyError::FirstRelease)
             }
-            Ok(Err(status)) => Err(NoAnswer::Silent(root_cause(&status))),
-            Err(_) => Err(NoAnswer::Silent("request timed out".to_owned())),
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+                Err(IdentifyError::OtherCluster(status.message().to_owned()))
+            }
+            Ok(Err(status)) => Err(IdentifyError::Unreachable(root_cause(&status))),
+            Err(_) => Err(IdentifyError::Unreachable("request timed out".to_owned())),
         }
     }
 }

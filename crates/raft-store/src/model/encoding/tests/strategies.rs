@@ -19,8 +19,8 @@ use session::{
 
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{
-    self, Acknowledgement, Answers, Command, Connect, Ending, Lane, OutboxItem, OutboxTarget,
-    Recover, Refusal, Response, RetainedCopy, RetainedLimits, RetainedRest, SetMembers,
+    self, Acknowledgement, Command, Connect, Ending, Lane, OutboxItem, OutboxTarget, Recover,
+    Refusal, Response, Responses, RetainedCopy, RetainedLimits, RetainedRest, SetMembers,
     SettingChange,
 };
 use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
@@ -631,8 +631,8 @@ fn response() -> impl Strategy<Value = Response> {
     ]
 }
 
-pub(super) fn answers() -> impl Strategy<Value = Answers> {
-    vec(response(), 0..6).prop_map(Answers::from)
+pub(super) fn answers() -> impl Strategy<Value = Responses> {
+    vec(response(), 0..6).prop_map(Responses::from)
 }
 
 pub(super) fn batch() -> BoxedStrategy<Batch> {
