@@ -1,53 +1,53 @@
-//! What other tasks have handed to a connection, carried out.
+//! Processes the mail that other tasks send to a connection.
 
 use raft_store::{Refusal, Response};
 
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::retained::Barrier;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::connection::shared_member::return_mail;
 use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mail;
 use crate::metrics::causes::CloseCause;
 
-/// Room for mail that is kept although it is empty.
+/// Largest capacity that the empty mail buffer keeps for reuse.
 const MAIL_KEPT_MAX: usize = 64;
 
-/// Live messages that a connection has taken from its mailbox and not sent.
+/// Live messages that a connection has taken from its mailbox but not yet sent.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
-    /// Not looked at yet.
-    in_hand: Backlog,
-    /// What the mailbox believes, the session's queue included.
-    told: Backlog,
+    /// Messages that are not yet processed.
+    unprocessed: Backlog,
+    /// The total last reported to the mailbox, including the session's queue.
+    reported: Backlog,
 }
 
 impl Unsent {
-    /// Taken from the mailbox, which counts it on.
+    /// Adds messages taken from the mailbox, which continues to count them.
     fn taken(&mut self, taken: Backlog) {
-        self.in_hand = self.in_hand.plus(taken);
-        self.told = self.told.plus(taken);
+        self.unprocessed = self.unprocessed.plus(taken);
+        self.reported = self.reported.plus(taken);
     }
 
-    /// Sent, queued by the session or dropped.
+    /// Removes messages that were sent, queued by the session, or dropped.
     fn passed(&mut self, passed: Backlog) {
-        self.in_hand = self.in_hand.minus(passed);
+        self.unprocessed = self.unprocessed.minus(passed);
     }
 
-    /// How much there is with what the session has queued, if that is news.
+    /// Returns the total, including the session's queue, if it changed since the last report.
     fn changed(&mut self, queued: Backlog) -> Option<Backlog> {
-        let unsent = self.in_hand.plus(queued);
-        let is_news = unsent != self.told;
-        self.told = unsent;
-        is_news.then_some(unsent)
+        let unsent = self.unprocessed.plus(queued);
+        let has_changed = unsent != self.reported;
+        self.reported = unsent;
+        has_changed.then_some(unsent)
     }
 }
 
 impl Connection {
-    /// Carries out what waits in the mailbox, as long as the client reads what it is sent.
+    /// Processes mail until the mailbox is empty or the output buffer is full.
     pub(super) fn take_mail(&mut self) -> Result<(), End> {
-        // Asked once: mail that was taken is not seen again.
+        // Check the lease only once: mail that was taken cannot be put back.
         let held = self.broker.lease.is_held();
         if !held && !self.mailbox.is_closing() {
             return Ok(());
@@ -57,23 +57,22 @@ impl Connection {
         self.unsent.taken(taken);
         let mut result = Ok(());
         while let Some(piece) = mail.pop_front() {
-            // Counted also after the end: `drain` waits for the rest.
-            self.outstanding = self.outstanding.saturating_sub(piece.answers());
+            // Keep counting after the connection has ended: `drain` waits for the rest.
+            self.outstanding = self.outstanding.saturating_sub(piece.completed_requests());
             self.unsent.passed(piece.backlog());
-            let has_room = self.has_room_for_output();
-            // Without the lease nothing is sent or acknowledged; a closing connection needs
-            // nothing.
+            let has_capacity = self.has_output_capacity();
+            // Nothing is sent or acknowledged without the lease. A closing connection also skips
+            // mail when its output buffer is full.
             let counts = matches!(piece, Mail::Close(_))
-                || (held && (has_room || !self.mailbox.is_closing()));
+                || (held && (has_capacity || !self.mailbox.is_closing()));
             if result.is_ok() && counts {
                 result = self.on_mail(piece);
             } else {
-                self.retained.heard_late(&piece);
+                self.retained.record_late_barrier(&piece);
                 return_mail(&self.local, piece);
             }
-            // The rest keeps until the client has read what it was sent, unless it is not to get
-            // it.
-            if result.is_ok() && !self.has_room_for_output() && !self.mailbox.is_closing() {
+            // Keep the rest until the client has read its output, unless the connection is closing.
+            if result.is_ok() && !self.has_output_capacity() && !self.mailbox.is_closing() {
                 break;
             }
         }
@@ -83,14 +82,14 @@ impl Connection {
         result
     }
 
-    /// Takes what has become of the client's own packets. What else there is was for a client that
-    /// has left.
-    pub(super) fn take_answers(&mut self) -> Result<(), End> {
+    /// Processes only the results of the client's own packets. Other mail is returned or dropped,
+    /// because the client has disconnected.
+    pub(super) fn take_responses(&mut self) -> Result<(), End> {
         let mut mail = std::mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
         let mut result = Ok(());
         for piece in mail {
-            self.outstanding = self.outstanding.saturating_sub(piece.answers());
+            self.outstanding = self.outstanding.saturating_sub(piece.completed_requests());
             if result.is_ok() && piece.is_about_own_packets() {
                 result = self.on_mail(piece);
             } else {
@@ -100,14 +99,14 @@ impl Connection {
         result
     }
 
-    /// Tells the mailbox how many live messages wait for the client here.
+    /// Reports the number of unsent live messages and the socket buffer sizes to the mailbox.
     pub(super) fn settle(&mut self) {
-        let queued = match &self.place {
-            SessionPlace::Transient(session) => Backlog {
+        let queued = match &self.session_store {
+            SessionStore::Transient(session) => Backlog {
                 messages: session.queue_len(),
                 bytes: usize::try_from(session.queue_bytes()).unwrap_or(usize::MAX),
             },
-            SessionPlace::Hosted(_) => Backlog::default(),
+            SessionStore::Hosted(_) => Backlog::default(),
         };
         if let Some(behind) = self.unsent.changed(queued) {
             self.mailbox.settle(behind);
@@ -122,7 +121,7 @@ impl Connection {
                 tag,
                 index,
                 response,
-            } => self.on_answer(tag, index, &response),
+            } => self.on_response(tag, index, &response),
             Mail::Received { tag } | Mail::Released { tag } => {
                 self.publishes.received(tag);
                 Ok(())
@@ -154,7 +153,7 @@ impl Connection {
                 delivery,
                 since,
             } => {
-                // The next node sends it, as the session has it in flight.
+                // During a drain the message stays in flight, and the next node sends it.
                 if !self.is_finishing() {
                     self.sends_since = since;
                     self.on_send(position, packet_id, &delivery);
@@ -179,28 +178,28 @@ impl Connection {
             Mail::LiveShared(shared) => self.on_live_shared(*shared),
             Mail::Shared { tag, outcome } => self
                 .publishes
-                .shared(tag, outcome, self.broker.tells_of_full_queues())
+                .shared(tag, outcome, self.broker.reports_full_queues())
                 .or_else(|refusal| self.on_refused(refusal)),
             Mail::Close(reason) => Err(End::by(reason)),
         }
     }
 
-    fn on_answer(&mut self, tag: u64, index: u64, response: &Response) -> Result<(), End> {
+    fn on_response(&mut self, tag: u64, index: u64, response: &Response) -> Result<(), End> {
         match response {
             Response::Refused(refusal) => {
                 if *refusal == Refusal::Malformed {
-                    tracing::error!(tag, index, "a shard could not read a command of this node");
+                    tracing::error!(tag, index, "shard rejected a command as malformed");
                 }
                 self.on_refused(*refusal)
             }
             Response::Subscribed { .. } | Response::Unsubscribed { .. } => {
-                self.on_subscription_answer(tag, index, response);
+                self.on_subscription_response(tag, index, response);
                 Ok(())
             }
             Response::RetainedDelivered { dropped } => self.on_retained_delivered(tag, *dropped),
             Response::RetainedSet { version } => {
-                match self.retained.barrier_answered(tag, *version) {
-                    Barrier::Unknown => return self.on_publish_answer(tag, index, response),
+                match self.retained.barrier_completed(tag, *version) {
+                    Barrier::Unknown => return self.on_publish_response(tag, index, response),
                     Barrier::OneOfSeveral => {}
                     Barrier::Last(subscribe) => self.acknowledge_subscribe(subscribe),
                 }
@@ -215,11 +214,11 @@ impl Connection {
             | Response::RetainedFull
             | Response::Claimed { .. }
             | Response::TookOutbox { .. }
-            | Response::Released { .. } => self.on_publish_answer(tag, index, response),
+            | Response::Released { .. } => self.on_publish_response(tag, index, response),
         }
     }
 
-    /// What this connection sends has no effect any more.
+    /// Ends the connection because its commands are being rejected.
     fn on_refused(&self, refusal: Refusal) -> Result<(), End> {
         match refusal {
             Refusal::StaleEpoch => Err(End::closed(CloseCause::Takeover)),
@@ -227,7 +226,7 @@ impl Connection {
                 self.local.ended.cancel();
                 Err(End::IncarnationOver)
             }
-            // Only CONNECT is answered so.
+            // Only `Connect` gets this response.
             Refusal::NotOwner => Err(End::closed(CloseCause::Owner)),
             Refusal::Malformed | Refusal::OtherMembers | Refusal::OtherSettings => {
                 Err(End::closed(CloseCause::Internal))

@@ -1,13 +1,13 @@
-//! Authentication by CONNECT: which method a client uses, and whether it is who it says.
+//! Authenticates a CONNECT: selects the method and verifies the credentials.
 //!
-//! | what CONNECT brings | what decides |
+//! | CONNECT has | Authenticated by |
 //! |---|---|
-//! | an authentication method | SCRAM (`exchange`) |
-//! | nothing of that, over TLS with a client certificate that names it, or from a bridge | the certificate |
-//! | a user name or a password, and there is a user or a key for tokens | a password that looks like a token: the token; else the password file, the users of the cluster, the service of `auth.http` |
+//! | an Authentication Method | SCRAM (`exchange`) |
+//! | otherwise, a TLS client certificate with an identity, or a bridge as its origin | the certificate |
+//! | a user name or password, and users or JWT keys are configured | the JWT, if the password looks like one; otherwise the password file, the cluster's users, then `auth.http` |
 //! | anything else | `auth.anonymous` |
 //!
-//! Who shows something wrong is refused, also where nobody would have to show anything.
+//! Invalid credentials are rejected even if anonymous clients are allowed.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,7 +16,7 @@ use codec::{Connect, Utf8};
 use tokio::time::{Instant, timeout};
 
 use crate::access::credentials::Fingerprint;
-use crate::access::http_auth::{LoginService, Question};
+use crate::access::http_auth::{AuthRequest, LoginService};
 use crate::access::jwt;
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
@@ -34,22 +34,22 @@ use crate::transport::Origin;
 /// How a client authenticates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LoginMethod {
-    /// By enhanced authentication, with AUTH packets.
+    /// Enhanced authentication with AUTH packets.
     Exchange,
-    /// By what its TLS connection has shown.
+    /// The TLS client certificate.
     Certificate,
-    /// By a token in place of a password.
+    /// A JWT in the password field.
     Token,
-    /// By a password that the broker knows.
+    /// A user name and password.
     Password,
-    /// The client shows nothing.
+    /// No credentials are checked.
     Anonymous,
 }
 
-/// The method by which a client authenticates, from what its CONNECT brings.
+/// Selects the authentication method for a CONNECT.
 ///
 /// # Errors
-/// It is banned, or shows nothing where it must.
+/// The client is banned, or has no credentials and anonymous access is not allowed.
 pub(super) fn method(
     policy: &AccessPolicy,
     connect: &Connect,
@@ -62,8 +62,8 @@ pub(super) fn method(
     if origin.certificate_identity.is_some() {
         return Ok(LoginMethod::Certificate);
     }
-    let shows_something = claimed(connect).is_some() || connect.password.is_some();
-    if shows_something && policy.checks_passwords() {
+    let has_credentials = claimed(connect).is_some() || connect.password.is_some();
+    if has_credentials && policy.checks_passwords() {
         let password = connect.password.as_deref().unwrap_or_default();
         let is_token = policy.tokens.is_some() && jwt::is_token(password);
         return Ok(if is_token {
@@ -78,13 +78,13 @@ pub(super) fn method(
     Err(Refused::of(RejectCause::Anonymous))
 }
 
-/// The user name of CONNECT; an empty one is none.
+/// Returns the user name of CONNECT, treating an empty one as absent.
 fn claimed(connect: &Connect) -> Option<&str> {
     let claimed = connect.username.as_ref().map(Utf8::as_str);
     claimed.filter(|user| !user.is_empty())
 }
 
-/// The user that a CONNECT names, by whichever method, whether or not there is one: for the log.
+/// Returns the user that a CONNECT claims by any method, for the log. The user need not exist.
 pub(super) fn named_user(connect: &Connect, origin: &Origin) -> Option<String> {
     let in_exchange = connect.authentication_data.as_deref();
     claimed(connect)
@@ -93,7 +93,7 @@ pub(super) fn named_user(connect: &Connect, origin: &Origin) -> Option<String> {
         .or_else(|| origin.certificate_identity.as_deref().map(str::to_owned))
 }
 
-/// A client that is about to show who it is.
+/// The context of one authentication attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Login<'a> {
     pub(super) broker: &'a Broker,
@@ -103,10 +103,10 @@ pub(super) struct Login<'a> {
 }
 
 impl Login<'_> {
-    /// Finds out who the client is, by the method that [`method`] found.
+    /// Authenticates the client with the method selected by [`method`].
     ///
     /// # Errors
-    /// [`Failure`]. Nothing was sent to refuse it.
+    /// Returns a [`Failure`]. The caller must send the CONNACK.
     pub(super) async fn run(
         self,
         method: LoginMethod,
@@ -153,7 +153,7 @@ impl Login<'_> {
         let claimed = connect.authentication_data.as_deref();
         let claimed = claimed.and_then(scram::claimed_user);
         let claimed = claimed.as_deref();
-        // A name has many forms, which all count as one.
+        // Use the canonical name so that all spellings share one throttle entry.
         let users = policy.scram.as_ref();
         let known = claimed.and_then(|name| users?.name(name));
         let claimed = known.or(claimed);
@@ -165,14 +165,14 @@ impl Login<'_> {
             client_id: connect.client_id.as_str(),
         };
         if !throttle.admits_device(device, Instant::now()) {
-            return Err(TOO_MANY);
+            return Err(THROTTLED);
         }
         let outcome = enhanced_auth::authenticate(broker, policy, wire, connect).await;
         match &outcome {
-            Ok(proof) => note(broker, origin, Some(&proof.identity.user), true),
+            Ok(proof) => record_attempt(broker, origin, Some(&proof.identity.user), true),
             Err(Failure::Refused(refused)) if refused.cause == RejectCause::Authentication => {
                 throttle.device_failed(device, Instant::now());
-                note(broker, origin, claimed, false);
+                record_attempt(broker, origin, claimed, false);
             }
             Err(Failure::Refused(_) | Failure::Gone) => {}
         }
@@ -199,10 +199,10 @@ impl Login<'_> {
         Ok((principal, Some(proof)))
     }
 
-    /// Takes the password of CONNECT for a JSON Web Token and verifies it.
+    /// Verifies the password of CONNECT as a JSON Web Token.
     ///
     /// # Errors
-    /// The token is not good, or for another user than CONNECT names.
+    /// The token is invalid, or its subject differs from the user name in CONNECT.
     fn by_token(self) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -214,7 +214,8 @@ impl Login<'_> {
         let token = connect.password.as_deref().unwrap_or_default();
         let logins = &broker.logins;
         let digest = logins.digest(user.unwrap_or_default(), None, Some(token));
-        // A token that was refused may be good later: it is looked at, and only not counted again.
+        // A rejected token may become valid later, so verify it again, but do not throttle or count
+        // it.
         if !logins.refused.has(&digest) {
             check_throttle(broker, origin, user)?;
         }
@@ -227,17 +228,18 @@ impl Login<'_> {
             let is_same = user.is_none_or(|user| user == verified.user.as_str());
             is_same
                 .then_some(verified)
-                .ok_or("its sub is not the user name of CONNECT")
+                .ok_or(jwt::TokenError::UserMismatch)
         });
         if let Ok(verified) = &verified {
-            note(broker, origin, Some(verified.user.as_str()), true);
+            record_attempt(broker, origin, Some(verified.user.as_str()), true);
         } else if logins.refused.add(digest) {
-            // Nobody guesses the token of a user: failures say nothing about one.
-            note(broker, origin, None, false);
+            // Tokens cannot be guessed, so the failure is not counted against the user.
+            record_attempt(broker, origin, None, false);
         }
         let verified = verified.map_err(|problem| {
             let (client_id, address) = (connect.client_id.as_str(), origin.address);
-            tracing::info!(client_id, user, %address, problem, "token not taken");
+            let problem = problem.to_string();
+            tracing::info!(client_id, user, %address, problem, "JWT rejected");
             bad
         })?;
         let left = verified.expires_at.duration_since(now).unwrap_or_default();
@@ -254,10 +256,10 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Compares the password of CONNECT with that of the user.
+    /// Verifies the password of CONNECT.
     ///
     /// # Errors
-    /// It is not the user's password.
+    /// The user name or password is incorrect.
     async fn by_password(self) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -273,25 +275,25 @@ impl Login<'_> {
             return self.by_service(service).await;
         }
         let digest = logins.digest(name, line, connect.password.as_deref());
-        // No further guess. Were it counted, one device with an old password would keep out all
-        // that share its address and its user.
+        // Repeating a rejected password is not a new guess. Counting it would let one device with
+        // an old password lock out all others with the same address and user.
         if logins.refused.has(&digest) {
             return Err(bad);
         }
         check_throttle(broker, origin, user)?;
-        let fitting = match line {
+        let matching = match line {
             Some(line) if logins.accepted.has(&digest) => Some(line),
             _ if user.is_some() && connect.password.is_some() => self.hash().await?,
             _ => None,
         };
-        let Some(line) = fitting else {
-            // Several may have tried it at once.
+        let Some(line) = matching else {
+            // Count concurrent attempts with the same password only once.
             if logins.refused.add(digest) {
-                note(broker, origin, user, false);
+                record_attempt(broker, origin, user, false);
             }
             return Err(bad);
         };
-        note(broker, origin, user, true);
+        record_attempt(broker, origin, user, true);
         logins.accepted.add(digest);
         let principal = Principal {
             user: connect.username.as_ref().map(Utf8::detached),
@@ -302,10 +304,10 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Asks the service that knows the users whom the broker does not know.
+    /// Authenticates a user that the broker does not know through `auth.http`.
     ///
     /// # Errors
-    /// The service does not let the client in, or does not answer.
+    /// The service denies the client or is unavailable.
     async fn by_service(
         self,
         service: &Arc<LoginService>,
@@ -320,27 +322,30 @@ impl Login<'_> {
         check_throttle(broker, origin, user)?;
         let password = connect.password.as_deref().unwrap_or_default();
         let (client_id, address) = (connect.client_id.as_str(), origin.address.ip().to_string());
-        // What it answers may depend on all of them.
-        let asked = [user.unwrap_or_default(), client_id, &address].join("\0");
-        let digest = broker.logins.digest(&asked, None, Some(password));
-        let question = Question {
+        // The response may depend on any of these, so all are part of the cache key.
+        let cache_key = [user.unwrap_or_default(), client_id, &address].join("\0");
+        let digest = broker.logins.digest(&cache_key, None, Some(password));
+        let request = AuthRequest {
             user: user.unwrap_or_default().to_owned(),
             password: String::from_utf8_lossy(password).into_owned(),
             client_id: client_id.to_owned(),
             address,
         };
-        let answer = Arc::clone(service).ask(digest, question).await;
-        let admission = answer.map_err(|away| {
-            tracing::warn!(client_id, user, reason = %away, "auth.http gives no answer: the client is to try again");
+        let response = Arc::clone(service).authenticate(digest, request).await;
+        let admission = response.map_err(|error| {
+            tracing::warn!(
+                client_id, user, reason = %error,
+                "auth.http is unavailable; rejecting the connection"
+            );
             Failure::refused(RejectCause::AuthenticationService)
         })?;
         let Some(admission) = admission else {
             if broker.logins.refused.add(digest) {
-                note(broker, origin, user, false);
+                record_attempt(broker, origin, user, false);
             }
             return Err(Failure::refused(RejectCause::Password));
         };
-        note(broker, origin, user, true);
+        record_attempt(broker, origin, user, true);
         let expires_at = admission.expires_at.map(|at| {
             let left = at.duration_since(SystemTime::now()).unwrap_or_default();
             until(left)
@@ -354,7 +359,7 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Computes a hash, when it is its turn.
+    /// Waits for a hashing permit, then checks the password against the user's hash.
     async fn hash(self) -> Result<Option<Fingerprint>, Failure> {
         let Self {
             broker,
@@ -364,40 +369,41 @@ impl Login<'_> {
         } = self;
         let internal = |_closed| Failure::refused(RejectCause::Internal);
         let hashing = Arc::clone(&broker.logins.hashing);
-        // Only the wait has a limit: whose turn it is gets its answer. If more want to log in than
-        // can be looked at, those are refused that wait too long, and the others are let in as fast
-        // as can be.
-        let patience = broker.config.mqtt.connect_timeout / 2;
-        let turn = timeout(patience, hashing.acquire_owned())
+        // Only the wait for a permit has a timeout; a started hash always completes. Under
+        // overload, clients that wait too long are rejected and the others are admitted at the full
+        // rate.
+        let max_wait = broker.config.mqtt.connect_timeout / 2;
+        let turn = timeout(max_wait, hashing.acquire_owned())
             .await
             .map_err(|_elapsed| Failure::refused(RejectCause::LoginQueue))?
             .map_err(internal)?;
-        // Others may have failed while this one waited.
+        // Other attempts may have failed while this one waited.
         check_throttle(broker, origin, claimed(connect))?;
         let users = policy.users.clone();
         let user = claimed(connect).unwrap_or_default().to_owned();
         let password = connect.password.clone().unwrap_or_default();
         let computed = tokio::task::spawn_blocking(move || {
-            let fits = users.fits(&user, &password);
-            // Also when nobody waits for it any more, this one counts until it is over.
+            let matches = users.matches(&user, &password);
+            // Hold the permit until the hash is done, even if the caller has stopped waiting.
             drop(turn);
-            fits
+            matches
         });
         computed.await.map_err(|error| {
-            tracing::error!(%error, "a password was not checked");
+            tracing::error!(%error, "failed to verify password");
             Failure::refused(RejectCause::Internal)
         })
     }
 }
 
-/// Further than the clock goes is as good as for ever.
+/// Returns the instant `left` from now, capped at [`NO_DEADLINE`].
 fn until(left: Duration) -> Instant {
     let far = Instant::now() + NO_DEADLINE;
     let at = Instant::now().checked_add(left);
     at.map_or(far, |at| at.min(far))
 }
 
-/// TLS has checked the certificate. User name and password of CONNECT say nothing.
+/// Uses the identity of the certificate that TLS has verified. The user name and password in
+/// CONNECT are ignored.
 fn by_certificate(origin: &Origin) -> Result<(Principal, Option<Proof>), Failure> {
     let name = origin.certificate_identity.as_deref().unwrap_or_default();
     let user = Utf8::try_from(name).ok().filter(|user| !user.is_empty());
@@ -415,10 +421,10 @@ fn by_certificate(origin: &Origin) -> Result<(Principal, Option<Proof>), Failure
     Ok((principal, None))
 }
 
-/// Refused without a look.
-const TOO_MANY: Failure = Failure::refused(RejectCause::LoginFailures);
+/// Rejection for a throttled client, whose credentials are not checked.
+const THROTTLED: Failure = Failure::refused(RejectCause::LoginFailures);
 
-/// Refuses an address and a user that have failed too often.
+/// Rejects an address or user with too many recent failures.
 ///
 /// # Errors
 /// There were too many failures.
@@ -427,16 +433,16 @@ fn check_throttle(broker: &Broker, origin: &Origin, user: Option<&str>) -> Resul
     if broker.logins.throttle.admits(source, user, Instant::now()) {
         return Ok(());
     }
-    Err(TOO_MANY)
+    Err(THROTTLED)
 }
 
-/// Takes note of how an attempt ended.
-fn note(broker: &Broker, origin: &Origin, user: Option<&str>, succeeded: bool) {
+/// Records the result of an attempt in the login throttle.
+fn record_attempt(broker: &Broker, origin: &Origin, user: Option<&str>, succeeded: bool) {
     let source = origin.address.ip();
     let throttle = &broker.logins.throttle;
     if !succeeded {
         if throttle.failed(source, user, Instant::now()) {
-            tracing::warn!(%source, "many failed logins: further ones are refused for a while");
+            tracing::warn!(%source, "too many failed logins; throttling further attempts");
         }
     } else if let Some(user) = user {
         throttle.succeeded(source, user);

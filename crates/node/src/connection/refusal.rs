@@ -1,18 +1,18 @@
-//! CONNECTs that are refused: what the client is told, what the log and the metrics say.
+//! Rejects a CONNECT: sends the CONNACK, logs the cause and updates the metrics.
 
 use codec::{Connack, Connect, DecodeError, Packet, ProtocolVersion, ReasonCode};
 
 use crate::access::refused::Refused;
 use crate::connection::Connection;
 use crate::connection::login;
-use crate::connection::reason_string::Audience;
+use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 use crate::transport::Origin;
-use crate::transport::Spoken;
+use crate::transport::WireProtocol;
 
-/// Tells the client and closes: there is no connection to serve.
+/// Rejects a CONNECT and closes the socket. Always returns `None`.
 pub(super) async fn refuse(
     mut wire: Wire,
     connect: &Connect,
@@ -20,8 +20,8 @@ pub(super) async fn refuse(
     refused: Refused,
 ) -> Option<Connection> {
     let reason_code = refused.reason_code;
-    let told = refused.cause.row();
-    let cause = told.label;
+    let row = refused.cause.row();
+    let cause = row.label;
     let (client_id, address) = (connect.client_id.as_str(), origin.address);
     let user = login::named_user(connect, origin);
     let user = user.as_deref();
@@ -33,14 +33,15 @@ pub(super) async fn refuse(
     count::connection_rejected(&origin.listener, refused.cause);
     if let Some(code) = refused.code(connect.version) {
         let connack = Packet::Connack(Box::new(Connack::refusal(code)));
-        Audience::of(connect).tell(&mut wire, connack, told.text);
+        Recipient::of(connect).send_with_reason(&mut wire, connack, row.text);
     }
-    wire.farewell().await;
+    wire.shutdown().await;
     wire.close().await;
     None
 }
 
-/// What hits very many at once: the metrics say how many, and the log would only drown the rest.
+/// Returns whether a cause affects many clients at the same time. These are counted in the metrics
+/// but logged only at debug level, so that they do not flood the log.
 fn is_flood(cause: RejectCause) -> bool {
     matches!(
         cause,
@@ -51,15 +52,16 @@ fn is_flood(cause: RejectCause) -> bool {
     )
 }
 
-/// A CONNECT that cannot be read gets a CONNACK only where the version is known and has a code for
-/// it [MQTT-3.1.4-1]. Without a Reason String: what the client takes is not known.
+/// Rejects a CONNECT that cannot be decoded. CONNACK is sent only if the protocol version is known
+/// and has a suitable code [MQTT-3.1.4-1]. It has no Reason String, because the client's limits are
+/// unknown.
 pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &DecodeError) {
     let version = wire.decoder.version();
     let reason_code = error.reason_code();
     let rule = error.rule(version.unwrap_or(ProtocolVersion::V311));
-    // Over TLS the first bytes are seen only now.
-    let mistaken = Spoken::Mqtt.mistaken(&wire.input);
-    let rule = mistaken.unwrap_or_else(|| format!("{error} [{rule}]"));
+    // Over TLS, this is the first chance to recognize another protocol.
+    let mismatch = WireProtocol::Mqtt.mismatch(&wire.input);
+    let rule = mismatch.unwrap_or_else(|| format!("{error} [{rule}]"));
     tracing::warn!(
         address = %origin.address, ?reason_code, rule,
         "protocol violation before CONNACK"
@@ -81,6 +83,6 @@ pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &De
         let connack = Connack::refusal(reason_code);
         wire.send(&Packet::Connack(Box::new(connack)), version);
     }
-    wire.farewell().await;
+    wire.shutdown().await;
     wire.close().await;
 }

@@ -1,7 +1,7 @@
-//! SUBSCRIBE and UNSUBSCRIBE.
+//! Handles SUBSCRIBE and UNSUBSCRIBE.
 //!
-//! A SUBACK leaves when the subscription is committed (or announced), every node that may start a
-//! PUBLISH has seen it (G5), and the read of its retained messages may begin.
+//! SUBACK is sent when the subscription is committed (or announced), every node that may accept a
+//! PUBLISH has seen it (G5), and the read of its retained messages can start.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -20,8 +20,8 @@ use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::reason_string;
-use crate::connection::retained::Wanted;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::retained::FilterRead;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
 use crate::metrics::count::{self, AclAction};
 
@@ -30,19 +30,20 @@ mod pending;
 use pending::Pending;
 pub(super) use pending::PendingSubscriptions;
 
-/// SUBSCRIBEs and UNSUBSCRIBEs under way at once; then the connection is not read.
+/// Number of SUBSCRIBEs and UNSUBSCRIBEs in progress at which the connection stops reading.
 const PENDING_MAX: usize = 64;
 
-/// Room for the subscriptions of one SUBSCRIBE.
-struct Room {
+/// The remaining subscription quota while one SUBSCRIBE is processed.
+struct SubscriptionQuota {
     left: usize,
-    /// Filters that the session has; looked up only where the room may not do.
+    /// The session's existing filters; looked up only if the quota may be insufficient.
     existing: Option<BTreeSet<TopicFilter>>,
 }
 
-impl Room {
-    /// Whether one more fits. One that replaces another needs no room.
-    fn takes(&mut self, filter: &TopicFilter) -> bool {
+impl SubscriptionQuota {
+    /// Reserves quota for a filter, and returns whether there was any. Replacing an existing
+    /// subscription needs none.
+    fn reserve(&mut self, filter: &TopicFilter) -> bool {
         let replaces = |existing: &BTreeSet<TopicFilter>| existing.contains(filter);
         if self.existing.as_ref().is_some_and(replaces) {
             return true;
@@ -54,8 +55,8 @@ impl Room {
 }
 
 impl Connection {
-    /// As many SUBSCRIBEs are under way as one connection may have, their retained messages
-    /// included.
+    /// Returns whether the limit on SUBSCRIBEs in progress is reached, including those that are
+    /// still reading retained messages.
     pub(super) fn has_many_subscribes(&self) -> bool {
         self.subscriptions.len().saturating_add(self.retained.len()) >= PENDING_MAX
     }
@@ -63,17 +64,17 @@ impl Connection {
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
         let mut reason_codes = Vec::with_capacity(subscribe.subscriptions.len());
         let mut accepted = Vec::new();
-        let mut room = self.room(subscribe.subscriptions.len());
+        let mut quota = self.quota(subscribe.subscriptions.len());
         for wanted in subscribe.subscriptions {
-            let reason_code = self.granted(&wanted, &mut room);
+            let reason_code = self.granted(&wanted, &mut quota);
             reason_codes.push(reason_code);
             if !reason_code.is_error() {
                 let mut options = wanted.options;
                 options.qos = options.qos.min(self.broker.config.mqtt.max_qos);
                 if self.wire.decoder.is_bridge() {
-                    // What it brought does not go back, and what is retained here is on the other
-                    // side, too. 5.0 has options for both; of a shared subscription the first is
-                    // none.
+                    // A bridge must not get its own messages back, and must see the RETAIN flag as
+                    // published. MQTT 5.0 has options for both, but No Local is not allowed on a
+                    // shared subscription.
                     options.no_local = !wanted.filter.is_shared();
                     options.retain_as_published = true;
                 }
@@ -103,8 +104,8 @@ impl Connection {
             wanted,
         };
         self.subscriptions.pending.insert(tag, pending);
-        match &self.place {
-            SessionPlace::Hosted(_) => {
+        match &self.session_store {
+            SessionStore::Hosted(_) => {
                 let command = Command::Subscribe(command::Subscribe {
                     client_id: self.client.client_id.clone(),
                     epoch: self.client.epoch,
@@ -113,21 +114,21 @@ impl Connection {
                 });
                 self.command(self.client.shard, tag, &command);
             }
-            SessionPlace::Transient(_) => self.subscribe_here(tag, accepted),
+            SessionStore::Transient(_) => self.subscribe_here(tag, accepted),
         }
         Ok(())
     }
 
-    /// What is to be read of the retained messages, as far as the packet alone says.
-    fn wanted(&mut self, accepted: &[(TopicFilter, Subscription)]) -> Option<Vec<Wanted>> {
+    /// Returns the retained reads that a SUBSCRIBE requests, judging by the packet alone.
+    fn wanted(&mut self, accepted: &[(TopicFilter, Subscription)]) -> Option<Vec<FilterRead>> {
         if !self.broker.config.mqtt.retain_available {
             return None;
         }
         let mut wanted = Vec::new();
-        // From the last one on: of a filter that is there twice the last read is what counts.
+        // Iterate in reverse: if a filter appears twice, its last read is the one that counts.
         let mut again = BTreeSet::new();
         for (filter, subscription) in accepted.iter().rev() {
-            if let Some(mut read) = Wanted::of(filter, subscription) {
+            if let Some(mut read) = FilterRead::of(filter, subscription) {
                 read.outlasts(&again);
                 wanted.push(read);
             }
@@ -143,27 +144,31 @@ impl Connection {
         Some(wanted).filter(|wanted| !wanted.is_empty())
     }
 
-    /// How many more subscriptions the session may have.
-    fn room(&self, asked: usize) -> Room {
-        let known = match &self.place {
-            SessionPlace::Hosted(hosted) => hosted
+    /// Returns the session's remaining subscription quota.
+    fn quota(&self, requested: usize) -> SubscriptionQuota {
+        let known = match &self.session_store {
+            SessionStore::Hosted(hosted) => hosted
                 .subscriptions
                 .saturating_add(self.subscriptions.accepted()),
-            SessionPlace::Transient(session) => session.subscription_count(),
+            SessionStore::Transient(session) => session.subscription_count(),
         };
         let max = self.broker.config.mqtt.subscriptions_max;
         let left = usize::try_from(max)
             .unwrap_or(usize::MAX)
             .saturating_sub(known);
         let registry = &self.local.registry;
-        Room {
+        SubscriptionQuota {
             left,
-            existing: (asked > left).then(|| registry.filters(self.client.holder.connection)),
+            existing: (requested > left).then(|| registry.filters(self.client.holder.connection)),
         }
     }
 
-    /// The code for one filter [MQTT-3.9.3-1].
-    fn granted(&mut self, wanted: &codec::Subscription, room: &mut Room) -> ReasonCode {
+    /// Returns the SUBACK reason code for one filter [MQTT-3.9.3-1].
+    fn granted(
+        &mut self,
+        wanted: &codec::Subscription,
+        quota: &mut SubscriptionQuota,
+    ) -> ReasonCode {
         let config = &self.broker.config.mqtt;
         if wanted.filter.is_shared() && !config.shared_subscriptions {
             return ReasonCode::SharedSubscriptionsNotSupported;
@@ -178,7 +183,7 @@ impl Connection {
             return ReasonCode::NotAuthorized;
         }
         let config = &self.broker.config.mqtt;
-        if !room.takes(&wanted.filter) {
+        if !quota.reserve(&wanted.filter) {
             return ReasonCode::QuotaExceeded;
         }
         // Never refused for its QoS [MQTT-3.2.2-10].
@@ -189,25 +194,26 @@ impl Connection {
         }
     }
 
-    /// What the rules say; what they allow only in part is granted, and the rest held back.
+    /// Checks a filter against the ACL rules. A partly allowed filter is granted, and denied topics
+    /// are filtered out on delivery.
     fn may_subscribe(&mut self, filter: &TopicFilter) -> bool {
         let rights = &self.client.rights;
         if !rights.are_limited() {
             return true;
         }
         let grant = rights.grant(filter);
-        self.holds_back |= grant == Grant::InPart;
+        self.filters_deliveries |= grant == Grant::Partial;
         count::acl_check(AclAction::Subscribe, grant != Grant::Denied)
     }
 
-    /// A transient session's subscriptions live on this node, which announces them.
+    /// Adds a transient session's subscriptions on this node and announces them to the peers.
     fn subscribe_here(&mut self, tag: u64, accepted: Vec<(TopicFilter, Subscription)>) {
-        let SessionPlace::Transient(session) = &mut self.place else {
+        let SessionStore::Transient(session) = &mut self.session_store else {
             return;
         };
         let connection = self.client.holder.connection;
         let mut existed = Vec::with_capacity(accepted.len());
-        // A filter that existed may still be on its way to the peers.
+        // The announcement of an existing filter may not have reached the peers yet.
         let mut newest = self.local.newest_announcement();
         for (filter, subscription) in accepted {
             let replaced = self
@@ -235,8 +241,8 @@ impl Connection {
         self.await_visible(tag, Change::Announcement(self.local.id, newest));
     }
 
-    /// Takes the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
-    pub(super) fn on_subscription_answer(&mut self, tag: u64, index: u64, response: &Response) {
+    /// Handles the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
+    pub(super) fn on_subscription_response(&mut self, tag: u64, index: u64, response: &Response) {
         let connection = self.client.holder.connection;
         let registry = &self.local.registry;
         match (self.subscriptions.pending.get_mut(&tag), response) {
@@ -251,12 +257,12 @@ impl Connection {
                 for (filter, subscription) in &accepted {
                     registry.subscribe(connection, filter, subscription);
                 }
-                if let SessionPlace::Hosted(hosted) = &mut self.place {
+                if let SessionStore::Hosted(hosted) = &mut self.session_store {
                     let added = existed.iter().filter(|existed| !**existed).count();
                     hosted.subscriptions = hosted.subscriptions.saturating_add(added);
                 }
                 self.await_visible(tag, Change::Shard(self.client.shard, index));
-                // The rules may have changed since they were accepted.
+                // The ACL rules may have changed since the filters were accepted.
                 self.recheck_subscriptions(accepted.iter().map(|(filter, _)| filter));
             }
             (Some(Pending::Unsubscribe { .. }), Response::Unsubscribed { existed }) => {
@@ -268,7 +274,7 @@ impl Connection {
                 for filter in &filters {
                     registry.unsubscribe(connection, filter);
                 }
-                if let SessionPlace::Hosted(hosted) = &mut self.place {
+                if let SessionStore::Hosted(hosted) = &mut self.session_store {
                     let removed = existed.iter().filter(|existed| **existed).count();
                     hosted.subscriptions = hosted.subscriptions.saturating_sub(removed);
                 }
@@ -276,7 +282,10 @@ impl Connection {
                     self.send_unsuback(packet_id, existed);
                 }
             }
-            _ => tracing::error!(tag, "an answer that nothing waits for"),
+            _ => tracing::error!(
+                tag,
+                "received a subscription response with no pending request"
+            ),
         }
     }
 
@@ -285,21 +294,21 @@ impl Connection {
         wait_until_seen(&self.broker, &self.local, change, waiter);
     }
 
-    /// Reads what is left of these when every node that may start a PUBLISH has seen them: the
-    /// connection that subscribed may not have lived for so long.
-    pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<Wanted>) {
+    /// Resumes these reads once every node that may accept a PUBLISH has seen their subscriptions.
+    /// The connection that subscribed may have ended before that.
+    pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<FilterRead>) {
         let tag = self.tag();
         let earlier = Pending::Earlier { wanted };
         self.subscriptions.pending.insert(tag, earlier);
         let shard = self.client.shard;
-        // This node has seen the session's CONNECT, and what came before.
+        // This node has applied the session's CONNECT and everything before it.
         let seen = self.local.routes.seen().subscription_index;
         let index = seen.get(&shard).copied().unwrap_or(0);
         self.await_visible(tag, Change::Shard(shard, index));
     }
 
-    /// The change is visible everywhere: the read of its retained messages begins. With none, SUBACK
-    /// leaves at once.
+    /// Starts the retained read once the change is visible everywhere. If there is nothing to read,
+    /// sends SUBACK immediately.
     pub(super) fn on_visible(&mut self, tag: u64) {
         match self.subscriptions.pending.get_mut(&tag) {
             Some(Pending::Subscribe { wanted, .. }) => {
@@ -317,8 +326,8 @@ impl Connection {
         }
     }
 
-    /// What is published from now on comes live: SUBACK, then retained messages. SUBACKs leave in
-    /// the order of their SUBSCRIBEs.
+    /// Marks a SUBACK as ready: later messages are delivered live, and retained messages follow the
+    /// SUBACK. SUBACKs are sent in the order of their SUBSCRIBEs.
     pub(super) fn acknowledge_subscribe(&mut self, tag: u64) {
         if let Some(Pending::Subscribe { is_due, .. }) = self.subscriptions.pending.get_mut(&tag) {
             *is_due = true;
@@ -336,20 +345,20 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends subscriptions although the client has not asked for it.
+    /// Removes subscriptions on the broker's initiative, without an UNSUBACK.
     pub(super) fn end_subscriptions(&mut self, filters: Vec<TopicFilter>) {
         self.unsubscribe(filters, None);
     }
 
     fn unsubscribe(&mut self, filters: Vec<TopicFilter>, packet_id: Option<PacketId>) {
-        // Neither is what has no SUBACK yet.
+        // Cancel retained reads, including those of SUBSCRIBEs that have no SUBACK yet.
         let gone: BTreeSet<&TopicFilter> = filters.iter().collect();
         self.retained.forget(&gone);
         for wanted in self.subscriptions.wanted() {
             wanted.retain(|wanted| !gone.contains(wanted.filter()));
         }
-        match &mut self.place {
-            SessionPlace::Hosted(_) => {
+        match &mut self.session_store {
+            SessionStore::Hosted(_) => {
                 let tag = self.tag();
                 let command = Command::Unsubscribe {
                     client_id: self.client.client_id.clone(),
@@ -361,7 +370,7 @@ impl Connection {
                     .insert(tag, Pending::Unsubscribe { packet_id, filters });
                 self.command(self.client.shard, tag, &command);
             }
-            SessionPlace::Transient(session) => {
+            SessionStore::Transient(session) => {
                 let mut existed = Vec::with_capacity(filters.len());
                 for filter in filters {
                     let here = session.subscription(&filter).is_some();
@@ -391,7 +400,9 @@ impl Connection {
             reason_codes,
         };
         let suback = Packet::Suback(suback);
-        self.client.audience().tell(&mut self.wire, suback, &text);
+        self.client
+            .recipient()
+            .send_with_reason(&mut self.wire, suback, &text);
     }
 
     fn send_unsuback(&mut self, packet_id: PacketId, existed: &[bool]) {
@@ -406,13 +417,15 @@ impl Connection {
             reason_codes: existed.iter().map(code).collect(),
         };
         let unsuback = Packet::Unsuback(unsuback);
-        self.client.audience().tell(&mut self.wire, unsuback, "");
+        self.client
+            .recipient()
+            .send_with_reason(&mut self.wire, unsuback, "");
     }
 }
 
-/// With Retain Handling 1 only a subscription that is new reads [MQTT-3.3.1-10].
+/// With Retain Handling 1, keeps only the reads of new subscriptions [MQTT-3.3.1-10].
 fn keep_new(
-    wanted: &mut Option<Vec<Wanted>>,
+    wanted: &mut Option<Vec<FilterRead>>,
     accepted: &[(TopicFilter, Subscription)],
     existed: &[bool],
 ) {
@@ -422,7 +435,7 @@ fn keep_new(
         .iter()
         .zip(existed)
         .filter(|((filter, subscription), existed)| {
-            // What this very SUBSCRIBE has made is new.
+            // A subscription created earlier in the same SUBSCRIBE counts as new.
             let existed = seen.insert(filter) && **existed;
             existed && subscription.options.retain_handling == RetainHandling::SendIfNew
         })

@@ -1,5 +1,5 @@
-//! The connections of one incarnation that publish after the wills of their clients' earlier
-//! connections.
+//! Tracks the connections of one incarnation that may publish only after the wills of their
+//! clients' earlier connections.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use raft_store::{Epoch, FormerWill, Machine, ShardId, Shards};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-/// How often the shards are asked although no will has changed: a snapshot brings changes without
-/// notice.
-const LOOK: Duration = Duration::from_millis(200);
-/// A shorter pause is none.
+/// How often the shards are polled when no will has changed. Installing a snapshot changes wills
+/// without a notification.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Pauses up to this length are skipped.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The connections of one incarnation that must not publish yet. Bounded by the number of
@@ -31,35 +31,36 @@ pub(crate) struct Waiting {
     client_id: ClientId,
     epoch: Epoch,
     until: Instant,
-    /// A will of the client was published, and not everybody need have it yet.
-    is_on_its_way: bool,
-    /// Nothing is ever sent: when it is dropped, the connection may publish.
+    /// Whether a will of the client was published but may not have reached all subscribers.
+    is_published: bool,
+    /// Never sends a value; dropping it allows the connection to publish.
     out: oneshot::Sender<()>,
 }
 
 impl Waiting {
-    /// Nothing is to come from the shard any more, or nobody waits for it.
+    /// Returns whether the shard has decided the will, the wait has timed out, or the connection
+    /// has closed.
     fn is_decided(&mut self, machine: &Machine, now: Instant) -> bool {
         let will = machine.former_will(&self.client_id, self.epoch);
-        self.is_on_its_way = will == Some(FormerWill::Published);
+        self.is_published = will == Some(FormerWill::Published);
         will != Some(FormerWill::Waits) || self.until <= now || self.out.is_closed()
     }
 }
 
-/// Ends when the former wills of a client are out.
+/// Completes when the wills of a client's earlier connections have been delivered.
 #[derive(Debug)]
-pub(crate) struct FormerWillsOut(oneshot::Receiver<()>);
+pub(crate) struct FormerWillsDelivered(oneshot::Receiver<()>);
 
-impl FormerWillsOut {
-    /// Waits for the end. Cancel-safe; not to be called again after it.
+impl FormerWillsDelivered {
+    /// Waits for completion. Cancel-safe; must not be called again after it has returned.
     pub(crate) async fn wait(&mut self) {
-        // Its sender is gone: that is what it says.
+        // The dropped sender is the signal.
         drop((&mut self.0).await);
     }
 }
 
-/// Waits for the end if there is one to wait for. Cancel-safe.
-pub(crate) async fn out(wills: &mut Option<FormerWillsOut>) {
+/// Waits for `wills` to complete, or indefinitely if it is `None`. Cancel-safe.
+pub(crate) async fn wait_for_wills(wills: &mut Option<FormerWillsDelivered>) {
     match wills {
         Some(wills) => wills.wait().await,
         None => std::future::pending().await,
@@ -67,14 +68,16 @@ pub(crate) async fn out(wills: &mut Option<FormerWillsOut>) {
 }
 
 impl FormerWills {
-    /// A connection waits for the former wills of its client, `patience` at most. `None`: there is
-    /// none that could come late.
+    /// Registers a connection to wait up to `max_wait` for its client's earlier wills. Returns
+    /// `None` if no will can arrive late.
     pub(crate) fn wait(
         &self,
         shards: &Shards,
-        (shard, client_id, epoch): (ShardId, &ClientId, Epoch),
-        patience: Duration,
-    ) -> Option<FormerWillsOut> {
+        shard: ShardId,
+        client_id: &ClientId,
+        epoch: Epoch,
+        max_wait: Duration,
+    ) -> Option<FormerWillsDelivered> {
         let replica = shards.shard(shard)?;
         replica.with_machine(|machine| machine.former_will(client_id, epoch))?;
         let (out, receiver) = oneshot::channel();
@@ -82,17 +85,17 @@ impl FormerWills {
             shard,
             client_id: client_id.clone(),
             epoch,
-            until: Instant::now() + patience,
-            is_on_its_way: false,
+            until: Instant::now() + max_wait,
+            is_published: false,
             out,
         };
         self.lock().push(waiting);
         self.added.notify_one();
-        Some(FormerWillsOut(receiver))
+        Some(FormerWillsDelivered(receiver))
     }
 
-    /// Lets those go for whom no will is to come, and takes out those whose wills are on their way.
-    /// O(all that wait).
+    /// Releases the connections that have no will to wait for, and removes and returns those whose
+    /// wills have been published. O(waiting connections).
     pub(crate) fn take_published(&self, shards: &Shards) -> Vec<Waiting> {
         let mut waiting = self.lock();
         let now = Instant::now();
@@ -106,17 +109,20 @@ impl FormerWills {
         }
         drop(waiting);
         let (published, others): (Vec<_>, Vec<_>) =
-            decided.into_iter().partition(|one| one.is_on_its_way);
+            decided.into_iter().partition(|one| one.is_published);
         for one in others {
             if one.until <= now {
                 let client_id = one.client_id.as_str();
-                tracing::warn!(client_id, shard = %one.shard, "publishes before its former will");
+                tracing::warn!(
+                    client_id, shard = %one.shard,
+                    "timed out waiting for the previous connection's will"
+                );
             }
         }
         published
     }
 
-    /// Returns when it is worth looking again, after a pause.
+    /// Sleeps for `pause`, then waits until the state may have changed.
     pub(crate) async fn news(&self, changes: &mut [watch::Receiver<u64>], pause: Duration) {
         if pause > PAUSE_MIN {
             sleep(pause).await;
@@ -128,7 +134,7 @@ impl FormerWills {
         tokio::select! {
             () = self.added.notified() => {}
             _ = changed => {}
-            () = sleep(LOOK) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
 

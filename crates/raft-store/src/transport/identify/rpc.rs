@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Confirmed, Introduction, NoAnswer};
+use super::{Confirmed, IdentifyError, Introduction};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::proto::holdfast::membership::v1::membership_client::MembershipClient;
 use crate::proto::holdfast::membership::v1::membership_server::{Membership, MembershipServer};
@@ -28,7 +28,7 @@ use crate::transport::security::refuse_peer;
 /// How long a node may take to identify itself.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Identifies this node to any peer that asks, whichever history that belongs to.
+/// Identifies this node to any peer that requests it, regardless of the peer's history.
 pub struct IdentifyService<F> {
     dialer: Dialer,
     history: Arc<LocalHistory>,
@@ -36,8 +36,8 @@ pub struct IdentifyService<F> {
 }
 
 impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> IdentifyService<F> {
-    /// The tonic service to mount on the cluster port. `introduction` is given the calling node, and
-    /// must not block.
+    /// Returns the tonic service to mount on the cluster port. `introduction` is called with the
+    /// calling node, and must not block.
     #[must_use]
     pub fn server(
         dialer: &Dialer,
@@ -67,7 +67,7 @@ impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> Membership for Ident
         let caller = NodeId(id(node));
         let mut own = (self.introduction)(caller);
         if cluster != own.cluster {
-            let detail = format!("it looks for cluster {cluster:?}");
+            let detail = format!("the peer expects cluster {cluster:?}");
             refuse_peer(&format!("node {node}"), "cluster", &detail);
             return Err(Status::failed_precondition(format!(
                 "this is node {} of cluster {:?}",
@@ -89,23 +89,24 @@ impl<F: Fn(NodeId) -> Introduction + Send + Sync + 'static> Membership for Ident
     }
 }
 
-/// Asks who is at an address. Clones share one connection, which is opened when first needed.
+/// A client that identifies the node at an address. Clones share one connection, which is opened on
+/// first use.
 #[derive(Clone, Debug)]
-pub struct Inquiry {
+pub struct IdentifyClient {
     identity: Arc<Identity>,
     channel: Channel,
-    /// Where the connection leads.
+    /// The remote address of the connection.
     reached: Arc<Mutex<Option<SocketAddr>>>,
 }
 
-impl Inquiry {
+impl IdentifyClient {
     /// Prepares a call to the node at `address`, given as `host:port`.
     #[must_use]
     pub fn new(dialer: &Dialer, address: &str) -> Self {
         Self::at(dialer, address, None)
     }
 
-    /// Connects `at` a location, if given, instead of resolving the host.
+    /// Prepares a call that connects to `at`, if given, instead of resolving the host.
     pub(crate) fn at(dialer: &Dialer, address: &str, at: Option<SocketAddr>) -> Self {
         let reached = Arc::<Mutex<_>>::default();
         let shared = (
@@ -128,16 +129,16 @@ impl Inquiry {
         }
     }
 
-    /// Where its last connection was opened.
+    /// Returns the remote address of the last connection.
     pub(crate) fn reached(&self) -> Option<SocketAddr> {
         *self.reached.lock()
     }
 
-    /// Asks once. Takes a second at most.
+    /// Sends one `Identify` request, with a timeout of one second.
     ///
     /// # Errors
-    /// [`NoAnswer`].
-    pub async fn ask(&self, history: &LocalHistory) -> Result<Introduction, NoAnswer> {
+    /// [`IdentifyError`].
+    pub async fn ask(&self, history: &LocalHistory) -> Result<Introduction, IdentifyError> {
         let own = &self.identity;
         let request = IdentifyRequest {
             cluster: own.cluster().to_owned(),
@@ -147,12 +148,14 @@ impl Inquiry {
         let mut client = MembershipClient::new(self.channel.clone());
         match timeout(RESPONSE_TIMEOUT, client.identify(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().into()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(NoAnswer::FirstRelease),
-            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-                Err(NoAnswer::Stranger(status.message().to_owned()))
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err(IdentifyError::FirstRelease)
             }
-            Ok(Err(status)) => Err(NoAnswer::Silent(root_cause(&status))),
-            Err(_) => Err(NoAnswer::Silent("no answer in time".to_owned())),
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+                Err(IdentifyError::OtherCluster(status.message().to_owned()))
+            }
+            Ok(Err(status)) => Err(IdentifyError::Unreachable(root_cause(&status))),
+            Err(_) => Err(IdentifyError::Unreachable("request timed out".to_owned())),
         }
     }
 }
@@ -216,7 +219,7 @@ impl From<IdentifyReply> for Introduction {
             admitted: reply.admitted,
             idle: reply.idle,
             process: reply.process,
-            // A number that is no log of that node must not get into the members.
+            // A replica id that does not belong to that node must not enter the membership.
             replica: known(reply.replica)
                 .filter(|replica| replica.node() == node)
                 .unwrap_or_else(|| ReplicaId::first(node)),
@@ -254,7 +257,7 @@ impl Confirmed {
     }
 }
 
-/// "Connection refused" instead of "transport error".
+/// Returns the innermost error message, such as "Connection refused" instead of "transport error".
 fn root_cause(status: &Status) -> String {
     let mut cause: &dyn Error = status;
     while let Some(deeper) = cause.source() {
