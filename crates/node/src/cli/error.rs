@@ -213,7 +213,10 @@ pub(crate) enum Failure {
     #[error("{name} is empty: expected a backup")]
     EmptyBackup { name: String },
     #[error("{name}: {source}")]
-    InvalidBackup { name: String, source: BackupError },
+    InvalidBackup {
+        name: String,
+        source: Box<BackupError>,
+    },
     #[error("the node sent an invalid backup: {0}")]
     InvalidDownload(BackupError),
     #[error("the response ended early: {0}")]

@@ -60,7 +60,7 @@ impl Broker {
                 if is_applied(&settings, &wanted) {
                     return Ok(());
                 }
-                if settings.len().saturating_add(wanted.len()) > SETTINGS_MAX {
+                if grows_beyond(&settings, &wanted, SETTINGS_MAX) {
                     return Err(ChangeError::TooManySettings { max: SETTINGS_MAX });
                 }
                 let changes = changes(&settings, &wanted);
@@ -134,6 +134,19 @@ fn is_applied(settings: &Settings, wanted: &Wanted) -> bool {
         .all(|(name, value)| settings.get(name).map(|setting| &setting.value) == value.as_ref())
 }
 
+/// Returns whether `wanted` adds settings and leaves more than `max`.
+fn grows_beyond(settings: &Settings, wanted: &Wanted, max: usize) -> bool {
+    let mut count = settings.len();
+    for (name, value) in wanted {
+        match (settings.contains_key(name), value) {
+            (false, Some(_)) => count += 1,
+            (true, None) => count -= 1,
+            (true, Some(_)) | (false, None) => {}
+        }
+    }
+    count > settings.len().max(max)
+}
+
 fn version(settings: &Settings, name: &Utf8) -> u64 {
     settings.get(name).map_or(0, |setting| setting.version)
 }
@@ -182,4 +195,26 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
         user = name,
         "auth.first_user created, or skipped because users already exist"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_store::Setting;
+
+    use super::*;
+
+    #[test]
+    fn at_the_limit_settings_can_still_be_changed_and_removed() {
+        let name = |text: &str| Utf8::try_from(text).unwrap();
+        let value = Bytes::from_static(b"x");
+        let setting = Setting {
+            version: 1,
+            value: value.clone(),
+        };
+        let full = Settings::from([(name("a"), setting)]);
+        let exceeds = |text, value| grows_beyond(&full, &Wanted::from([(name(text), value)]), 1);
+        assert!(!exceeds("a", None));
+        assert!(!exceeds("a", Some(value.clone())));
+        assert!(exceeds("b", Some(value)));
+    }
 }

@@ -147,7 +147,15 @@ fn create_directory(path: &Path) -> Result<(), StoreError> {
 }
 
 fn open_error(path: &Path, source: rocksdb::Error) -> StoreError {
-    let in_use = source.kind() == ErrorKind::IOError && source.as_ref().contains("lock");
+    // RocksDB has no error code for a held lock. These are the messages of its POSIX file system.
+    let messages = [
+        "IO error: While lock file",
+        "IO error: lock hold by current process",
+    ];
+    let in_use = source.kind() == ErrorKind::IOError
+        && messages
+            .iter()
+            .any(|start| source.as_ref().starts_with(start));
     let path = path.to_owned();
     if in_use {
         StoreError::InUse { path }

@@ -82,7 +82,11 @@ impl Input {
 
     pub(super) fn invalid(&self, source: BackupError) -> CliError {
         let name = self.name.clone();
-        Failure::InvalidBackup { name, source }.into()
+        Failure::InvalidBackup {
+            name,
+            source: Box::new(source),
+        }
+        .into()
     }
 
     fn head(&self) -> Result<Cursor<Vec<u8>>, CliError> {
