@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `package.sh [FOLDER]` makes, in dist/ by default: the broker as one static binary, an archive with it, and
-# where there is dpkg a Debian package. DEBFULLNAME and DEBEMAIL name the package's maintainer.
+# `package.sh [DIRECTORY]` builds a static binary, an archive and, if dpkg is installed, a Debian package.
+# The default directory is dist/. DEBFULLNAME and DEBEMAIL set the package's maintainer.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -11,7 +11,7 @@ work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
 
-# Links the crates of `make run` once more: docs/decisions/0055-one-binary-however-it-is-built.md.
+# Relinks the crates of `make run`: see docs/decisions/0055-one-binary-however-it-is-built.md.
 link_statically() {
     local glibc libraries="$HOLDFAST_CACHE/static" resolver
     glibc="$(getconf GNU_LIBC_VERSION | cut -d ' ' -f 2)"
@@ -20,19 +20,19 @@ link_statically() {
         exit 1
     fi
     mkdir -p "$libraries"
-    # Alone in a folder, the archive is found before the shared library.
+    # In its own directory, the static library is found before the shared one.
     ln -sf "$(g++ -print-file-name=libstdc++.a)" "$libraries/"
-    # cargo links again when an argument changes, not when a file does.
+    # Cargo relinks when an argument changes, not when a file does, so the name includes a checksum.
     resolver="$libraries/resolver-$(cksum <deploy/package/resolver.c | cut -d ' ' -f 1).o"
     gcc -O2 -fPIC -c deploy/package/resolver.c -o "$resolver"
     scripts/cargo.sh rustc --release --locked --package node --bin holdfast -- \
         -C target-feature=+crt-static -C strip=debuginfo -L "native=$libraries" -C "link-arg=$resolver"
     install -m 0755 "$CARGO_TARGET_DIR/release/holdfast" "$out/holdfast"
-    # Puts the ordinary binary back.
+    # Restore the dynamically linked binary.
     scripts/cargo.sh build --release --locked --bin holdfast
 }
 
-# The licences of all that is in the binary.
+# Prints the licenses of everything that is linked into the binary.
 notices() {
     local crate file
     cargo tree --locked --package node --edges normal,no-proc-macro --prefix none --format '{p}' |
@@ -54,6 +54,7 @@ make_archive() {
     for shell in bash zsh fish; do
         "$out/holdfast" completions "$shell" >"$tree/completions/holdfast.$shell"
     done
+    "$out/holdfast" man >"$tree/holdfast.1"
     notices | gzip -9n >"$tree/NOTICES.gz"
     tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$committed" -czf "$out/$name.tar.gz" "$name"
 }
@@ -66,23 +67,25 @@ make_debian_package() {
     install -D -m 0644 -t "$share/doc/holdfast" "$tree/NOTICES.gz"
     install -D -m 0644 LICENSE "$share/doc/holdfast/copyright"
     gzip -9n <docs/CHANGELOG.md >"$share/doc/holdfast/changelog.gz"
+    install -d "$share/man/man1"
+    gzip -9n <"$tree/holdfast.1" >"$share/man/man1/holdfast.1.gz"
     install -D -m 0644 "$tree/completions/holdfast.bash" "$share/bash-completion/completions/holdfast"
     install -D -m 0644 "$tree/completions/holdfast.zsh" "$share/zsh/vendor-completions/_holdfast"
     install -D -m 0644 -t "$share/fish/vendor_completions.d" "$tree/completions/holdfast.fish"
     install -D -m 0755 -t "$root/DEBIAN" deploy/package/debian/{postinst,prerm,postrm}
     install -m 0644 -t "$root/DEBIAN" deploy/package/debian/conffiles
-    # With the time of its commit, so that apt takes a later one for an upgrade.
+    # The version includes the commit time, so that apt treats a later commit as an upgrade.
     sed -e "s|@VERSION@|$version+$(date -u -d "@$committed" +%Y%m%d%H%M%S)|" \
         -e "s|@ARCHITECTURE@|$(dpkg --print-architecture)|" \
         -e "s|@MAINTAINER@|${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-root@localhost}>|" \
         -e "s|@SIZE@|$(du -sk --apparent-size "$root" | cut -f 1)|" \
         deploy/package/debian/control >"$root/DEBIAN/control"
     (cd "$root" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
-    # Every dpkg reads gzip.
+    # Every version of dpkg supports gzip.
     SOURCE_DATE_EPOCH="$committed" dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" >/dev/null
 }
 
-# Not exported: another SOURCE_DATE_EPOCH makes cargo compile RocksDB again.
+# Not exported: changing SOURCE_DATE_EPOCH makes Cargo recompile RocksDB.
 committed="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)"
 name="holdfast-$version-linux-$(uname -m)"
@@ -94,7 +97,7 @@ make_archive
 if command -v dpkg-deb >/dev/null; then
     make_debian_package
 else
-    echo "package: there is no dpkg-deb here, so no Debian package is made" >&2
+    echo "package: dpkg-deb is not installed; skipping the Debian package" >&2
 fi
 (cd "$out" && sha256sum holdfast[-_]* >SHA256SUMS)
 ls -1sh "$out"/holdfast*

@@ -1,32 +1,31 @@
-# The image of Holdfast. From the root of the checkout:
+# The Holdfast image. Build it from the root of the checkout:
 #
 #   docker build -f deploy/docker/Dockerfile -t holdfast .
-#       compiles everything in the container (RocksDB: about 20 minutes on two cores)
+#       compiles the broker and RocksDB in the container
 #
 #   mkdir -p dist && cp PATH/TO/holdfast dist/ && docker build -f deploy/docker/Dockerfile --target prebuilt -t holdfast .
-#       takes the binary of `make package`, or one made on a host with glibc 2.36 or older: seconds
+#       copies the binary of `make package`, or one built with glibc 2.36 or older
 #
-# For 64-bit Arm: --build-arg ARCH=arm64v8/ (either builder; amd64 by name: ARCH=amd64/), or with
-# buildx --platform linux/arm64. It runs on a machine of that architecture, or on one that emulates it
-# (qemu-user-static).
+# To select the architecture, pass --build-arg ARCH=arm64v8/ or ARCH=amd64/ (either builder), or
+# --platform linux/arm64 (buildx). A different architecture than the host's requires qemu-user-static.
 #
-# Built by BuildKit and by the legacy builder, which builds every stage that stands above its target:
-# hence the order base, prebuilt, build, final, and no `RUN --mount`.
+# The legacy builder is supported as well as BuildKit. It builds every stage above the target, so
+# keep the order base, prebuilt, build, final, and do not use `RUN --mount`.
 ARG ARCH=
 
 FROM ${ARCH}debian:bookworm-slim AS base
-# The folder is there with its owner before the volume is: a new named volume starts as a copy of it.
+# A new named volume inherits the owner and mode of the data directory.
 RUN groupadd --gid 10001 holdfast \
  && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/holdfast --shell /usr/sbin/nologin holdfast \
  && install -d -o holdfast -g holdfast -m 0750 /var/lib/holdfast \
  && install -d -m 0755 /etc/holdfast
-# Without another configuration: one node that can be reached from outside of the container and admits
-# nobody until it is told whom. `-e HOLDFAST_AUTH__ANONYMOUS=true` admits everybody who reaches the port;
-# a folder mounted as /etc/holdfast brings a holdfast.toml of its own.
+# The default configuration is a single node that listens on all interfaces and rejects anonymous clients.
+# Pass `-e HOLDFAST_AUTH__ANONYMOUS=true` to allow them, or mount a directory with your own
+# holdfast.toml at /etc/holdfast.
 RUN printf '%s\n' '[[listener]]' 'name = "tcp"' 'kind = "mqtt"' 'bind = "0.0.0.0:1883"' '' '[auth]' 'anonymous = false' \
     > /etc/holdfast/holdfast.toml
 LABEL org.opencontainers.image.title="Holdfast" \
-      org.opencontainers.image.description="A clustered MQTT broker that neither loses nor repeats messages when a node dies" \
+      org.opencontainers.image.description="A clustered MQTT broker that does not lose or duplicate messages when a node fails" \
       org.opencontainers.image.licenses="Apache-2.0"
 USER 10001:10001
 WORKDIR /var/lib/holdfast
@@ -34,7 +33,7 @@ ENV HOLDFAST_NODE__DATA_DIR=/var/lib/holdfast
 VOLUME /var/lib/holdfast
 # MQTT, MQTT over TLS, admin (health, metrics, API), cluster.
 EXPOSE 1883 8883 8080 7400
-# SIGTERM drains: leaderships are handed over, clients are told to go elsewhere. See docs/operations/drain.md.
+# SIGTERM drains the node: it transfers leadership and disconnects clients (docs/operations/drain.md).
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s --retries=3 CMD ["holdfast", "healthcheck", "--ready"]
 ENTRYPOINT ["holdfast"]
@@ -53,12 +52,14 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY proto ./proto
 COPY crates ./crates
-# Members of the workspace: cargo wants their manifests, and builds none of them.
+# Cargo needs the manifests of all workspace members, although it does not build these.
 COPY tests ./tests
 COPY benches ./benches
-# What `holdfast version` says: --build-arg REVISION="$(git rev-parse --short HEAD)"
+# The unity build of RocksDB. The wrapper requires a path that ends in /scripts/unity.
+COPY scripts/unity ./scripts/unity
+# Printed by `holdfast version`: --build-arg REVISION="$(git rev-parse --short HEAD)"
 ARG REVISION=unknown
-RUN HOLDFAST_REVISION="$REVISION" \
+RUN PATH="/src/scripts/unity:$PATH" HOLDFAST_REVISION="$REVISION" \
     cargo build --release --locked --package node --bin holdfast \
  && install -m 0755 target/release/holdfast /holdfast
 

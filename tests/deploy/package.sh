@@ -11,6 +11,9 @@ main_pid() { systemctl show --value --property MainPID holdfast; }
 
 (cd dist && sha256sum --check SHA256SUMS)
 dpkg --install dist/holdfast_*.deb
+# Minimal images do not unpack /usr/share/man, so check the contents of the package.
+dpkg-deb --fsys-tarfile dist/holdfast_*.deb | tar -xO ./usr/share/man/man1/holdfast.1.gz | gunzip | cmp - <(holdfast man)
+tar -xzOf dist/holdfast-*.tar.gz --wildcards '*/holdfast.1' | grep -i '^\.TH "\?holdfast'
 test "$(main_pid)" = 0
 test "$(stat -c '%U:%G %a' /etc/holdfast /var/lib/holdfast | xargs)" = "root:holdfast 2750 holdfast:holdfast 750"
 bash -ec '. /usr/share/bash-completion/completions/holdfast; complete -p holdfast'
@@ -36,7 +39,7 @@ test ! -e /usr/bin/holdfast -a -e /etc/holdfast/holdfast.toml
 dpkg --purge holdfast
 test ! -e /etc/holdfast -a -d /var/lib/holdfast/log
 
-# The archive, in a root without any library, goes on with the same data and finds a host by its name.
+# The binary from the archive runs in a root without libraries, reads the same data, and resolves host names.
 mkdir -p /bare/{dev,etc,var/lib}
 mount --rbind /dev /bare/dev
 tar -xzf dist/holdfast-*.tar.gz -C /bare --strip-components 1
