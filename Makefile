@@ -1,16 +1,16 @@
-# Every target does its own set-up. README.md shows `make run` and `make test`.
-#   make run                 build, and start a three-node cluster on this machine (DEMO: more flags)
-#   make package             in dist/: a Debian package, and an archive with one static binary
-#   make check               pure crates and the state machine with debug assertions, and tidy; no RocksDB
-#   make test                `make check`, then storage, broker and cluster tests; installs no Docker, systemd or Prometheus
-#   make test-deploy         containers, packages, alert rules, Kubernetes and systemd; needs root
-#   make test-full SCALE=10  all of these with their long variants, and random tests SCALE times as long
-#   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   fuzz targets, all by default, each for so long
-#   make bench               the table of docs/performance.md, against mosquitto (BENCH: more flags)
-#   make chaos               inject faults into the compose cluster that runs here (CHAOS_SECONDS=180; CHAOS: more flags)
-#   make reliability         the table of docs/reliability.md: faults on a cluster of its own (RELIABILITY_SECONDS=900)
-#   make lint                what CI checks besides the tests, `make deny` included
-#   make deny                licences, sources and duplicates of what we depend on; known holes, if reachable
+# Each target installs its own prerequisites.
+#   make run                 build and start a local three-node cluster (DEMO: extra flags)
+#   make package             build a Debian package and an archive with a static binary, in dist/
+#   make check               test the pure crates and the state machine with debug assertions, and run tidy; no RocksDB
+#   make test                run `make check` and the storage, broker and cluster tests; no Docker, systemd or Prometheus
+#   make test-deploy         test containers, packages, alert rules, Kubernetes and systemd; requires root
+#   make test-full SCALE=10  run all tests with their long variants, and randomized tests SCALE times as long
+#   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   run each fuzz target (default: all) for FUZZ_SECONDS
+#   make bench               compare with Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
+#   make chaos               inject faults into the running Compose cluster (CHAOS_SECONDS=180; CHAOS: extra flags)
+#   make reliability         inject faults into a temporary cluster, for docs/reliability.md (RELIABILITY_SECONDS=900)
+#   make lint                run the linters of CI, including `make deny`
+#   make deny                check dependencies: licenses, sources, duplicates and, if online, security advisories
 #   make fmt                 format all code
 
 SHELL := bash

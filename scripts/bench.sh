@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Measures Holdfast against mosquitto and NATS, and prints the table of docs/performance.md. Arguments go to
-# `holdfast-bench` (--long, --only durable,live, --check, --help).
-# HOLDFAST_BIN: another broker than the one that is built here.
+# Compares Holdfast with Mosquitto and NATS, and prints the table of docs/performance.md. Arguments are
+# passed to `holdfast-bench` (--long, --only durable,live, --check, --help).
+# HOLDFAST_BIN selects a broker binary instead of building one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -13,10 +13,10 @@ fi
 export HOLDFAST_BIN
 scripts/cargo.sh build --release --locked --bin holdfast-bench --bin holdfast-load
 
-# Data on a disk, not on a memory file system: the cost of an fsync is part of the result.
+# Use a disk, not tmpfs: the cost of fsync is part of the result.
 dir="${HOLDFAST_BENCH_DIR:-$HOLDFAST_CACHE/bench}"
 mkdir -p "$dir"
-# Each connection is a descriptor.
+# Each connection uses a file descriptor.
 ulimit -n "$(ulimit -Hn)"
 "$CARGO_TARGET_DIR/release/holdfast-bench" --dir "$dir/brokers" --json "$dir/result.json" --picture "$dir/rates.svg" "$@"
-echo "Everything that was measured: $dir/result.json"
+echo "Full results: $dir/result.json"

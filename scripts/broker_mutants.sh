@@ -1,31 +1,31 @@
 #!/usr/bin/env bash
-# Shows that the conformance tests bite: each mutant of tests/mutants/broker.txt is a deliberate mistake
-# of the broker, which violates one statement, and the test that bears its id must fail.
+# Mutation testing of the conformance suite. Each mutant in tests/mutants/broker.txt makes the broker
+# violate one statement of the standard, and the test for that statement must fail.
 #
-#     scripts/broker_mutants.sh            all of them
-#     scripts/broker_mutants.sh NAME...    some
+#     scripts/broker_mutants.sh            all mutants
+#     scripts/broker_mutants.sh NAME...    the named mutants
 #
-# All are built into one binary, in a copy of the checkout, and chosen by HOLDFAST_MUTANT when it starts.
-# HOLDFAST_MUTANTS_AT_ONCE tests run at the same time; each starts brokers of its own.
+# All mutants are built into one binary, in a copy of the checkout; HOLDFAST_MUTANT selects one at startup.
+# HOLDFAST_MUTANTS_AT_ONCE (4) tests run concurrently, each with its own brokers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-folder="$HOLDFAST_CACHE/mutants/broker"
-copy="$folder/workspace"
-target="$folder/target"
-logs="$folder/logs"
-at_once="${HOLDFAST_MUTANTS_AT_ONCE:-4}"
-# A failure is what we look for; nobody reads where it was noticed.
+directory="$HOLDFAST_CACHE/mutants/broker"
+copy="$directory/workspace"
+target="$directory/target"
+logs="$directory/logs"
+jobs_max="${HOLDFAST_MUTANTS_AT_ONCE:-4}"
+# Failures are expected, so backtraces are not needed.
 export RUST_BACKTRACE=0
-mkdir -p "$folder"
+mkdir -p "$directory"
 rm -rf "$logs"
 mkdir "$logs"
 
 list="$(python3 scripts/broker_mutants.py list "$@")"
 python3 scripts/broker_mutants.py copy "$copy"
 
-# RocksDB takes 20 minutes to compile: what is built of others' code is taken over once.
+# Copy the compiled dependencies once, to avoid rebuilding RocksDB.
 if [ ! -d "$target" ] && [ -d "$CARGO_TARGET_DIR/release" ]; then
     mkdir "$target.new"
     cp -a --reflink=auto "$CARGO_TARGET_DIR/release" "$target.new/"
@@ -36,42 +36,41 @@ mutants="$target/release/holdfast"
 conformance="$(scripts/cargo.sh test --release --locked -p node --test conformance --no-run --message-format json |
     sed -n 's|.*"executable":"\([^"]*/conformance-[^"]*\)".*|\1|p' | tail -n 1)"
 
-# run MUTANT TEST: whether the test passes with this mutant; `none` is none of them.
+# run MUTANT TEST: succeeds if the test passes with this mutant; `none` selects no mutant.
 run() {
     HOLDFAST_TEST_BINARY="$mutants" HOLDFAST_MUTANT="$1" "$conformance" --exact "$2" \
         >"$logs/$1 ${2//\//.}" 2>&1
 }
 
-# The sound broker passes, or the test proves nothing.
-sound() {
+# The test must pass without a mutant, or its failure proves nothing.
+baseline() {
     if run none "$1" && grep -q "^test result: ok. 1 passed" "$logs/none ${1//\//.}"; then
         return
     fi
     echo "$1 fails without any mutant" >>"$logs/problems"
 }
 
-# Found is a mutant by what the script expects and the broker does not do, not by a broker that is not
-# there.
+# A mutant counts as detected only if an expectation of the script fails, not if the broker is down.
 mutant() {
     local name="$1" test="$2" log
     log="$logs/$name ${test//\//.}"
     if grep -qxF "$test fails without any mutant" "$logs/problems"; then
-        echo "$name: nothing is shown by $test" >>"$logs/problems"
+        echo "$name: inconclusive, because $test always fails" >>"$logs/problems"
     elif run "$name" "$test"; then
-        echo "$name: NOT FOUND by $test" >>"$logs/problems"
+        echo "$name: NOT DETECTED by $test" >>"$logs/problems"
     elif grep -q "tests/conformance/scripts/${test%%::*}.txt, \(after \)\?line " "$log" &&
-        ! grep -q "can't connect: \|panicked at" "$log"; then
-        echo "$name: found by $test"
+        ! grep -q "can't connect: \|cannot connect: \|panicked at" "$log"; then
+        echo "$name: detected by $test"
     else
-        echo "$name: $test did not run as it should" >>"$logs/problems"
+        echo "$name: $test failed for an unrelated reason" >>"$logs/problems"
     fi
 }
 
-# Calls a function for each line of the input, so many at once.
+# Calls a function for each line of the input, with at most $jobs_max calls running concurrently.
 each() {
     local function="$1" line
     while read -r line; do
-        while [ "$(jobs -pr | wc -l)" -ge "$at_once" ]; do wait -n || true; done
+        while [ "$(jobs -pr | wc -l)" -ge "$jobs_max" ]; do wait -n || true; done
         # The words of the line are the arguments.
         # shellcheck disable=SC2086
         "$function" $line &
@@ -80,14 +79,14 @@ each() {
 }
 
 touch "$logs/problems"
-cut -d ' ' -f 2 <<<"$list" | sort -u | each sound
+cut -d ' ' -f 2 <<<"$list" | sort -u | each baseline
 each mutant <<<"$list"
 
 count="$(wc -l <<<"$list")"
 missed="$(grep -c '^[^ ]*: ' "$logs/problems" || true)"
-echo "$count mutants, $((count - missed)) found"
+echo "$count mutants, $((count - missed)) detected"
 if [ -s "$logs/problems" ]; then
     sort "$logs/problems" >&2
-    echo "what the tests printed: $logs" >&2
+    echo "test logs: $logs" >&2
     exit 1
 fi

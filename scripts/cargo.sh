@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs cargo with the shared build folder, and shows how far RocksDB is while that is compiled: for
-# cargo it is one long step.
+# Runs Cargo with the shared target directory. Reports progress while RocksDB is compiled, which Cargo
+# shows as a single long step.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 # See scripts/unity/c++.
 PATH="$PWD/scripts/unity:$PATH"
 
-# C++ files of RocksDB and its bindings, for the display only.
+# The number of C++ files in RocksDB and its bindings, used only for the progress report.
 files_all=343
 
 rocksdb_out() { compgen -G "$CARGO_TARGET_DIR/release/build/librocksdb-sys-*/out"; }
@@ -16,7 +16,7 @@ rocksdb_is_built() { compgen -G "$CARGO_TARGET_DIR/release/build/librocksdb-sys-
 
 show_progress() {
     local shown=0 files
-    # Short naps: a long one would outlive this loop and keep the output open.
+    # A single long sleep would outlive this loop and keep the output open.
     while for _ in {1..15}; do sleep 1; done; do
         files=$(rocksdb_out | xargs -r -I{} find {} -name '*.o' 2>/dev/null | wc -l) || continue
         if [ "$files" -gt "$shown" ]; then

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Torments the compose cluster that runs here (deploy/compose/README.md) for CHAOS_SECONDS, 180 by
-# default, and prints a verdict. Further arguments go to holdfast-chaos, e.g. --json.
+# Injects faults into the running Compose cluster (deploy/compose/README.md) for CHAOS_SECONDS (180),
+# and prints the result. Arguments such as --json are passed to holdfast-chaos.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-# It needs nothing of the broker: RocksDB is not compiled for it.
+# This does not depend on the broker, so RocksDB is not compiled.
 cargo build --release --locked --quiet --package testkit --bin holdfast-chaos
 exec "$CARGO_TARGET_DIR/release/holdfast-chaos" --seconds "${CHAOS_SECONDS:-180}" "$@"

@@ -1,37 +1,38 @@
 #!/usr/bin/env bash
-# A Docker engine for the tests: `engine.sh start` uses the one that runs, or starts one when dockerd is
-# installed and may be started here; `engine.sh stop` stops what `start` started, and puts the firewall and
-# the forwarding back as they were. `start` also sees to the image debian:bookworm-slim: pulled, or where no
-# registry can be reached, made with debootstrap.
+# Provides a Docker engine for the tests.
+#
+#   engine.sh start   use the running engine, or start dockerd if possible; then pull debian:bookworm-slim,
+#                     or build it with debootstrap if no registry is reachable
+#   engine.sh stop    stop the engine that `start` started, and restore the firewall and IP forwarding
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-folder="$HOLDFAST_CACHE/deploy"
-pid_file="$folder/dockerd.pid"
-network="$folder/network"
+directory="$HOLDFAST_CACHE/deploy"
+pid_file="$directory/dockerd.pid"
+network="$directory/network"
 base="debian:bookworm-slim"
-mkdir -p "$folder"
+mkdir -p "$directory"
 
-answers() { docker info >/dev/null 2>&1; }
+is_running() { docker info >/dev/null 2>&1; }
 
 start() {
-    if ! answers; then
+    if ! is_running; then
         if ! command -v dockerd >/dev/null 2>&1 || [ "$(id -u)" -ne 0 ]; then
-            echo "engine: no Docker engine answers, and none can be started here" >&2
+            echo "engine: Docker is not running, and starting it requires dockerd and root" >&2
             return 1
         fi
         mkdir -p "$network"
-        scripts/network.sh remember "$network"
-        setsid dockerd >"$folder/dockerd.log" 2>&1 </dev/null &
+        scripts/network.sh save "$network"
+        setsid dockerd >"$directory/dockerd.log" 2>&1 </dev/null &
         echo $! >"$pid_file"
         for _ in {1..60}; do
-            answers && break
+            is_running && break
             kill -0 "$(cat "$pid_file")" 2>/dev/null || break
             sleep 1
         done
-        if ! answers; then
-            tail -n 5 "$folder/dockerd.log" >&2
+        if ! is_running; then
+            tail -n 5 "$directory/dockerd.log" >&2
             stop
             return 1
         fi
@@ -43,9 +44,9 @@ make_base() {
     local mirror work
     mirror="$(sed -nE 's/^URIs: *([^ ]+).*/\1/p' /etc/apt/sources.list.d/debian.sources | head -n 1)"
     work="$(mktemp -d)"
-    echo "engine: $base can't be pulled: making a stand-in, two minutes" >&2
-    if ! debootstrap --variant=minbase bookworm "$work/tree" "$mirror" >"$folder/debootstrap.log" 2>&1; then
-        tail -n 5 "$folder/debootstrap.log" >&2
+    echo "engine: cannot pull $base; building a substitute, which takes about two minutes" >&2
+    if ! debootstrap --variant=minbase bookworm "$work/tree" "$mirror" >"$directory/debootstrap.log" 2>&1; then
+        tail -n 5 "$directory/debootstrap.log" >&2
         rm -rf "$work"
         return 1
     fi

@@ -1,7 +1,7 @@
-# Sourced by the other scripts and by make, in the root of the checkout:
-# where built and downloaded things are kept.
+# Defines the cache and target directories. Sourced by the other scripts and by make, in the root of
+# the checkout.
 #
-# They lie outside of the checkout, so that a fresh clone does not compile RocksDB again.
+# Both are outside the checkout, so that a fresh clone does not recompile RocksDB.
 
 HOLDFAST_CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/holdfast"
 CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOLDFAST_CACHE/target}"

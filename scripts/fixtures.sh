@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes tests/fixtures/COMMIT: data directories and a backup, as the binary of that release leaves them.
+# Writes tests/fixtures/COMMIT: data directories and a backup, created by the binary of that release.
 # Add the commit to RELEASES in tests/process/upgrade/earlier_releases.rs afterwards. Fixtures are never rewritten.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Builds and runs the fuzz targets of tests/fuzz: `scripts/fuzz.sh SECONDS [TARGET...]`, each target
-# for so long; without targets all of them. `scripts/fuzz.sh merge [TARGET...]` replaces the corpus in
-# the repository by the smallest one of what was found so far that reaches as much of the code.
+# Builds and runs the fuzz targets of tests/fuzz (default: all).
 #
-# No nightly toolchain is needed: what cargo-fuzz would pass to the compiler is below.
+#   fuzz.sh SECONDS [TARGET...]   run each target for SECONDS
+#   fuzz.sh merge [TARGET...]     minimize the inputs found so far, keeping their coverage, and replace the
+#                                 corpus in the repository
+#
+# The compiler flags of cargo-fuzz are set below, so no nightly toolchain is needed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -16,14 +18,14 @@ if [ "${#targets[@]}" -eq 0 ]; then
     mapfile -t targets < <(sed -n 's|^path = "targets/\(.*\)\.rs"|\1|p' "$manifest")
 fi
 
-# The compiler's coverage for libFuzzer: a counter per edge, and the values of comparisons.
+# Coverage instrumentation for libFuzzer: edge counters and comparison tracing.
 coverage="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table
     -Cllvm-args=-sanitizer-coverage-trace-compares -Ccodegen-units=1 --cfg fuzzing"
 triple="$(rustc -vV | sed -n 's/^host: //p')"
 build_dir="$HOLDFAST_CACHE/fuzz/target"
 
-# RocksDB is taken from the ordinary build: compiling it once more takes 20 minutes.
+# Reuse RocksDB from the regular build instead of compiling it again.
 built_rocksdb() { compgen -G "$CARGO_TARGET_DIR/release/build/librocksdb-sys-*/out/librocksdb.a"; }
 use_built_rocksdb() {
     built_rocksdb >/dev/null || scripts/cargo.sh build --release --locked -p rocksdb
@@ -37,9 +39,9 @@ build() {
     if [ "$features" = store ]; then
         use_built_rocksdb
     fi
-    # The versions that the broker is built with. cargo adds what only fuzzing needs.
+    # Use the broker's dependency versions. Cargo adds those that only fuzzing needs.
     cp Cargo.lock tests/fuzz/Cargo.lock
-    # With --target the flags are not for build scripts.
+    # With --target, RUSTFLAGS does not apply to build scripts.
     RUSTFLAGS="$coverage" cargo build --release --quiet --manifest-path "$manifest" \
         --target "$triple" --target-dir "$build_dir" --features "$features" --bin "$target"
 }
@@ -74,13 +76,13 @@ fuzz() {
         pack "$packed" "$work/merged"
         return
     fi
-    # Short inputs run fast and say as much; only a log of entries needs room.
+    # Short inputs are faster and as effective. Only a sequence of log entries needs more.
     local bytes_max=1024
     if [ "$target" = machine ]; then
         bytes_max=4096
     fi
     echo "fuzz: $target for $seconds s; findings go to $work/findings"
-    # Of libFuzzer's report: no line for each new input, no proposed dictionary.
+    # Hide libFuzzer's lines for new inputs, and its recommended dictionary.
     "$program" -max_total_time="$seconds" -timeout=10 -rss_limit_mb=2048 -max_len="$bytes_max" \
         -print_final_stats=1 -artifact_prefix="$work/findings/" "$work/corpus" 2>&1 |
         tee "$work/log" | awk '/^#####/ { hidden = /Recommended/; next }

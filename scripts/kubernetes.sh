@@ -83,7 +83,7 @@ isolate() {
     mount --bind "$DIR/log" /var/log
     echo "nameserver $NODE" >resolv.conf
     mount --bind resolv.conf /etc/resolv.conf
-    # The kubelet insists on these values. It finds them in plain files, and the machine's stay unchanged.
+    # The kubelet requires these values. Bind mounts provide them without changing the host's settings.
     for want in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
         kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
         echo "${want#*=}" >"/run/${want##*/}"

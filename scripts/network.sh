@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# The firewall and the forwarding of this machine, which a Docker engine changes and leaves changed:
-# `network.sh remember FOLDER` before it starts, `network.sh restore FOLDER` after it has ended.
-# What others have changed meanwhile stays.
+# Undoes a Docker engine's changes to the firewall and IP forwarding, and keeps unrelated changes.
+# Run `network.sh save DIRECTORY` before the engine starts, and `network.sh restore DIRECTORY` after it exits.
 set -euo pipefail
 
 forwarding=(net.ipv4.ip_forward net.ipv6.conf.all.forwarding net.ipv6.conf.default.forwarding)
 families=(iptables ip6tables)
 
-remember() {
+save() {
     local name
     for name in "${forwarding[@]}"; do
         sysctl -e "$name" | tr -d ' '
@@ -20,7 +19,7 @@ remember() {
 restore() {
     local name policy bridge
     for name in "${families[@]}"; do
-        # Chains of Docker's, and rules that lead to them or name its bridges.
+        # Remove Docker's chains, and rules that refer to them or to its bridges.
         "$name-save" 2>/dev/null | grep -vE 'DOCKER|docker0|br-[0-9a-f]{12}' | "$name-restore" || true
         read -ra policy <"$1/$name" || continue
         "$name" "${policy[@]}" || true
@@ -33,6 +32,6 @@ restore() {
 }
 
 case "${1:-}" in
-    remember | restore) "$1" "${2:?a folder}" ;;
-    *) echo "usage: network.sh remember|restore FOLDER" >&2; exit 2 ;;
+    save | restore) "$1" "${2:?specify a directory}" ;;
+    *) echo "usage: network.sh save|restore DIRECTORY" >&2; exit 2 ;;
 esac

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Torments a cluster of its own for RELIABILITY_SECONDS, 900 by default, and prints the table of
-# docs/reliability.md. Further arguments go to holdfast-chaos, e.g. --seed 7.
+# Injects faults into a temporary cluster for RELIABILITY_SECONDS (900), and prints the table of
+# docs/reliability.md. Arguments such as --seed 7 are passed to holdfast-chaos.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh

@@ -7,14 +7,14 @@ cd "$(dirname "$0")/.."
 
 purpose="${1:-run}"
 missing_packages=()
-missing_words=()
+missing_descriptions=()
 
-# need WORDS PACKAGE COMMAND...: remembers PACKAGE as missing unless COMMAND succeeds.
+# need DESCRIPTION PACKAGE COMMAND...: records PACKAGE as missing unless COMMAND succeeds.
 need() {
-    local words="$1" package="$2"
+    local description="$1" package="$2"
     shift 2
     if ! "$@" >/dev/null 2>&1; then
-        missing_words+=("$words")
+        missing_descriptions+=("$description")
         missing_packages+=("$package")
     fi
 }
@@ -23,20 +23,20 @@ has() { command -v "$1"; }
 compiles_cpp20() { echo '#include <concepts>' | g++ -std=c++20 -fsyntax-only -x c++ -; }
 compiles_c() { echo 'int main(void) { return 0; }' | gcc -x c -o /dev/null -; }
 has_libclang() {
-    # bindgen searches in about the same places. libclang-cpp is another library.
+    # bindgen searches similar locations. libclang-cpp is a different library.
     [ -n "${LIBCLANG_PATH:-}" ] && return 0
     ldconfig -p 2>/dev/null | grep -q 'libclang\(-[0-9][-.0-9]*\)\?\.so' && return 0
     compgen -G '/usr/lib/llvm*/lib/libclang.so*' >/dev/null || compgen -G '/usr/lib/llvm*/lib/libclang-[0-9]*.so*' >/dev/null
 }
 has_certificates() { [ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki ] || [ -n "${SSL_CERT_FILE:-}" ]; }
-# Debian puts it where only root's search path looks.
+# Debian installs these in /usr/sbin, which is only in root's PATH.
 has_nats() { [ -x /usr/sbin/nats-server ] || command -v nats-server; }
 has_mosquitto() { [ -x /usr/sbin/mosquitto ] || command -v mosquitto; }
 has_paho_c() { echo '#include <MQTTClient.h>' | gcc -fsyntax-only -x c -; }
 has_haproxy() { [ -x /usr/sbin/haproxy ] || command -v haproxy; }
 has_iptables() { [ -x /usr/sbin/iptables ] || command -v iptables; }
 has_debootstrap() { [ -x /usr/sbin/debootstrap ] || command -v debootstrap; }
-makes_venvs() { python3 -c 'import ensurepip, venv'; }
+has_venv() { python3 -c 'import ensurepip, venv'; }
 has_session_bus() { [ -e /usr/lib/systemd/user/dbus.socket ] || command -v dbus-launch; }
 
 need "make" make has make
@@ -53,14 +53,14 @@ else
     need "mosquitto_pub and mosquitto_sub, to try the broker" mosquitto-clients has mosquitto_sub
 fi
 if [ "$purpose" = lint ]; then
-    need "Python 3 with venv, to install cargo-deny" python3-venv makes_venvs
+    need "Python 3 with venv, to install cargo-deny" python3-venv has_venv
 fi
 if [ "$purpose" = test ]; then
     need "a C compiler, for the disk fault shim and a client" gcc compiles_c
     need "git, to build the previous release" git has git
     need "the mosquitto broker, whose bridge is tested" mosquitto has_mosquitto
     need "the Eclipse Paho C client" libpaho-mqtt-dev has_paho_c
-    need "Python 3 with venv, for the clients paho-mqtt and aiomqtt" python3-venv makes_venvs
+    need "Python 3 with venv, for the clients paho-mqtt and aiomqtt" python3-venv has_venv
     need "Node.js, for the client mqtt.js" nodejs has node
     need "npm, to install mqtt.js and playwright-core" npm has npm
     need "Chromium, to test the dashboard" chromium has chromium
@@ -71,7 +71,7 @@ if [ "$purpose" = test ]; then
     need "ip, for tests with network namespaces" iproute2 has ip
 fi
 if [ "$purpose" = deploy ]; then
-    need "Python 3 with venv, for the chart and dashboard checks" python3-venv makes_venvs
+    need "Python 3 with venv, for the chart and dashboard checks" python3-venv has_venv
     need "git, to test upgrades from earlier releases" git has git
     need "OpenSSL, to create certificates" openssl has openssl
     need "ip, for tests with network namespaces" iproute2 has ip
@@ -81,7 +81,7 @@ if [ "$purpose" = deploy ]; then
     need "a Docker engine, for the container tests" docker.io has dockerd
     need "docker-compose 1.29, for the container tests" docker-compose has docker-compose
     need "iptables, for the Docker engine" iptables has_iptables
-    need "debootstrap, for a base image where none can be pulled" debootstrap has_debootstrap
+    need "debootstrap, for a base image if none can be pulled" debootstrap has_debootstrap
 fi
 if [ "$purpose" = bench ]; then
     need "the mosquitto broker, to compare with" mosquitto has_mosquitto
@@ -91,7 +91,7 @@ fi
 if [ "${#missing_packages[@]}" -gt 0 ]; then
     if ! command -v apt-get >/dev/null 2>&1; then
         echo "setup: please install these with your system's package manager, then try again:" >&2
-        printf '  - %s\n' "${missing_words[@]}" >&2
+        printf '  - %s\n' "${missing_descriptions[@]}" >&2
         exit 1
     fi
     as_root=()
@@ -103,19 +103,19 @@ if [ "${#missing_packages[@]}" -gt 0 ]; then
         as_root=(sudo)
     fi
     echo "setup: installing ${missing_packages[*]}"
-    "${as_root[@]}" apt-get update -qq || echo "setup: apt-get update failed; trying with the lists there are" >&2
+    "${as_root[@]}" apt-get update -qq || echo "setup: apt-get update failed; using the existing package lists" >&2
     if ! "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -qq --no-install-recommends "${missing_packages[@]}" >/dev/null; then
-        echo "setup: could not install ${missing_packages[*]}: please install them by hand, then try again" >&2
+        echo "setup: could not install ${missing_packages[*]}: please install them manually, then try again" >&2
         exit 1
     fi
-    # These packages start services on ports that others may want. The tests start their own.
+    # These packages start services on well-known ports. The tests start their own instances.
     for service in mosquitto nats-server prometheus haproxy; do
         [[ " ${missing_packages[*]} " = *" $service "* ]] || continue
         if [ -d /run/systemd/system ]; then
             "${as_root[@]}" systemctl disable --quiet --now "$service.service" || true
         else
-            # Not started by systemd now, perhaps after the next start of the machine.
+            # systemd is not running now, but may start the service after a reboot.
             "${as_root[@]}" service "$service" stop >/dev/null 2>&1 || true
             "${as_root[@]}" update-rc.d "$service" disable >/dev/null 2>&1 || true
             "${as_root[@]}" systemctl disable --quiet "$service.service" >/dev/null 2>&1 || true
@@ -123,21 +123,21 @@ if [ "${#missing_packages[@]}" -gt 0 ]; then
     done
 fi
 
-# The newest of two version numbers.
+# Prints the highest version number.
 newest() { printf '%s\n' "$@" | sort -V | tail -n 1; }
 
-wanted="$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)"
+required="$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)"
 if ! command -v cargo >/dev/null 2>&1; then
-    echo "setup: cargo is missing. Install Rust $wanted or newer with rustup (https://rustup.rs), then try again." >&2
+    echo "setup: cargo is missing. Install Rust $required or newer with rustup (https://rustup.rs), then try again." >&2
     exit 1
 fi
-# With rustup, this is also what fetches the toolchain that rust-toolchain.toml names.
+# With rustup, this also installs the toolchain in rust-toolchain.toml.
 if ! found="$(cargo --version)"; then
-    echo "setup: cargo does not run here. With rustup, try: rustup toolchain install $wanted" >&2
+    echo "setup: cannot run cargo. With rustup, try: rustup toolchain install $required" >&2
     exit 1
 fi
 found="$(echo "$found" | cut -d ' ' -f 2)"
-if [ "$(newest "$found" "$wanted")" != "$found" ]; then
-    echo "setup: Rust $found is too old: $wanted or newer is needed. Install it with rustup (https://rustup.rs)." >&2
+if [ "$(newest "$found" "$required")" != "$found" ]; then
+    echo "setup: Rust $found is too old: $required or newer is needed. Install it with rustup (https://rustup.rs)." >&2
     exit 1
 fi

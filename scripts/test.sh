@@ -60,7 +60,7 @@ broker() {
         run --group broker --doctests --exclude node/deploy -- --release --locked --workspace
         return
     fi
-    # Leaves out what `check` runs.
+    # Exclude the suites that `check` runs.
     HOLDFAST_NEMESIS_S="${HOLDFAST_NEMESIS_S:-90}" run --group broker --doctests --exclude node/deploy \
         --exclude raft-store/determinism --exclude raft-store/model --exclude raft-store/proposer -- \
         --release --locked -p raft-store -p node -p benches

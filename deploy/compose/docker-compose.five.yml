@@ -1,4 +1,4 @@
-# Two more nodes beside those of docker-compose.yml, which are added while the cluster serves: README.md, "Five nodes".
+# Adds two nodes to the running cluster of docker-compose.yml. See "Five nodes" in README.md.
 
 x-node: &node
   image: ${HOLDFAST_IMAGE:-holdfast:latest}

@@ -1,4 +1,4 @@
-# Prometheus and Grafana beside the three nodes:
+# Adds Prometheus and Grafana:
 #   docker compose -f docker-compose.yml -f docker-compose.monitoring.yml up -d
 # Grafana on 127.0.0.1:3000 (user admin, password GRAFANA_PASSWORD), Prometheus on 127.0.0.1:9090.
 

@@ -1,6 +1,6 @@
-# MQTT over TLS on 127.0.0.1:8883, 8884, 8885, beside the plain ports:
+# Adds MQTT over TLS on 127.0.0.1:8883, 8884 and 8885:
 #   docker compose -f docker-compose.yml -f docker-compose.tls.yml up -d
-# Needs the certificate in config/tls that README.md ("TLS") makes.
+# Requires the certificate in config/tls. See "TLS" in README.md.
 
 x-listener: &listener
   HOLDFAST_LISTENER__1__NAME: tls

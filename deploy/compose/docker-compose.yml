@@ -1,7 +1,6 @@
 # Three nodes on one machine: MQTT on 127.0.0.1:1883, 1884, 1885; health, metrics and API on 8080, 8081, 8082.
-# Needs the two files in secrets/ that README.md makes; without them `up` fails.
-# Docker Compose v2 and docker-compose 1.29 both read it.
-# The folder config/ is mounted, not its files: a container would not see an edited file, which is a new one.
+# Requires the two files in secrets/ (see README.md). Works with Compose v2 and docker-compose 1.29.
+# config/ is mounted as a directory: editors replace a file, and a file mount would keep the old one.
 
 x-node: &node
   image: ${HOLDFAST_IMAGE:-holdfast:latest}
@@ -11,7 +10,7 @@ x-node: &node
     target: ${HOLDFAST_BUILD_TARGET:-final}
   command: ["run", "--config", "/etc/holdfast/holdfast.toml"]
   restart: unless-stopped
-  # `docker stop` drains first (shutdown.drain_timeout, 60 s): longer than that, or the drain is cut short.
+  # Must exceed shutdown.drain_timeout (60 s), or `docker stop` interrupts the drain.
   stop_grace_period: 90s
   user: "10001:10001"
   read_only: true
@@ -19,8 +18,8 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   tmpfs: ["/tmp:mode=1777,size=16m"]
   secrets: [cluster-secret, admin-tokens]
-  # It says whether the node is part of a majority. The nodes do not wait for each other's health: a
-  # node becomes ready only once it has found the others.
+  # Healthy means part of a quorum. There is no depends_on, because a node becomes ready only
+  # after it has connected to the others.
   healthcheck:
     test: ["CMD", "holdfast", "healthcheck", "--ready"]
     interval: 5s

@@ -1,5 +1,5 @@
-# Rendered from deploy/helm/holdfast; a test compares them. UPDATE=1 in front of the test rewrites this file.
-# Needs the Secret holdfast first: deploy/helm/holdfast/README.md says how to make it.
+# Rendered from deploy/helm/holdfast. A test compares the two, and regenerates this file if UPDATE=1 is set.
+# Create the Secret holdfast first: see "Without Helm" in deploy/helm/holdfast/README.md.
 ---
 # Source: holdfast/templates/pdb.yaml
 apiVersion: policy/v1
@@ -78,7 +78,7 @@ data:
     bind = "0.0.0.0:1883"
 ---
 # Source: holdfast/templates/service-headless.yaml
-# DNS names of the pods, for each other.
+# Provides the DNS names that the nodes use to reach each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -93,7 +93,7 @@ metadata:
     app.kubernetes.io/component: headless
 spec:
   clusterIP: None
-  # A node becomes ready once it has found the others: they need its name before that.
+  # Nodes must resolve each other before they can become ready.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: holdfast
@@ -141,12 +141,12 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
   annotations:
-    # The size of the cluster, also during maintenance.
+    # Preserves the cluster size during maintenance.
     holdfast/replicas: "3"
 spec:
   replicas: 3
   serviceName: holdfast-headless
-  # All at once: a majority must be up before any of them is ready. Updates still go one by one.
+  # No pod is ready until a majority is running. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -160,7 +160,7 @@ spec:
         app.kubernetes.io/name: holdfast
         app.kubernetes.io/instance: holdfast
       annotations:
-        # New configuration, new pods.
+        # A configuration change triggers a rollout.
         checksum/config: b25a4cc422a5dcd62d38b44c493e17bcc283064b08e6063fe1506880c0e74d86
     spec:
       serviceAccountName: holdfast
@@ -200,7 +200,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args: ["run", "--config", "/etc/holdfast/config/holdfast.toml", "--node-id-from-hostname"]
           env:
-            # For `kubectl exec POD -- holdfast status` and the like.
+            # For commands such as `kubectl exec POD -- holdfast status`.
             - name: HOLDFAST_TOKEN_FILE
               value: /etc/holdfast/secret/admin-tokens
           ports:
@@ -215,13 +215,13 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          # Replay of a long log may take minutes.
+          # Replaying a long Raft log can take minutes.
           startupProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 150
-          # Never about the quorum: to restart pods would not bring it back.
+          # Independent of quorum, which restarting pods would not restore.
           livenessProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10

@@ -1,5 +1,5 @@
-/* Linked into the static binary only. glibc has "files" and "dns" built in. Any other source in the host's
- * nsswitch.conf would load a library that was made for another glibc. */
+/* Linked only into the static binary. glibc has the NSS sources "files" and "dns" built in. Any other
+ * source in the host's nsswitch.conf would load a library built for a different glibc. */
 #include <nss.h>
 
 __attribute__((constructor)) static void use_built_in_sources(void) {

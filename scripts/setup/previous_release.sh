@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# `previous.sh COMMIT` prints the path of the broker binary of an earlier release. The first call builds
+# `previous_release.sh COMMIT` prints the path of the broker binary of an earlier release. The first call builds
 # it from the repository's history, which takes a few minutes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
-commit="${1:?usage: previous.sh COMMIT}"
+commit="${1:?usage: previous_release.sh COMMIT}"
 directory="$HOLDFAST_CACHE/previous/$commit"
 source="$directory/source"
 
@@ -32,7 +32,7 @@ export_source() {
 }
 
 # Shares the target directory, and so the compiled dependencies, with this checkout. The separate wrapper
-# keeps the workspace artifacts of the two apart, and builds those of the release with little optimisation.
+# keeps the workspace artifacts of the two apart, and builds those of the release with little optimization.
 build() {
     local wrapper="$source/rustc-wrapper.sh"
     printf '%s\n' '#!/bin/sh' 'exec "$@" -C opt-level=1 -C debuginfo=0' >"$wrapper"

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# Prints the path of schemathesis, which tries the admin API against its OpenAPI file; made in the cache
-# folder when needed.
+# Installs Schemathesis in the cache directory if needed, and prints its path. It tests the admin API
+# against the OpenAPI document.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 requirement="schemathesis==4.32.5"
-folder="$HOLDFAST_CACHE/python/$requirement"
-program="$folder/bin/schemathesis"
+directory="$HOLDFAST_CACHE/python/$requirement"
+program="$directory/bin/schemathesis"
 
 if ! "$program" --version >/dev/null 2>&1; then
-    rm -rf "$folder"
-    mkdir -p "$(dirname "$folder")"
-    python3 -m venv "$folder" >&2
-    "$folder/bin/pip" install --quiet --disable-pip-version-check "$requirement" >&2
+    rm -rf "$directory"
+    mkdir -p "$(dirname "$directory")"
+    python3 -m venv "$directory" >&2
+    "$directory/bin/pip" install --quiet --disable-pip-version-check "$requirement" >&2
 fi
 echo "$program"

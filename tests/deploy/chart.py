@@ -1,4 +1,4 @@
-"""chart.py RENDERED.yaml: what must hold of a rendered chart beyond its schema. Prints each breach."""
+"""chart.py RENDERED.yaml: checks a rendered chart for consistency, and prints each violation."""
 
 import re
 import sys
@@ -18,11 +18,11 @@ def seconds(text):
 class Chart:
     def __init__(self, documents):
         self.documents = [document for document in documents if document]
-        self.breaches = []
+        self.violations = []
 
     def must(self, condition, words):
         if not condition:
-            self.breaches.append(words)
+            self.violations.append(words)
 
     def of(self, kind, name=None):
         found = [d for d in self.documents if d["kind"] == kind]
@@ -89,11 +89,11 @@ class Chart:
         self.must(set(published) == set(ports.values()) - {ports["admin"], ports["cluster"]}, "a listener is in no Service")
         for service in clients:
             if service["metadata"]["name"].endswith("-internal"):
-                self.must(service["spec"]["type"] == "ClusterIP", "what is internal is published")
+                self.must(service["spec"]["type"] == "ClusterIP", "the internal Service is published")
         for ingress in self.of("Ingress"):
             backend = ingress["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]
             behind = [p["name"] for s in self.of("Service", backend["name"]) for p in s["spec"]["ports"]]
-            self.must(backend["port"]["name"] in behind, f"the Ingress leads to {backend}, where nothing is")
+            self.must(backend["port"]["name"] in behind, f"the Ingress routes to {backend}, which does not exist")
 
     def peers(self, sts, toml):
         replicas, name = sts["spec"]["replicas"], sts["metadata"]["name"]
@@ -110,11 +110,11 @@ class Chart:
     def probes(self, container, ports):
         for probe, path in PROBES.items():
             get = container[probe]["httpGet"]
-            self.must((get["path"], get["port"]) == (path, "admin"), f"{probe} asks {get}")
+            self.must((get["path"], get["port"]) == (path, "admin"), f"{probe} requests {get}")
         self.must("admin" in ports, "no admin port")
         startup, liveness = container["startupProbe"], container["livenessProbe"]
         self.must(startup["periodSeconds"] * startup["failureThreshold"] >= 300, "a long replay is killed")
-        self.must(liveness["periodSeconds"] * liveness["failureThreshold"] >= 60, "liveness is hasty")
+        self.must(liveness["periodSeconds"] * liveness["failureThreshold"] >= 60, "the liveness probe fails too early")
 
     def stopping(self, pod, container, toml):
         grace = pod["terminationGracePeriodSeconds"]
@@ -129,10 +129,10 @@ class Chart:
 
     def security(self, pod, container):
         of_pod, of_container = pod["securityContext"], container["securityContext"]
-        # None of them: the platform chooses the ids.
+        # If all are unset, the platform assigns the IDs.
         ids = {of_pod.get(key) for key in ("runAsUser", "runAsGroup", "fsGroup")}
         self.must(of_pod.get("runAsNonRoot") is True and 0 not in ids, "runs as root")
-        self.must(len(ids) == 1, "the volume belongs to somebody else")
+        self.must(len(ids) == 1, "the user, group and fsGroup differ")
         self.must(of_container.get("readOnlyRootFilesystem") is True, "the root file system can be written")
         self.must(of_container.get("allowPrivilegeEscalation") is False, "may escalate")
         self.must(of_container["capabilities"] == {"drop": ["ALL"]}, "has capabilities")
@@ -172,19 +172,19 @@ class Chart:
             found = [s for s in self.of("Service") if self.matches(wanted, s["metadata"]["labels"])]
             self.must(len(found) == 1, f"the ServiceMonitor finds {len(found)} Services")
             names = [p["name"] for s in found for p in s["spec"]["ports"]]
-            self.must(monitor["spec"]["endpoints"][0]["port"] in names, "the ServiceMonitor asks a port that is not there")
+            self.must(monitor["spec"]["endpoints"][0]["port"] in names, "the ServiceMonitor scrapes a port that does not exist")
             endpoint = monitor["spec"]["endpoints"][0]
             labels = {r["targetLabel"]: r["replacement"] for r in endpoint["relabelings"]}
-            self.must(labels.get("job") == "holdfast", f"rules and dashboard look for the job holdfast, not {labels}")
-            self.must(labels.get("cluster"), "several clusters are taken for one")
+            self.must(labels.get("job") == "holdfast", f"rules and dashboard select the job holdfast, not {labels}")
+            self.must(labels.get("cluster"), "the cluster label is missing")
             toml = self.one("ConfigMap")["data"]["holdfast.toml"]
-            self.must("metrics_auth = true" not in toml or "authorization" in endpoint, "metrics want a token, and there is none")
+            self.must("metrics_auth = true" not in toml or "authorization" in endpoint, "metrics require a token, but none is configured")
         for rule in self.of("PrometheusRule"):
             self.must(rule["spec"]["groups"][0]["rules"], "no rules")
 
 
 chart = Chart(yaml.safe_load_all(open(sys.argv[1])))
 chart.check()
-for breach in chart.breaches:
-    print(breach)
-sys.exit(bool(chart.breaches))
+for violation in chart.violations:
+    print(violation)
+sys.exit(bool(chart.violations))

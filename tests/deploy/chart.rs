@@ -12,19 +12,19 @@ const CHART: &str = "deploy/helm/holdfast";
 const MANIFESTS: &str = "deploy/kubernetes/holdfast.yaml";
 /// Each is `ci/NAME-values.yaml` of the chart.
 const VALUES: [&str; 4] = ["default", "single", "production", "names"];
-/// The oldest and the newest that the schemas are at hand for, and two between.
+/// The oldest and newest versions with available schemas, and two in between.
 const KUBERNETES: [&str; 4] = ["1.28", "1.31", "1.34", "1.37"];
-/// What the rendered manifests begin with.
+/// The header of the rendered manifests.
 const HEAD: &str = "\
-# Rendered from deploy/helm/holdfast; a test compares them. UPDATE=1 in front of the test rewrites this file.
-# Needs the Secret holdfast first: deploy/helm/holdfast/README.md says how to make it.
+# Rendered from deploy/helm/holdfast. A test compares the two, and regenerates this file if UPDATE=1 is set.
+# Create the Secret holdfast first: see \"Without Helm\" in deploy/helm/holdfast/README.md.
 ";
 
 fn helm() -> Option<PathBuf> {
     prepared("helm").or_else(|| installed("helm"))
 }
 
-/// The chart with further arguments.
+/// Renders the chart with additional arguments.
 fn render(helm: &Path, more: &[&str]) -> String {
     render_chart(helm, &checkout(CHART), more)
 }
@@ -41,12 +41,12 @@ fn render_values(helm: &Path, values: &str) -> String {
     render(helm, &["--values", file.to_str().expect("it is UTF-8")])
 }
 
-/// The text in a file of its own; the folder lives as long as the value.
+/// Writes the text to a file, which is deleted when the returned directory is dropped.
 fn in_a_file(text: &str) -> (TempDir, PathBuf) {
-    let folder = TempDir::new().expect("a temporary folder");
-    let file = folder.path().join("rendered.yaml");
+    let directory = TempDir::new().expect("a temporary directory");
+    let file = directory.path().join("rendered.yaml");
     std::fs::write(&file, text).expect("it is writable");
-    (folder, file)
+    (directory, file)
 }
 
 #[test]
@@ -128,9 +128,9 @@ fn rendered_charts_are_valid_in_every_supported_kubernetes() {
     }
 }
 
-/// What must hold of a rendered chart beyond the schema; `None` when it holds.
-fn breaches(python: &Path, rendered: &str) -> Option<String> {
-    let (_folder, file) = in_a_file(rendered);
+/// The errors that `chart.py` finds in a rendered chart, if any.
+fn violations(python: &Path, rendered: &str) -> Option<String> {
+    let (_directory, file) = in_a_file(rendered);
     let script = checkout("tests/deploy/chart.py");
     let output = run(python, [script, file]);
     let text = printed(&output);
@@ -148,15 +148,15 @@ fn rendered_charts_hang_together() {
     };
     for values in VALUES {
         assert_eq!(
-            breaches(&python, &render_values(&helm, values)),
+            violations(&python, &render_values(&helm, values)),
             None,
             "{values}"
         );
     }
-    assert_eq!(breaches(&python, &read(MANIFESTS)), None);
+    assert_eq!(violations(&python, &read(MANIFESTS)), None);
 }
 
-/// That the test above would notice.
+/// The consistency check detects each kind of error.
 #[test]
 fn a_chart_that_does_not_hang_together_is_noticed() {
     let name = "a_chart_that_does_not_hang_together_is_noticed";
@@ -218,7 +218,7 @@ fn a_chart_that_does_not_hang_together_is_noticed() {
         ),
     ] {
         assert!(good.contains(from), "the chart has no {from}");
-        let found = breaches(&python, &good.replace(from, to));
+        let found = violations(&python, &good.replace(from, to));
         assert!(
             found.as_ref().is_some_and(|found| found.contains(noticed)),
             "{to}: {found:?}"
@@ -328,8 +328,8 @@ fn each_rendering_makes_secrets_of_its_own() {
     assert_ne!(secret(), secret());
 }
 
-/// holdfast.toml of a rendered chart, its files in `folder`.
-fn configuration(rendered: &str, folder: &Path) -> String {
+/// The holdfast.toml of a rendered chart, with its paths moved to `directory`.
+fn configuration(rendered: &str, directory: &Path) -> String {
     let (_, text) = rendered
         .split_once("holdfast.toml: |\n")
         .expect("a configuration");
@@ -337,12 +337,12 @@ fn configuration(rendered: &str, folder: &Path) -> String {
         .lines()
         .take_while(|line| line.is_empty() || line.starts_with("    "));
     let lines: Vec<&str> = lines.map(str::trim_start).collect();
-    let folder = folder.to_str().expect("it is UTF-8");
-    lines.join("\n").replace("/etc/holdfast", folder)
+    let directory = directory.to_str().expect("it is UTF-8");
+    lines.join("\n").replace("/etc/holdfast", directory)
 }
 
-/// Files that configurations name: secrets, passwords, a certificate.
-fn make_files(folder: &Path) {
+/// Creates the secrets, password files and certificate that the configurations refer to.
+fn make_files(directory: &Path) {
     for (file, text) in [
         (
             "secret/cluster-secret",
@@ -355,11 +355,11 @@ fn make_files(folder: &Path) {
         ("secret/scram", ""),
         ("passwords/passwd", ""),
     ] {
-        let file = folder.join(file);
+        let file = directory.join(file);
         std::fs::create_dir_all(file.parent().expect("it has one")).expect("writable");
         std::fs::write(file, text).expect("writable");
     }
-    let tls = folder.join("tls");
+    let tls = directory.join("tls");
     std::fs::create_dir_all(&tls).expect("writable");
     let openssl = installed("openssl").expect("openssl is there, setup.sh sees to it");
     let mut command = Command::new(openssl);
@@ -385,17 +385,17 @@ fn the_broker_takes_the_rendered_configurations() {
     let Some(helm) = helm() else {
         return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
-    let folder = TempDir::new().expect("a temporary folder");
-    make_files(folder.path());
+    let directory = TempDir::new().expect("a temporary directory");
+    make_files(directory.path());
     for values in VALUES {
-        let text = configuration(&render_values(&helm, values), folder.path());
-        check_configuration(values, &text, folder.path());
+        let text = configuration(&render_values(&helm, values), directory.path());
+        check_configuration(values, &text, directory.path());
     }
 }
 
 /// `holdfast config check`.
-pub(crate) fn check_configuration(what: &str, text: &str, folder: &Path) {
-    let file = folder.join("holdfast.toml");
+pub(crate) fn check_configuration(what: &str, text: &str, directory: &Path) {
+    let file = directory.join("holdfast.toml");
     std::fs::write(&file, text).expect("it is writable");
     let arguments = ["config", "check", "--node-id", "1", "--config"].map(PathBuf::from);
     let output = run(&binary(), arguments.into_iter().chain([file]));

@@ -1,4 +1,4 @@
-//! The compose cluster in a folder of its own, with ports and a project name of its own.
+//! A Compose cluster with its own directory, ports and project name.
 
 use std::net::SocketAddr;
 use std::process::{Output, Stdio};
@@ -9,12 +9,12 @@ use testkit::ports::Port;
 use testkit::wait_until;
 use tokio::process::Command;
 
-use crate::engine::{Engine, at_once, docker, docker_text, output, write_for_containers};
+use crate::engine::{Engine, docker, docker_blocking, docker_text, output, write_for_containers};
 use crate::tools::{prepared, read, run, succeeded};
 
 pub(crate) const NODES: [u16; 3] = [1, 2, 3];
-/// Until three containers have found each other on a busy machine.
-pub(crate) const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
+/// How long three containers may take to form a cluster on a busy machine.
+pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The first commands of a section of deploy/compose/README.md.
 fn first_commands(section: &str) -> String {
@@ -27,11 +27,11 @@ fn first_commands(section: &str) -> String {
     commands.to_owned()
 }
 
-/// Three containers that are removed, with volumes and network, when the value is.
+/// Three containers, which are removed on drop with their volumes and network.
 pub(crate) struct Compose<'a> {
     engine: &'a Engine,
     command: Vec<String>,
-    folder: TempDir,
+    directory: TempDir,
     pub(crate) project: String,
     mqtt: Vec<Port>,
     tls: Vec<Port>,
@@ -39,47 +39,47 @@ pub(crate) struct Compose<'a> {
 }
 
 impl<'a> Compose<'a> {
-    /// A copy of deploy/compose, with the secrets made as its README says.
+    /// Copies deploy/compose, and creates the secrets with the commands of its README.
     pub(crate) fn new(engine: &'a Engine, command: &[String]) -> Self {
-        let folder = TempDir::new().expect("a temporary folder");
+        let directory = TempDir::new().expect("a temporary directory");
         for file in [
             "docker-compose.yml",
             "docker-compose.tls.yml",
             "docker-compose.monitoring.yml",
         ] {
             let text = read(&format!("deploy/compose/{file}"));
-            write_for_containers(folder.path(), file, text.as_bytes());
+            write_for_containers(directory.path(), file, text.as_bytes());
         }
         let text = read("deploy/compose/config/holdfast.toml");
         write_for_containers(
-            &folder.path().join("config"),
+            &directory.path().join("config"),
             "holdfast.toml",
             text.as_bytes(),
         );
         for section in ["Start", "TLS"] {
             let commands = first_commands(section).replace("sudo ", "");
-            let script = format!("set -e; cd '{}'\n{commands}", folder.path().display());
+            let script = format!("set -e; cd '{}'\n{commands}", directory.path().display());
             succeeded(section, &run("/bin/sh".as_ref(), ["-c", &script]));
         }
         Self {
             engine,
             command: command.to_vec(),
             project: format!("holdfast-test-{}", std::process::id()),
-            folder,
+            directory,
             mqtt: NODES.map(|_| Port::reserve()).into(),
             tls: NODES.map(|_| Port::reserve()).into(),
             admin: NODES.map(|_| Port::reserve()).into(),
         }
     }
 
-    /// Without secrets: as somebody who skipped that step.
+    /// A project for which the secrets were not created.
     pub(crate) fn without_secrets(engine: &'a Engine, command: &[String]) -> Self {
         let compose = Self::new(engine, command);
-        std::fs::remove_dir_all(compose.folder.path().join("secrets")).expect("they are there");
+        std::fs::remove_dir_all(compose.directory.path().join("secrets")).expect("they are there");
         compose
     }
 
-    /// One command of compose.
+    /// Runs a Compose command.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]);
@@ -87,7 +87,7 @@ impl<'a> Compose<'a> {
             .args(["--project-name", &self.project])
             .args(arguments);
         command
-            .current_dir(self.folder.path())
+            .current_dir(self.directory.path())
             .kill_on_drop(true)
             .stdin(Stdio::null());
         command
@@ -106,8 +106,8 @@ impl<'a> Compose<'a> {
                 port(&self.admin[place]),
             );
         }
-        if let Some(folder) = prepared("docker") {
-            command.env("DOCKER_CONFIG", folder);
+        if let Some(directory) = prepared("docker") {
+            command.env("DOCKER_CONFIG", directory);
         }
         output(command).await
     }
@@ -121,7 +121,7 @@ impl<'a> Compose<'a> {
         }
     }
 
-    /// MQTT as it is published.
+    /// The published MQTT address.
     pub(crate) fn mqtt(&self, node: u16) -> SocketAddr {
         self.mqtt[usize::from(node) - 1].address()
     }
@@ -130,27 +130,27 @@ impl<'a> Compose<'a> {
     pub(crate) fn publish_over_tls(&self, node: u16) {
         let port = self.tls[usize::from(node) - 1].address().port().to_string();
         let mut command = std::process::Command::new("mosquitto_pub");
-        command.current_dir(self.folder.path());
+        command.current_dir(self.directory.path());
         command.args(["--cafile", "ca.pem", "-h", "localhost", "-p", &port]);
         command.args(["-q", "1", "-t", "demo/greeting", "-m", "hello"]);
         succeeded("mosquitto_pub", &command.output().expect("it runs"));
     }
 
-    /// Replaces the configuration as an editor does: by another file of that name.
+    /// Replaces the configuration file by renaming, as editors do.
     pub(crate) fn edit_configuration(&self, from: &str, to: &str) {
-        let folder = self.folder.path().join("config");
-        let text = std::fs::read_to_string(folder.join("holdfast.toml")).expect("it is there");
+        let directory = self.directory.path().join("config");
+        let text = std::fs::read_to_string(directory.join("holdfast.toml")).expect("it is there");
         assert!(text.contains(from), "no {from}");
-        let edited = write_for_containers(&folder, "edited", text.replace(from, to).as_bytes());
-        std::fs::rename(edited, folder.join("holdfast.toml")).expect("it is ours");
+        let edited = write_for_containers(&directory, "edited", text.replace(from, to).as_bytes());
+        std::fs::rename(edited, directory.join("holdfast.toml")).expect("it is ours");
     }
 
-    /// Health, metrics and API as they are published.
+    /// The published admin address.
     pub(crate) fn admin(&self, node: u16) -> SocketAddr {
         self.admin[usize::from(node) - 1].address()
     }
 
-    /// The container's id, found by its labels: compose's own `ps -q` hides those that have ended.
+    /// The container's ID, found by its labels because `compose ps -q` hides exited containers.
     pub(crate) async fn container(&self, node: u16) -> String {
         let project = format!("label=com.docker.compose.project={}", self.project);
         let service = format!("label=com.docker.compose.service=holdfast-{node}");
@@ -179,7 +179,7 @@ impl<'a> Compose<'a> {
 
     pub(crate) async fn wait_healthy(&self, node: u16) {
         let what = format!("node {node} is healthy");
-        wait_until(&what, HEALTHY_WITHIN, async || {
+        wait_until(&what, HEALTH_TIMEOUT, async || {
             self.inspect(node, "{{.State.Health.Status}}").await == "healthy"
         })
         .await;
@@ -215,13 +215,13 @@ impl Drop for Compose<'_> {
                 .map(|output| output.stdout)
                 .unwrap_or_default();
             for id in String::from_utf8_lossy(&found).split_whitespace() {
-                at_once(&[&[kind], remove, &[id]].concat());
+                docker_blocking(&[&[kind], remove, &[id]].concat());
             }
         }
     }
 }
 
-/// The ends of the nodes' logs, for whoever reads the failure.
+/// Reports the last lines of each node's log.
 fn eprint_logs(project: &str) {
     let mut command = std::process::Command::new("docker");
     let label = format!("label=com.docker.compose.project={project}");

@@ -1,5 +1,4 @@
-//! The compose cluster as its users run it: started, used, cut off, stopped, started again,
-//! tormented.
+//! The life cycle of the Compose cluster: start, use, partition, stop, restart and fault injection.
 
 use std::time::{Duration, Instant};
 
@@ -8,16 +7,16 @@ use testkit::{
     Client, ConnectOptions, History, Random, chaos, http, report, scale, skip, wait_until,
 };
 
-use crate::compose::{Compose, HEALTHY_WITHIN, NODES};
+use crate::compose::{Compose, HEALTH_TIMEOUT, NODES};
 use crate::engine::{Engine, composes, docker_text};
 use crate::tools::{printed, succeeded};
 
 /// `stop_grace_period`: a container that needs longer is killed.
 const GRACE: Duration = Duration::from_secs(90);
-/// Of chaos in the full tests.
+/// The duration of fault injection in the full tests.
 const CHAOS: Duration = Duration::from_secs(180);
-/// A node that is cut off notices it within its lease and a second; a busy machine is given more.
-const NOTICED_WITHIN: Duration = Duration::from_secs(20);
+/// A partitioned node detects it within its lease plus a second. The rest is a margin for load.
+const DETECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn a_compose_cluster_keeps_its_promises() {
@@ -50,10 +49,10 @@ async fn scenario(compose: &Compose<'_>) {
     used_through_published_ports(compose, &history).await;
     compose.publish_over_tls(1);
     sees_an_edited_configuration(compose).await;
-    cut_off(compose).await;
+    partitioned(compose).await;
     stopped(compose).await;
     compose.up().await;
-    // The volumes: what was queued for the session is there, once.
+    // The volumes kept the queued message, which is delivered once.
     let mut again = Client::connect_any(&[compose.mqtt(3)], &subscriber(), &history).await;
     assert!(again.session_present(), "the session survived");
     assert_eq!(again.take_message().await.payload, "while you were out");
@@ -64,7 +63,7 @@ fn subscriber() -> ConnectOptions {
     ConnectOptions::persistent("subscriber", ProtocolVersion::V5)
 }
 
-/// Not root, nothing to write but the volume, no capabilities, ports on loopback only.
+/// No root, capabilities or writable root file system, and ports only on loopback.
 async fn is_confined(compose: &Compose<'_>) {
     for node in NODES {
         assert_eq!(
@@ -101,7 +100,7 @@ async fn is_confined(compose: &Compose<'_>) {
     }
 }
 
-/// A session on node 3 that goes away, a message for it through node 1.
+/// Queues a message through node 1 for an offline session that last connected to node 3.
 async fn used_through_published_ports(compose: &Compose<'_>, history: &History) {
     let mut client = Client::connect_any(&[compose.mqtt(3)], &subscriber(), history).await;
     client.subscribe("post/#", Qos::ExactlyOnce).await;
@@ -120,7 +119,7 @@ async fn used_through_published_ports(compose: &Compose<'_>, history: &History) 
     }
 }
 
-/// Editors write a new file: a container with only the old one mounted would never know.
+/// Editors replace the file, which a container with a file mount would not see.
 async fn sees_an_edited_configuration(compose: &Compose<'_>) {
     compose.edit_configuration("anonymous = true", "anonymous = false");
     succeeded("kill", &compose.run(&["kill", "-s", "HUP"]).await);
@@ -129,21 +128,21 @@ async fn sees_an_edited_configuration(compose: &Compose<'_>) {
         let client = Client::connect(compose.mqtt(1), &options, &History::new()).await;
         client.is_err()
     };
-    wait_until("nobody is let in any more", NOTICED_WITHIN, refused).await;
+    wait_until("nobody is let in any more", DETECT_TIMEOUT, refused).await;
     compose.edit_configuration("anonymous = false", "anonymous = true");
     succeeded("kill", &compose.run(&["kill", "-s", "HUP"]).await);
-    wait_until("they are let in again", NOTICED_WITHIN, async || {
+    wait_until("they are let in again", DETECT_TIMEOUT, async || {
         !refused().await
     })
     .await;
 }
 
-/// A container without its network is alive and not ready; the others go on.
-async fn cut_off(compose: &Compose<'_>) {
+/// A partitioned container is live but not ready, and the others stay ready.
+async fn partitioned(compose: &Compose<'_>) {
     let (id, network) = (compose.container(2).await, compose.network());
     docker_text(&["network", "disconnect", &network, &id]).await;
     let ready = ["holdfast", "healthcheck", "--ready"];
-    wait_until("the lonely node is not ready", NOTICED_WITHIN, async || {
+    wait_until("the lonely node is not ready", DETECT_TIMEOUT, async || {
         !compose.succeeds_inside(2, &ready).await
     })
     .await;
@@ -152,7 +151,7 @@ async fn cut_off(compose: &Compose<'_>) {
             .succeeds_inside(2, &["holdfast", "healthcheck", "--live"])
             .await
     );
-    wait_until("compose shows it", HEALTHY_WITHIN, async || {
+    wait_until("compose shows it", HEALTH_TIMEOUT, async || {
         compose.inspect(2, "{{.State.Health.Status}}").await == "unhealthy"
     })
     .await;
@@ -171,7 +170,7 @@ async fn cut_off(compose: &Compose<'_>) {
     compose.wait_healthy(2).await;
 }
 
-/// All drained and ended by themselves, within the grace.
+/// All nodes drain and exit within the grace period.
 async fn stopped(compose: &Compose<'_>) {
     let started = Instant::now();
     succeeded("stop", &compose.run(&["stop"]).await);
@@ -186,7 +185,7 @@ async fn stopped(compose: &Compose<'_>) {
     }
 }
 
-/// What `make chaos` does to a user's cluster, done to ours.
+/// Runs the equivalent of `make chaos`.
 #[tokio::test]
 #[ignore = "make test-full"]
 async fn chaos_loses_and_repeats_nothing() {
@@ -218,7 +217,7 @@ async fn chaos_loses_and_repeats_nothing() {
         "seed {}: {verdict}",
         options.seed
     );
-    // Each kind, or the table says nothing of it.
+    // Every kind of fault was injected.
     assert!(verdict.rows.len() == 4, "{verdict}");
 }
 
@@ -243,8 +242,7 @@ async fn compose_does_not_start_without_secrets() {
     }
 }
 
-/// The override with Prometheus and Grafana, as both versions read it. Their images are not run
-/// here.
+/// Both versions accept the monitoring override. The Prometheus and Grafana images are not run.
 #[tokio::test]
 async fn both_versions_of_compose_take_the_files() {
     let name = "both_versions_of_compose_take_the_files";

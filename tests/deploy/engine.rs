@@ -1,4 +1,4 @@
-//! The Docker engine, the image of the binary under test, and whatever must be gone in the end.
+//! The Docker engine, the image of the binary under test, and cleanup.
 
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
@@ -12,11 +12,11 @@ use crate::tools::{MACHINE, binary, checkout, installed, prepared, run, succeede
 /// One scenario at a time: each has three nodes.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// An engine that answers, with an image of the binary. The image goes with the value.
+/// A running engine with an image of the binary, which is removed on drop.
 pub(crate) struct Engine {
     /// The image.
     pub(crate) image: String,
-    /// It was here before, and stays.
+    /// The image existed before the test, and is kept.
     is_given: bool,
     _turn: (MutexGuard<'static, ()>, RwLockReadGuard<'static, ()>),
 }
@@ -28,19 +28,19 @@ pub(crate) fn docker(arguments: &[&str]) -> Command {
         .args(arguments)
         .kill_on_drop(true)
         .stdin(Stdio::null());
-    if let Some(folder) = prepared("docker") {
-        command.env("DOCKER_CONFIG", folder);
+    if let Some(directory) = prepared("docker") {
+        command.env("DOCKER_CONFIG", directory);
     }
     command
 }
 
-/// Runs it to its end.
+/// Runs the command to completion.
 pub(crate) async fn output(mut command: Command) -> Output {
     let output = command.output().await;
     output.unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
-/// What `docker` printed, without the end of the line.
+/// The output of `docker`, without the final newline.
 ///
 /// # Panics
 /// When it failed.
@@ -52,7 +52,7 @@ pub(crate) async fn docker_text(arguments: &[&str]) -> String {
 }
 
 impl Engine {
-    /// Builds the image as the Dockerfile's users do; `None` when no engine answers.
+    /// Builds the image from the Dockerfile. Returns `None` if no engine is running.
     pub(crate) async fn start() -> Option<Self> {
         let turn = (TURN.lock().await, MACHINE.read().await);
         installed("docker")?;
@@ -67,7 +67,7 @@ impl Engine {
             });
         }
         let image = format!("holdfast:test-{}", std::process::id());
-        let context = TempDir::new().expect("a temporary folder");
+        let context = TempDir::new().expect("a temporary directory");
         std::fs::create_dir(context.path().join("dist")).expect("it is writable");
         std::fs::copy(binary(), context.path().join("dist/holdfast")).expect("there is room");
         let mut build = docker(&[
@@ -76,7 +76,7 @@ impl Engine {
         build
             .arg(checkout("deploy/docker/Dockerfile"))
             .arg(context.path());
-        // The one that every Docker has; BuildKit may be a package of its own.
+        // The legacy builder is always available, while BuildKit may be a separate package.
         build.env("DOCKER_BUILDKIT", "0");
         succeeded("docker build", &output(build).await);
         Some(Self {
@@ -90,13 +90,13 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         if !self.is_given {
-            at_once(&["image", "rm", "--force", &self.image]);
+            docker_blocking(&["image", "rm", "--force", &self.image]);
         }
     }
 }
 
-/// For the end of a test, which can't wait: what fails then is left behind and seen in `docker ps`.
-pub(crate) fn at_once(arguments: &[&str]) {
+/// Runs `docker` synchronously, for `Drop`. Failures are ignored; `docker ps` shows any leftovers.
+pub(crate) fn docker_blocking(arguments: &[&str]) {
     let mut command = std::process::Command::new("docker");
     command
         .args(arguments)
@@ -105,7 +105,7 @@ pub(crate) fn at_once(arguments: &[&str]) {
     drop(command.status());
 }
 
-/// The commands that run compose here: version 2 as a plugin, 1.29 as a program of its own.
+/// The available Compose commands: the v2 plugin and the standalone 1.29.
 pub(crate) async fn composes() -> Vec<Vec<String>> {
     let mut found = Vec::new();
     let plugin = output(docker(&["compose", "version"])).await;
@@ -118,9 +118,9 @@ pub(crate) async fn composes() -> Vec<Vec<String>> {
     found
 }
 
-/// A file in a folder that the containers' user can read.
+/// Writes a file that the container user can read.
 pub(crate) fn write_for_containers(
-    folder: &std::path::Path,
+    directory: &std::path::Path,
     name: &str,
     content: &[u8],
 ) -> PathBuf {
@@ -128,15 +128,15 @@ pub(crate) fn write_for_containers(
     let set = |path: &std::path::Path, mode| {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("it is ours");
     };
-    std::fs::create_dir_all(folder).expect("it is writable");
-    set(folder, 0o755);
-    let file = folder.join(name);
+    std::fs::create_dir_all(directory).expect("it is writable");
+    set(directory, 0o755);
+    let file = directory.join(name);
     std::fs::write(&file, content).expect("it is writable");
     set(&file, 0o644);
     file
 }
 
-/// What dockerd does to a machine: chains, rules, a bridge, forwarding.
+/// Simulates the changes that dockerd makes: chains, rules, a bridge and forwarding.
 const LIKE_DOCKERD: &str = "\
 iptables -N DOCKER; iptables -N DOCKER-USER; iptables -P FORWARD DROP
 iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -o docker0 -j DOCKER
@@ -151,20 +151,20 @@ fn an_engine_that_was_stopped_leaves_the_network_as_it_was() {
     if !rustix::process::geteuid().is_root() || installed("iptables").is_none() {
         return testkit::skip(name, "needs root and iptables");
     }
-    let folder = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     let script = format!(
         "set -e; PATH=$PATH:/usr/sbin; cd '{root}'
         state() {{ iptables-save | grep -v '^#'; sysctl net.ipv4.ip_forward; ip -brief link; }}
         iptables -A INPUT -s 192.0.2.1 -j DROP; iptables -t nat -A PREROUTING -s 192.0.2.1 -j ACCEPT
-        state >'{folder}/before'; scripts/network.sh remember '{folder}'
+        state >'{directory}/before'; scripts/network.sh save '{directory}'
         {LIKE_DOCKERD}
         iptables -A INPUT -s 192.0.2.2 -j DROP
-        scripts/network.sh restore '{folder}'
-        iptables -D INPUT -s 192.0.2.2 -j DROP; state | diff '{folder}/before' -",
+        scripts/network.sh restore '{directory}'
+        iptables -D INPUT -s 192.0.2.2 -j DROP; state | diff '{directory}/before' -",
         root = checkout("").display(),
-        folder = folder.path().display(),
+        directory = directory.path().display(),
     );
-    // In a network of its own: this machine's is left alone.
+    // In a separate network namespace, so that the host's network is not changed.
     let arguments = ["--net", "bash", "-c", &script];
     succeeded("the script", &run("unshare".as_ref(), arguments));
 }

@@ -1,4 +1,4 @@
-//! Single files, each read by the program that it is for.
+//! Validates individual deployment files with the programs that read them.
 
 use std::process::Command;
 
@@ -18,7 +18,7 @@ fn haproxy_takes_its_configuration() {
     let output = run(&haproxy, ["-c".as_ref(), "-f".as_ref(), file.as_os_str()]);
     let text = printed(&output);
     assert!(output.status.success(), "{text}");
-    // Names that only exist beside a cluster may be warned of, nothing else.
+    // Only warnings about unresolvable node names are expected.
     let warnings = text.lines().filter(|line| line.contains("[WARNING]"));
     let others: Vec<&str> = warnings
         .filter(|line| !line.contains("could not resolve"))
@@ -40,7 +40,7 @@ fn systemd_takes_the_units() {
     let Some(analyze) = installed("systemd-analyze") else {
         return skip(name, "systemd-analyze is not installed");
     };
-    let folder = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     for unit in ["holdfast.service", "holdfast@.service"] {
         // The binary is not where packages put it.
         let text = read(&format!("deploy/systemd/{unit}"));
@@ -49,7 +49,7 @@ fn systemd_takes_the_units() {
             "{unit}"
         );
         let text = text.replace("/usr/bin/holdfast", binary().to_str().expect("UTF-8"));
-        let file = folder.path().join(unit);
+        let file = directory.path().join(unit);
         std::fs::write(&file, text).expect("it is writable");
         let mut command = Command::new(&analyze);
         let output = command
@@ -77,7 +77,7 @@ fn both_builders_leave_out_the_same_files() {
     );
 }
 
-/// What the Dockerfile copies into the build is let through, and is all that cargo needs to know.
+/// Every path that the Dockerfile copies exists and is in the allowlist.
 #[test]
 fn the_build_context_has_what_the_dockerfile_copies() {
     let ignore = read(".dockerignore");
@@ -107,11 +107,10 @@ fn the_chart_has_the_alert_rules() {
     );
 }
 
-/// The configuration of the compose cluster, and what it rests on.
 #[test]
 fn the_broker_takes_the_configuration_of_compose() {
-    let folder = TempDir::new().expect("a temporary folder");
-    let secrets = folder.path().join("secrets");
+    let directory = TempDir::new().expect("a temporary directory");
+    let secrets = directory.path().join("secrets");
     std::fs::create_dir(&secrets).expect("it is writable");
     std::fs::write(
         secrets.join("cluster-secret"),
@@ -125,10 +124,10 @@ fn the_broker_takes_the_configuration_of_compose() {
     .expect("writable");
     let text = read("deploy/compose/config/holdfast.toml");
     let text = text.replace("/run/secrets", secrets.to_str().expect("UTF-8"));
-    check_configuration("compose", &text, folder.path());
+    check_configuration("compose", &text, directory.path());
 }
 
-/// The page names each key of the reference, in the section where it belongs.
+/// Each key of the reference is documented in the matching section of configure.md.
 #[test]
 fn every_key_is_on_the_page() {
     let page = read("docs/operations/configure.md");

@@ -193,7 +193,7 @@ async fn secrets_are_rotated_and_an_invalid_configuration_spares_the_running_pod
         let logs = format!("kubectl -n mqtt logs holdfast-{pod}");
         wait_until("the Secrets are reloaded", SECRET_TIMEOUT, async || {
             let log = kubernetes.poll(&logs).await;
-            log.contains("cluster secret reloaded") && log.contains("access reloaded")
+            log.contains("cluster secret reloaded") && log.contains("access control reloaded")
         })
         .await;
     }

@@ -1,4 +1,4 @@
-//! Names of metrics: alerts and panels name what the broker has.
+//! Alerts and Grafana panels refer only to metrics that exist.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,7 @@ use testkit::report;
 
 use crate::tools::{checkout, read};
 
-/// Named by an alert or a panel, and not there yet. Empty when all families of the operator's
-/// contract are.
+/// Metrics that an alert or a panel may use before the broker exports them.
 pub(crate) const AWAITED: [&str; 0] = [];
 
 /// `holdfast_` and `process_` names in a text, without the suffixes of histograms.
@@ -24,7 +23,7 @@ fn names(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// All that the broker has, from the page that is generated from its table.
+/// All metrics of the broker, from the generated reference page.
 pub(crate) fn documented() -> BTreeSet<String> {
     let page = read("docs/operations/metrics.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
@@ -59,7 +58,6 @@ fn alerts_and_panels_name_metrics_that_exist() {
     assert!(missing.is_empty(), "no such metric: {missing:#?}");
 }
 
-/// An alert that wakes somebody up says what to do.
 #[test]
 fn every_alert_has_a_runbook() {
     let page = read("docs/operations/alerts.md");

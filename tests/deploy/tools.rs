@@ -1,4 +1,4 @@
-//! Where the checkout and the tools are, and how a tool is run.
+//! Locates the checkout and external tools, and runs the tools.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -19,13 +19,13 @@ pub(crate) fn checkout(path: &str) -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).join(path)
 }
 
-/// Its content.
+/// Reads a file of the checkout.
 pub(crate) fn read(path: &str) -> String {
     let path = checkout(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// A file in the folder that `scripts/setup/deploy_tools.sh` printed, if it is there.
+/// A file in the directory that `scripts/setup/deploy_tools.sh` printed, if it exists.
 pub(crate) fn prepared(path: &str) -> Option<PathBuf> {
     let folder = PathBuf::from(std::env::var_os("HOLDFAST_DEPLOY_TOOLS")?);
     Some(folder.join(path)).filter(|path| path.exists())
@@ -36,7 +36,7 @@ pub(crate) fn python() -> Option<PathBuf> {
     prepared("python/bin/python")
 }
 
-/// A program on the search path, or where Debian puts those of root.
+/// Finds a program in `PATH` or in Debian's sbin directory.
 pub(crate) fn installed(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -45,7 +45,7 @@ pub(crate) fn installed(program: &str) -> Option<PathBuf> {
         .find(|program| program.is_file())
 }
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 pub(crate) fn run<I: IntoIterator<Item = A>, A: AsRef<OsStr>>(program: &Path, args: I) -> Output {
     let mut command = Command::new(program);
     command.args(args);
@@ -54,13 +54,13 @@ pub(crate) fn run<I: IntoIterator<Item = A>, A: AsRef<OsStr>>(program: &Path, ar
         .unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
-/// Everything that it printed.
+/// Standard output and standard error.
 pub(crate) fn printed(output: &Output) -> String {
     let (out, error) = (&output.stdout, &output.stderr);
     String::from_utf8_lossy(&[out.as_slice(), error.as_slice()].concat()).into_owned()
 }
 
-/// What it printed on standard output.
+/// The standard output of a successful command.
 ///
 /// # Panics
 /// When it failed.

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: holdfast
-description: A clustered MQTT broker that neither loses nor repeats messages when a node dies
+description: A clustered MQTT broker that does not lose or duplicate messages when a node fails
 type: application
 version: 0.2.0
 appVersion: "0.1.0"

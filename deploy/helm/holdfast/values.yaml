@@ -1,6 +1,6 @@
-# Every value, at its default. values.schema.json says what is allowed.
+# All values and their defaults. values.schema.json defines the valid values.
 
-# Nodes: 1, 3, 5 or 7. To change the size of a running cluster, follow README.md, Scale.
+# Number of nodes: 1, 3, 5 or 7. To resize a running cluster, see Scale in README.md.
 replicaCount: 3
 # Required to lower replicaCount: confirms that `holdfast members remove` was run for the last pods.
 # The upgrade check verifies this against the cluster, so the value can stay true.
@@ -17,26 +17,26 @@ imagePullSecrets: []
 
 nameOverride: ""
 fullnameOverride: ""
-# Of the pods' DNS names.
+# DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
-# Sections of holdfast.toml, as docs/operations/configure.md has them: what is set here is added, or
-# replaces a default of the chart. `node`, `cluster.peers` and `cluster.listen` are the chart's.
+# Sections of holdfast.toml (docs/operations/configure.md), merged with the defaults below.
+# The chart sets `node`, `cluster.peers` and `cluster.listen`.
 config:
   cluster:
     name: holdfast
   auth:
-    # Nobody may connect until this is true, or a password_file, scram_file or jwt is set.
+    # If false, all clients are rejected until you add a user or configure an authentication method.
     anonymous: false
   shutdown:
-    # Unready for so long before the listeners close, so that balancers stop sending.
+    # How long a node reports not ready before it closes its listeners, so that load balancers remove it.
     grace: 5s
     drain_timeout: 60s
-# Rules, in order; the first that matches decides. One rule or more: deny by default.
+# ACL rules. The first match applies. If there is at least one rule, the default is deny.
 acl: []
 #  - {who: "user:sensor-*", allow: [publish], topics: ["sensors/%u/#"]}
 
-# Listeners. `port` is the container's and the Service's.
+# MQTT listeners. `port` is both the container port and the Service port.
 listeners:
   - name: tcp
     kind: mqtt
@@ -44,47 +44,47 @@ listeners:
 #  - name: tls
 #    kind: mqtts
 #    port: 8883
-#    # Further keys of [[listener]]. The files come from extraVolumes.
+#    # Additional [[listener]] keys. Mount the files with extraVolumes.
 #    options: {cert: /etc/holdfast/tls/tls.crt, key: /etc/holdfast/tls/tls.key}
-#    # true: not in the Service for clients but in one of its own, NAME-internal, which is never
-#    # published outside of the Kubernetes cluster: for plain ports beside a LoadBalancer.
+#    # If true, the listener is in the Service NAME-internal, which is reachable only inside
+#    # Kubernetes. Use this for unencrypted ports when service.type is LoadBalancer.
 #    internal: false
 
 secret:
-  # A Secret that you made, with the keys cluster-secret, admin-tokens and operator-token
-  # (README.md). Empty: the chart makes one at the first install, and keeps it.
+  # Name of a Secret with the keys cluster-secret, admin-tokens and operator-token (see README.md).
+  # If empty, the chart generates one at the first install and keeps it.
   existingSecret: ""
   # The key with the token that backups and `kubectl exec POD -- holdfast ...` use. Empty:
   # admin-tokens, or operator-token if the first plaintext token in admin-tokens is not an admin's.
   cliTokenKey: ""
 
 service:
-  # Of the Service for clients; the headless one has no type.
+  # Type of the client Service. The headless Service is not affected.
   type: ClusterIP
   annotations: {}
-  # For LoadBalancer and NodePort. Local keeps the clients' addresses.
+  # For LoadBalancer and NodePort. Local preserves client IP addresses.
   externalTrafficPolicy: ""
   loadBalancerSourceRanges: []
 
-# MQTT over WebSocket through an Ingress, which ends TLS: wants a listener of kind ws.
+# An Ingress for MQTT over WebSocket. It terminates TLS, and requires a listener of kind ws.
 ingress:
   enabled: false
-  # The listener's name.
+  # Name of the listener.
   listener: ws
   className: ""
   host: ""
   path: /mqtt
-  # Of a Secret with tls.crt and tls.key for the host. Empty: what the Ingress controller has.
+  # Name of a Secret with tls.crt and tls.key. If empty, the controller's default certificate is used.
   tlsSecret: ""
-  # Controllers close silent connections, often after a minute: more than your clients' Keep Alive.
+  # Controllers often close idle connections after a minute. Set a timeout above your clients' Keep Alive.
   annotations: {}
 #    nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
 
 persistence:
-  # Without it a pod that moves starts empty, and a majority that does so at once loses everything.
+  # If false, a replaced pod starts empty, and replacing a majority at the same time loses all data.
   enabled: true
   size: 10Gi
-  # Empty: the cluster's default class.
+  # If empty, the default StorageClass is used.
   storageClass: ""
   accessModes: [ReadWriteOnce]
   annotations: {}
@@ -115,9 +115,10 @@ podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# preferred: one node per machine where possible. required: or the pod stays pending. none.
+# preferred: one pod per machine where possible. required: a pod stays Pending rather than share a
+# machine. none: no anti-affinity.
 podAntiAffinity: preferred
-# Spread over zones where possible.
+# Spread the pods across zones where possible.
 zoneSpread: true
 affinity: {}
 nodeSelector: {}
@@ -128,15 +129,15 @@ resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}
 
-# From the order to stop until the kill: preStop and shutdown fit in it.
+# Time from the start of termination until SIGKILL. It must cover preStop and shutdown.
 terminationGracePeriodSeconds: 120
 drain:
-  # preStop: `holdfast drain`. It hands leaderships over and refuses while the node is quorum critical.
+  # Run `holdfast drain` in preStop. It transfers leadership, and fails if the node is needed for quorum.
   enabled: true
   timeout: 60s
 
-# Of the pods. null takes a key away: OpenShift gives each namespace ids of its own, so there
-# runAsUser, runAsGroup and fsGroup are null.
+# null removes a key. On OpenShift, which assigns IDs per namespace, set runAsUser, runAsGroup and
+# fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001
@@ -153,17 +154,17 @@ serviceAccount:
 
 networkPolicy:
   enabled: false
-  # Who may reach MQTT and who the admin port: lists of NetworkPolicyPeer. Empty: everybody.
+  # Allowed sources (NetworkPolicyPeer) for the MQTT ports and the admin port. An empty list allows all.
   clients: []
   admin: []
 
 metrics:
   serviceMonitor:
-    # Wants the Prometheus operator.
+    # Requires the Prometheus operator.
     enabled: false
     interval: 15s
     labels: {}
-    # With config.admin.metrics_auth: the key of the Secret with the token that Prometheus shows.
+    # The key of the Secret with the token for Prometheus, used if config.admin.metrics_auth is true.
     tokenKey: operator-token
   prometheusRule:
     enabled: false

@@ -1,4 +1,4 @@
-# Other names, tight scheduling, no drain.
+# Custom names, scheduling constraints, and no preStop drain.
 nameOverride: broker
 fullnameOverride: edge-mqtt
 clusterDomain: k8s.example.com
@@ -14,7 +14,7 @@ podDisruptionBudget:
 nodeSelector: {kubernetes.io/arch: arm64}
 tolerations:
   - {key: edge, operator: Exists, effect: NoSchedule}
-# As on OpenShift, which chooses the ids.
+# As on OpenShift, which assigns the IDs.
 podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
 podLabels: {team: edge}
 podAnnotations: {example.com/owner: edge}

@@ -1,9 +1,9 @@
-# Five nodes with everything switched on.
+# Five nodes with all features enabled.
 replicaCount: 5
 image:
   tag: "0.1.0"
 listeners:
-  # Inside only: the Service is of type LoadBalancer.
+  # Keep unencrypted listeners out of the LoadBalancer Service.
   - {name: tcp, kind: mqtt, port: 1883, internal: true}
   - {name: ws, kind: ws, port: 8083, internal: true}
   - name: tls

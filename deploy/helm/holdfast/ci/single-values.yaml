@@ -1,4 +1,4 @@
-# One node without a disk: for a test of an application.
+# One node without persistence, for application tests.
 replicaCount: 1
 persistence:
   enabled: false

@@ -9,5 +9,5 @@ for host in $HOSTS; do
     ls -r "$PREFIX"-????????T??????Z.tar.zst | tail -n "+$((KEEP + 1))" | xargs rm -fv
     exit 0
 done
-echo "no pod delivered a backup"
+echo "cannot create a backup from any pod"
 exit 1

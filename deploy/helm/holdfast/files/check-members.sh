@@ -12,8 +12,8 @@ reject() {
     exit 1
 }
 
-# Exits if the pod with this number is ready and lists the members.
-ask() {
+# Exits if the pod with this ordinal is ready and lists the members.
+check_pod() {
     export HOLDFAST_URL="http://${pod%-0}-$1.${first#*.}:8080"
     holdfast healthcheck --ready >/dev/null || return 0
     was_ready=yes
@@ -33,7 +33,7 @@ ask() {
 deadline=$(($(date +%s) + 60))
 while [ "$(date +%s)" -lt "$deadline" ]; do
     for number in 0 1 2 3 4 5 6; do
-        ask "$number"
+        check_pod "$number"
     done
     sleep 2
 done

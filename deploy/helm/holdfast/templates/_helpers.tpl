@@ -40,12 +40,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
-{{/* A pod's DNS name behind the headless Service. */}}
+{{/* The DNS domain of the pods, provided by the headless Service. */}}
 {{- define "holdfast.podDomain" -}}
 {{ include "holdfast.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* A value of holdfast.toml. JSON is TOML for strings, numbers, booleans and lists of these. */}}
+{{/* Formats a TOML value. JSON is valid TOML for strings, numbers, booleans and lists of these. */}}
 {{- define "holdfast.tomlValue" -}}
 {{- if kindIs "map" . -}}
 { {{- $first := true -}}
@@ -146,7 +146,7 @@ securityContext:
     defaultMode: 0440
 {{- end -}}
 
-{{/* The Service that has a listener. Takes a list of the root context and the listener. */}}
+{{/* The Service that exposes a listener. Takes a list of the root context and the listener. */}}
 {{- define "holdfast.serviceOf" -}}
 {{ include "holdfast.fullname" (first .) }}{{ if (last .).internal }}-internal{{ end }}
 {{- end -}}

@@ -1,4 +1,4 @@
-{{/* Pods that are not brokers have another name label, so that no Service or budget selects them. */}}
+{{/* Pods that are not brokers have a different name label, so that no Service or PodDisruptionBudget selects them. */}}
 {{- define "holdfast.jobSelectorLabels" -}}
 app.kubernetes.io/name: {{ include "holdfast.name" . }}-job
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -32,7 +32,7 @@ The spec of such a pod. Takes:
 {{- $values := .root.Values -}}
 restartPolicy: {{ .restartPolicy | default "Never" }}
 serviceAccountName: {{ .serviceAccountName | default (include "holdfast.serviceAccountName" .root) }}
-# A shell as the first process ignores SIGTERM.
+# A shell as PID 1 ignores SIGTERM.
 terminationGracePeriodSeconds: 1
 {{ include "holdfast.podSettings" .root }}
 {{- with ($values.affinity | default dict).nodeAffinity }}

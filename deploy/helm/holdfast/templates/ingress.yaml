@@ -4,7 +4,7 @@
 {{- $listener := dict }}
 {{- range .Values.listeners }}{{ if eq .name $name }}{{ $listener = . }}{{ end }}{{ end }}
 {{- if ne (toString $listener.kind) "ws" }}
-{{- fail (printf "ingress.listener is %q: name a listener of kind ws, the Ingress ends TLS" $name) }}
+{{- fail (printf "invalid ingress.listener %q: specify a listener of kind ws, because the Ingress terminates TLS" $name) }}
 {{- end }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress

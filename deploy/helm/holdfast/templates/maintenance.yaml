@@ -12,7 +12,7 @@
   "env" (dict "PEERS" (include "holdfast.peers" $))
   "resources" $.Values.resources) }}
 {{- end }}
-{{- /* In a pod of its own: the volume may be in another zone than the data volumes. */}}
+{{- /* A separate pod: the volume may be in another zone than the data volumes. */}}
 {{- with .Values.backup.existingClaim }}
 {{- $_ := set $pods (printf "%s-backups" $name) (dict "backupClaim" .) }}
 {{- end }}

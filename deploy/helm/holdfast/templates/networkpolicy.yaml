@@ -13,7 +13,7 @@ spec:
       {{- include "holdfast.selectorLabels" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # The nodes among themselves.
+    # Traffic between nodes.
     - from:
         - podSelector:
             matchLabels:

@@ -10,6 +10,6 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- /* A copy of deploy/prometheus/rules.yml: a chart can't read outside of its folder. A test compares them. */}}
+  {{- /* A copy of deploy/prometheus/rules.yml, because a chart cannot read outside its directory. A test compares them. */}}
   {{- .Files.Get "rules.yml" | nindent 2 }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- if not .Values.secret.existingSecret }}
-{{- /* Made once: an upgrade finds the one that is there. `helm template` has no cluster to look at and
-makes a new one each time. */ -}}
+{{- /* Generated at install and reused by upgrades. `helm template` cannot query the cluster, so it
+generates a new Secret each time. */ -}}
 {{- $existing := (lookup "v1" "Secret" .Release.Namespace (include "holdfast.secretName" .)).data -}}
 apiVersion: v1
 kind: Secret
@@ -10,7 +10,7 @@ metadata:
   labels:
     {{- include "holdfast.labels" . | nindent 4 }}
   annotations:
-    # Nodes with a new secret and nodes with the old one would refuse each other.
+    # Nodes with different cluster secrets reject each other.
     helm.sh/resource-policy: keep
 type: Opaque
 data:
@@ -20,11 +20,11 @@ data:
   {{- end }}
   {{- else }}
   {{- $operator := randAlphaNum 40 }}
-  # Between the nodes.
+  # Authenticates the nodes to each other.
   cluster-secret: {{ randAlphaNum 64 | b64enc }}
-  # Who may use the API: role, token, name.
+  # Admin API tokens, one per line: role, token, name.
   admin-tokens: {{ printf "admin %s admin\noperator %s drain\n" (randAlphaNum 40) $operator | b64enc }}
-  # What preStop shows to its own node.
+  # Used by the preStop hook.
   operator-token: {{ $operator | b64enc }}
   {{- end }}
 {{- end }}

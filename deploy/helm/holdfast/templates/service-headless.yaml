@@ -1,4 +1,4 @@
-# DNS names of the pods, for each other.
+# Provides the DNS names that the nodes use to reach each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/component: headless
 spec:
   clusterIP: None
-  # A node becomes ready once it has found the others: they need its name before that.
+  # Nodes must resolve each other before they can become ready.
   publishNotReadyAddresses: true
   selector:
     {{- include "holdfast.selectorLabels" . | nindent 4 }}

@@ -34,7 +34,7 @@ spec:
 {{- end }}
 {{- if $inside }}
 ---
-# Listeners that clients in this Kubernetes cluster use, whatever the type of the Service above.
+# Listeners that are reachable only inside Kubernetes, regardless of service.type.
 apiVersion: v1
 kind: Service
 metadata:

@@ -26,7 +26,7 @@ spec:
           key: {{ .Values.metrics.serviceMonitor.tokenKey }}
       {{- end }}{{ end }}
       relabelings:
-        # Rules and dashboard look for these.
+        # The alert rules and the Grafana dashboard depend on these labels.
         - targetLabel: job
           replacement: holdfast
         - targetLabel: cluster

@@ -1,6 +1,6 @@
 {{- include "holdfast.addDefaults" . -}}
 {{- if and (include "holdfast.isScalingDown" .) (not .Values.membersRemoved) -}}
-{{- fail (printf "replicaCount is %d, and the cluster has %s pods: run `holdfast members remove` for the last ones first, then upgrade with membersRemoved=true. See README.md, Scale." (int .Values.replicaCount) (include "holdfast.installedReplicas" .)) -}}
+{{- fail (printf "replicaCount is %d, but the cluster has %s pods: run `holdfast members remove` for the highest node IDs, then upgrade with membersRemoved=true (see Scale in README.md)" (int .Values.replicaCount) (include "holdfast.installedReplicas" .)) -}}
 {{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -10,12 +10,12 @@ metadata:
   labels:
     {{- include "holdfast.labels" . | nindent 4 }}
   annotations:
-    # The size of the cluster, also during maintenance.
+    # Preserves the cluster size during maintenance.
     holdfast/replicas: {{ int .Values.replicaCount | quote }}
 spec:
   replicas: {{ if .Values.maintenance }}0{{ else }}{{ int .Values.replicaCount }}{{ end }}
   serviceName: {{ include "holdfast.headless" . }}
-  # All at once: a majority must be up before any of them is ready. Updates still go one by one.
+  # No pod is ready until a majority is running. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -30,7 +30,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        # New configuration, new pods.
+        # A configuration change triggers a rollout.
         checksum/config: {{ include "holdfast.toml" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -75,7 +75,7 @@ spec:
           {{- include "holdfast.image" . | nindent 10 }}
           args: ["run", "--config", "/etc/holdfast/config/holdfast.toml", "--node-id-from-hostname"]
           env:
-            # For `kubectl exec POD -- holdfast status` and the like.
+            # For commands such as `kubectl exec POD -- holdfast status`.
             - name: HOLDFAST_TOKEN_FILE
               value: /etc/holdfast/secret/{{ include "holdfast.cliTokenKey" . }}
             {{- with .Values.extraEnv }}
@@ -91,13 +91,13 @@ spec:
             - name: admin
               containerPort: 8080
           {{- include "holdfast.containerSecurityContext" . | nindent 10 }}
-          # Replay of a long log may take minutes.
+          # Replaying a long Raft log can take minutes.
           startupProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 150
-          # Never about the quorum: to restart pods would not bring it back.
+          # Independent of quorum, which restarting pods would not restore.
           livenessProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10
