@@ -1,4 +1,4 @@
-//! The Raft log on disk: append, fsync, tell.
+//! Appending to the Raft log, including the fsync and the completion callback.
 
 use std::sync::Arc;
 

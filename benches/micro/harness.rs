@@ -1,4 +1,4 @@
-//! Repeats, times, prints.
+//! Repeats and times an operation, and prints the result.
 
 use std::time::{Duration, Instant};
 

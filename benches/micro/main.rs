@@ -1,9 +1,9 @@
-//! Micro-benchmarks: decode, encode, route, apply, append.
+//! Microbenchmarks: decode, encode, route, apply, append.
 //!
-//! Each is repeated until a sample takes long enough to be timed well. The fastest of several
-//! samples counts: what disturbs a measurement only ever makes it slower.
+//! Each operation is repeated until a sample is long enough to time accurately. The fastest sample
+//! is reported, because interference can only slow a sample down.
 //!
-//! `cargo bench -p benches --bench micro [NAME]`: only those whose name contains NAME.
+//! `cargo bench -p benches --bench micro [NAME]` runs those whose name contains NAME.
 
 #![expect(
     clippy::expect_used,

@@ -1,4 +1,4 @@
-//! Topic → who gets it, in small and large tables.
+//! Topic matching in small and large subscription tables.
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! Bytes ↔ packets.
+//! Packet encoding and decoding.
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! Brokers that the benchmark starts, on ports that nobody uses, in folders of their own.
+//! Starts the brokers under test, each on free ports and in its own directory.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! One client: connects, plays its role, and connects elsewhere when the connection is lost.
+//! A client that publishes or subscribes, and fails over when its connection is lost.
 
 use std::future::poll_fn;
 use std::io;

@@ -1,4 +1,4 @@
-//! A client's socket: bytes in and out in large pieces, packets by `codec`.
+//! A client's buffered socket, with packets framed by `codec`.
 
 use std::future::Future as _;
 use std::io;

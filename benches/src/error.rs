@@ -1,5 +1,4 @@
-//! Why a run could not be carried out. What the broker does wrong under load is no error but part
-//! of the report.
+//! Errors that prevent a run. Broker misbehavior under load is part of the report instead.
 
 use std::io;
 
@@ -18,7 +17,7 @@ pub enum LoadError {
     #[error("{0}")]
     Protocol(String),
     /// Something did not happen in time.
-    #[error("{0} did not happen in time")]
+    #[error("timed out: {0}")]
     TimedOut(String),
     /// The parameters contradict each other.
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! Connections that do nothing, and the memory that they cost.
+//! Measures the memory used by idle connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! Latencies as HDR histograms.
 //!
-//! At a fixed rate a latency counts from the moment at which the message was due. So a broker that
-//! stalls is charged for every message that would have been sent meanwhile, not only for the one
-//! that was under way ("coordinated omission").
+//! At a fixed rate, latency is measured from a message's scheduled time. A stall therefore counts
+//! against every message that it delays, which avoids coordinated omission.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;

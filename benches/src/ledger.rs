@@ -1,4 +1,4 @@
-//! What one subscriber got of one publisher: nothing lost, nothing twice, in order?
+//! Checks one publisher's messages at one subscriber for loss, duplicates and order.
 
 use std::collections::BTreeMap;
 

@@ -1,16 +1,14 @@
-//! A load generator of our own, and what measures a broker under it.
+//! The load generator and benchmark suite.
 //!
-//! - [`workload`] says what to do; [`run`] does it on one thread and returns a [`report`].
-//! - Every message carries who published it, its number and the moment at which it was due
-//!   ([`payload`]), so each delivery is checked for loss, repetition and order ([`ledger`]), and
-//!   latency counts from when a message was due, not from when there was room to send it
-//!   ([`latency`]).
-//! - What the brokers used comes from the operating system and from their own metrics
-//!   ([`process`], [`scrape`]), taken while nothing is under way.
-//! - [`suite`] starts [`broker`]s, loads them in turn, and fills the [`table`] of figures.
+//! - [`run`] executes a [`workload`] and returns a [`report`].
+//! - Each [`payload`] carries its publisher, sequence number and scheduled time, from which the
+//!   [`ledger`] checks loss, duplicates and order, and [`latency`] is measured.
+//! - Resource usage is read from the operating system ([`process`]) and the brokers' metrics
+//!   ([`scrape`]) while no message is in flight.
+//! - [`suite`] starts each [`broker`] in turn and fills the results [`table`].
 //!
-//! Cheap by construction, since it shares the machine with the brokers: one thread, a PUBLISH is
-//! a copy of a prepared one ([`template`]), each wake-up reads and writes at most once.
+//! The generator shares the machine with the brokers, so it uses one thread, copies each PUBLISH
+//! from a [`template`], and reads and writes at most once per wakeup.
 
 pub mod broker;
 pub mod client;

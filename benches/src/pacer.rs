@@ -1,5 +1,5 @@
-//! Wakes publishers when their messages are due, to the microsecond: the runtime's own timers know
-//! only milliseconds, which would be most of a good broker's latency.
+//! Wakes publishers with microsecond precision. The runtime's millisecond timers would dominate
+//! the measured latency.
 
 use std::io;
 use std::os::fd::OwnedFd;

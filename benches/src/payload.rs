@@ -1,10 +1,10 @@
-//! What each payload says about its message.
+//! The payload layout.
 //!
 //! ```text
 //! 0..4   publisher, big endian
 //! 4..12  sequence: 0, 1, 2, … per publisher
-//! 12..20 when it was due, nanoseconds on the clock of the run
-//! 20..   filling
+//! 12..20 scheduled time, in nanoseconds on the run's clock
+//! 20..   padding
 //! ```
 
 /// The smallest payload that carries a [`Stamp`], bytes.

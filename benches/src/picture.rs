@@ -1,4 +1,4 @@
-//! The sweep over the rate as a picture.
+//! Draws the rate sweep as an SVG chart.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What the brokers' processes used, from `/proc`.
+//! Reads the resource usage of broker processes from `/proc`.
 
 use std::fs;
 

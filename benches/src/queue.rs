@@ -1,4 +1,4 @@
-//! Queues that build up while their subscribers are away, and drain when they come back.
+//! Measures filling and draining the queues of offline subscribers.
 
 use crate::error::LoadError;
 use crate::report::Report;

@@ -1,4 +1,4 @@
-//! What a run found: for programs as JSON, for people as a line.
+//! The results of a run, as JSON or as one human-readable line.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! One run: connect everybody, warm up, measure, drain, check.
+//! One run: connect, warm up, measure, drain, verify.
 //!
-//! The brokers' cost is read before the first measured message and after the last delivery, while
-//! nothing is under way, so cost and messages belong together exactly.
+//! Resource usage is read before the first measured message and after the last delivery, while no
+//! message is in flight, so it covers exactly the measured messages.
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};

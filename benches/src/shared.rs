@@ -1,4 +1,4 @@
-//! What the clients of one run share: all of them live on one thread.
+//! State shared by the clients of a run, which all use one thread.
 
 use std::cell::{Cell, RefCell};
 use std::task::Waker;

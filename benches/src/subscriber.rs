@@ -1,4 +1,4 @@
-//! The subscriber: acknowledges everything, and holds every delivery against those before.
+//! The subscriber: acknowledges each delivery and checks it against earlier ones.
 
 use std::io;
 use std::rc::Rc;

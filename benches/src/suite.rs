@@ -1,4 +1,4 @@
-//! `make bench`: every line of the table, Holdfast and its peers in turn.
+//! `make bench`: runs every workload against Holdfast and the reference brokers in turn.
 
 mod contents;
 mod rates;
@@ -52,17 +52,17 @@ pub struct SuitePlan {
 pub enum Part {
     /// Durable QoS 1 and 2, three nodes.
     Durable,
-    /// Durable messages at everyday rates, against NATS.
+    /// Durable messages at fixed rates, against NATS.
     Rates,
     /// One node, transient subscribers.
     Live,
     /// Memory per connection.
     Idle,
-    /// A leader's node dies.
+    /// Failure of a leader's node.
     Failover,
-    /// Large messages, retained ones, and messages for clients that are away.
+    /// Large messages, retained messages, and offline queues.
     Contents,
-    /// Each broker at many rates, for the picture.
+    /// Each broker at many rates, for the chart.
     Sweep,
     /// Live messages at a fixed rate; fan-in. Not in the table.
     More,
@@ -151,7 +151,7 @@ impl Suite {
             },
         ));
         self.rows.push(Row::ratio(
-            "durable QoS 2: CPU per message, against own durable QoS 1",
+            "durable QoS 2: CPU per message, against durable QoS 1",
             "us",
             &qos2,
             Limits {
@@ -244,7 +244,7 @@ impl Suite {
             pauses_s.push(report.publisher_pause_ms.max(report.subscriber_pause_ms) / 1_000.0);
         }
         self.rows.push(Row::worst(
-            "kill -9 of a leader's node at 1,000 msg/s: worst pause of a publisher or subscriber",
+            "kill -9 of a leader's node at 1,000 msg/s: longest pause of any client",
             "s",
             &pauses_s,
             Limits {

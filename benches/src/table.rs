@@ -1,4 +1,4 @@
-//! The table of figures: what was measured, what it must reach, and whether it did.
+//! The results table: measurements, limits, targets and status.
 
 use std::fmt::Write as _;
 
@@ -111,7 +111,7 @@ impl Row {
 #[must_use]
 pub fn markdown(rows: &[Row]) -> String {
     let mut text = String::from(
-        "| workload | Holdfast | compared with | figure | rounds | must | aim | verdict |\n\
+        "| Workload | Holdfast | Reference | Result | Range | Limit | Target | Status |\n\
          |---|---:|---:|---:|---:|---:|---:|---|\n",
     );
     for row in rows {
@@ -121,8 +121,8 @@ pub fn markdown(rows: &[Row]) -> String {
             format!("{} {}", number(value), row.unit)
         });
         let verdict = match row.grade() {
-            Grade::Aim => "reaches the aim",
-            Grade::Must => "within the limit",
+            Grade::Aim => "meets target",
+            Grade::Must => "within limit",
             Grade::Missed => "**missed**",
         };
         // Writing to a string does not fail.

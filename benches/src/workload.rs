@@ -1,4 +1,4 @@
-//! What a run does.
+//! The parameters of a run.
 
 use std::net::SocketAddr;
 use std::time::Duration;

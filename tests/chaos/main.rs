@@ -1,7 +1,6 @@
-//! `holdfast-chaos`: torments a compose cluster and tells whether it kept its promises; `make
-//! chaos`.
+//! `holdfast-chaos` (`make chaos`): injects faults into a cluster and verifies its guarantees.
 //!
-//! Exit codes: 0 nothing lost and nothing repeated, 1 the verdict is bad, 2 it could not be run.
+//! Exit codes: 0 nothing lost or duplicated, 1 the check failed, 2 the test could not run.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,17 +8,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use testkit::chaos::{Options, run};
 
 const USAGE: &str = "\
-Kills, pauses and cuts off the containers of a compose cluster in the middle of QoS 1 and QoS 2
-handshakes, and tells whether a message was lost or repeated. Start the cluster first, as
-deploy/compose/README.md says. Only for a cluster whose traffic may be disturbed.
+Kill, pause and disconnect the containers of a Compose cluster during QoS 1 and QoS 2 handshakes,
+and report lost or duplicated messages. Start the cluster first (see deploy/compose/README.md).
+This disrupts traffic: do not run it against a production cluster.
 
 Usage: holdfast-chaos [--seconds 180] [--project NAME] [--username U --password-file F] [--seed N] [--json]
        holdfast-chaos --binary HOLDFAST [--seconds 180] [--seed N] [--json | --markdown]
 
-With --binary it starts three nodes on this machine and torments those. More can be done to them: they
-also lose their disks, are replaced, and are killed all at once.
+With --binary, start three local nodes instead. These are also wiped, replaced, and killed
+simultaneously.
 
-Exit codes: 0 nothing lost and nothing repeated, 1 the verdict is bad, 2 it could not be run.
+Exit codes: 0 nothing lost or duplicated, 1 the check failed, 2 the test could not run.
 ";
 const SECONDS: u64 = 180;
 
@@ -67,14 +66,14 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Option<Arguments>, S
                     std::fs::read_to_string(&file).map_err(|error| format!("{file}: {error}"))?;
                 password = Some(text.trim_end_matches('\n').to_owned());
             }
-            other => return Err(format!("{other} is not known")),
+            other => return Err(format!("unknown option {other}")),
         }
     }
     options.credentials = match (user, password) {
         (Some(user), Some(password)) => Some((user, password)),
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {
-            return Err("--username and --password-file go together".to_owned());
+            return Err("--username and --password-file must be used together".to_owned());
         }
     };
     Ok(Some(Arguments { options, form }))
@@ -144,10 +143,10 @@ mod tests {
         assert_eq!(arguments.options.project.as_deref(), Some("p"));
         assert_eq!((arguments.options.seed, arguments.form), (9, Form::Json));
         for (wrong, named) in [
-            ("--second 5", "--second is not known"),
+            ("--second 5", "unknown option --second"),
             ("--seconds", "needs a value"),
             ("--seconds x", "x:"),
-            ("--username u", "go together"),
+            ("--username u", "must be used together"),
         ] {
             let error = parsed(wrong).err().unwrap_or_default();
             assert!(error.contains(named), "{wrong}: {error}");

@@ -1,4 +1,4 @@
-//! docs/CONFORMANCE.md says what the tests show.
+//! Checks that docs/CONFORMANCE.md matches the tests.
 
 use testkit::coverage::{LISTS, Shown, document, of_script, statements};
 use testkit::header::parse_version;

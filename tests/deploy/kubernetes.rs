@@ -40,7 +40,7 @@ async fn rollouts_do_not_interrupt_the_other_pods() {
     }
     let result = traffic.finish().await;
     report(&format!(
-        "| rollouts | acknowledged | lost | duplicated | fewest pods ready | longest pause |\n\
+        "| Rollouts | Acknowledged | Lost | Duplicated | Fewest pods ready | Longest pause |\n\
          |---|---|---|---|---|---|\n| {rollouts} | {} | {} | {} | {} | {:.2} s |",
         result.acknowledged,
         result.lost,

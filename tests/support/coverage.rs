@@ -1,5 +1,5 @@
-//! Which statement of the standard is shown by which test: read from the heads of the tests,
-//! compared with the lists in `tests/conformance/statements`, written as `docs/CONFORMANCE.md`.
+//! Maps statements of the standard to tests. Reads the test headers, compares them with the lists
+//! in `tests/conformance/statements`, and generates `docs/CONFORMANCE.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -218,17 +218,14 @@ fn tests_of<'a>(version: &str, id: &str, shown: &'a [Shown]) -> Vec<&'a Shown> {
 pub fn document(lists: &[(&str, Vec<Statement>)], shown: &[Shown]) -> String {
     let mut out = String::from(
         "# Conformance\n\n\
-         Which test shows which statement of the standard.\n\
-         Generated from the heads of the tests in `tests/conformance`: \
+         This page maps each normative statement of the MQTT standard to its tests.\n\
+         It is generated from the test headers in `tests/conformance`: \
          `UPDATE=1 cargo test -p node --test conformance document`.\n\
-         [TESTING.md](TESTING.md) says what the forms mean and how to run one test.\n",
+         [TESTING.md](TESTING.md) explains the forms and how to run a single test.\n",
     );
     for label in LABELS {
         let count = shown.iter().filter(|test| test.ids.contains_key(label));
-        out.push_str(&format!(
-            "\nTests that run as {label}: {}.\n",
-            count.count()
-        ));
+        out.push_str(&format!("\nTests for MQTT {label}: {}.\n", count.count()));
     }
     for (version, list) in lists {
         out.push_str(&section(version, list, shown));
@@ -243,8 +240,8 @@ fn section(version: &str, list: &[Statement], shown: &[Shown]) -> String {
         .iter()
         .filter(|statement| !tests_of(version, &statement.id, shown).is_empty());
     let mut out = format!(
-        "\n## MQTT {version}\n\n{} statements bind a server, {} of them have tests.\n\n\
-         | statement | requirement | tests | forms |\n|---|---|---|---|\n",
+        "\n## MQTT {version}\n\n{} statements apply to servers, and {} of them have tests.\n\n\
+         | Statement | Requirement | Tests | Forms |\n|---|---|---|---|\n",
         ours.len(),
         tested.count()
     );
@@ -274,7 +271,7 @@ fn section(version: &str, list: &[Statement], shown: &[Shown]) -> String {
         out.push_str(&format!("| {id} | {requirement} | {names} | {forms} |\n"));
     }
     out.push_str(&format!(
-        "\nThese bind clients only ({}):\n\n",
+        "\nStatements that apply only to clients ({}):\n\n",
         theirs.len()
     ));
     for statement in theirs {

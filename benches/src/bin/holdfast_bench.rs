@@ -1,4 +1,4 @@
-//! `holdfast-bench`: the table of figures, against mosquitto in the same run.
+//! `holdfast-bench`: runs the benchmark suite against Mosquitto and NATS.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,32 +13,32 @@ use benches::table::{Grade, markdown};
 use clap::{Parser, ValueEnum};
 use codec::ProtocolVersion;
 
-/// Measures Holdfast against mosquitto, in turn, and prints the table of docs/performance.md.
+/// Benchmark Holdfast against Mosquitto and NATS, and print the table of docs/performance.md.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast-bench")]
 struct Arguments {
-    /// The broker.
+    /// Path of the holdfast binary.
     #[arg(long, env = "HOLDFAST_BIN")]
     binary: PathBuf,
-    /// For configuration, data and logs of the brokers; what is in it is removed.
+    /// Working directory for the brokers; its contents are deleted.
     #[arg(long)]
     dir: PathBuf,
-    /// Five rounds of ten seconds (about 40 minutes) instead of three of three (about 10).
+    /// Run five 10 s rounds (about 40 minutes) instead of three 3 s rounds (about 10 minutes).
     #[arg(long)]
     long: bool,
-    /// Only these parts.
+    /// Parts to run (default: all).
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
     /// Protocol version.
     #[arg(long, value_enum, default_value = "5.0")]
     mqtt: Version,
-    /// Where everything that was measured goes, as JSON.
+    /// Output file for all measurements, as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Where the sweep over the rate goes, as an SVG picture.
+    /// Output file for the rate sweep chart, as SVG.
     #[arg(long)]
     picture: Option<PathBuf>,
-    /// Fail when a line misses its limit.
+    /// Fail if a workload misses its limit.
     #[arg(long)]
     check: bool,
 }

@@ -1,4 +1,4 @@
-//! `holdfast-load`: one run against brokers that are there already.
+//! `holdfast-load`: runs one workload against running brokers.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -10,70 +10,70 @@ use benches::workload::{Kill, Workload};
 use clap::{Parser, ValueEnum};
 use codec::{ProtocolVersion, Qos};
 
-/// Puts load on MQTT brokers, checks every delivery, and tells what it cost.
+/// Generate load on MQTT brokers, verify every delivery, and report the resource usage.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast-load")]
 struct Arguments {
-    /// Where publishers connect, in turn.
+    /// Broker addresses for publishers, assigned round-robin.
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:1883")]
     publish_to: Vec<SocketAddr>,
-    /// Where subscribers connect, in turn; default: as publishers, one further.
+    /// Broker addresses for subscribers (default: those of the publishers, rotated by one).
     #[arg(long, value_delimiter = ',')]
     subscribe_to: Vec<SocketAddr>,
-    /// For the report.
+    /// Name shown in the report.
     #[arg(long, default_value = "load")]
     name: String,
     /// Protocol version.
     #[arg(long, value_enum, default_value = "5.0")]
     mqtt: Version,
-    /// Of publications and subscriptions.
+    /// QoS of publishes and subscriptions.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
     /// Publish retained messages.
     #[arg(long)]
     retain: bool,
-    /// Sessions that outlive their connections.
+    /// Use persistent sessions.
     #[arg(long)]
     persistent: bool,
-    /// Clients that publish.
+    /// Number of publishers.
     #[arg(long, default_value_t = 10)]
     publishers: u32,
-    /// Clients that subscribe.
+    /// Number of subscribers.
     #[arg(long, default_value_t = 10)]
     subscribers: u32,
     /// Topics; client i uses topic i % TOPICS. 1 publisher and 1 topic: fan-out; 1 subscriber and
     /// 1 topic: fan-in.
     #[arg(long, default_value_t = 10)]
     topics: u32,
-    /// Bytes of each payload.
+    /// Payload size in bytes.
     #[arg(long, default_value_t = 256)]
     payload: usize,
-    /// Unacknowledged publications per publisher; at QoS 0 undelivered ones.
+    /// Maximum unacknowledged (QoS 0: undelivered) messages per publisher.
     #[arg(long, default_value_t = 20)]
     window: u16,
-    /// Messages per second of all publishers together; without: as the window allows. Latencies
-    /// count from when a message was due.
+    /// Total messages per second (default: as fast as the window allows). Latency is measured
+    /// from each message's scheduled time.
     #[arg(long)]
     rate: Option<f64>,
-    /// Seconds of load before the measurement.
+    /// Warm-up time in seconds.
     #[arg(long, default_value_t = 1.0)]
     warm_up: f64,
-    /// Seconds of publishing in the measurement.
+    /// Measurement time in seconds.
     #[arg(long, default_value_t = 5.0)]
     duration: f64,
-    /// Seconds that the last acknowledgements and deliveries may take.
+    /// Timeout in seconds for the last acknowledgements and deliveries.
     #[arg(long, default_value_t = 30.0)]
     drain: f64,
     /// Processes whose CPU time and memory is measured.
     #[arg(long, value_delimiter = ',')]
     pid: Vec<u32>,
-    /// HTTP addresses of Holdfast's nodes, to count fsyncs.
+    /// Admin addresses of the Holdfast nodes, for counting fsyncs.
     #[arg(long, value_delimiter = ',')]
     admin: Vec<SocketAddr>,
     /// A process to kill with SIGKILL.
     #[arg(long)]
     kill: Option<u32>,
-    /// When, seconds after the start of the measurement.
+    /// Seconds from the start of the measurement until the kill.
     #[arg(long, default_value_t = 2.0)]
     kill_after: f64,
     /// Print JSON.

@@ -1,5 +1,4 @@
-//! What depends on a message's size, and on what the broker does with it: large messages, retained
-//! ones, and messages for clients that are away.
+//! Workloads for large messages, retained messages and offline queues.
 
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl Suite {
             },
         ));
         self.rows.push(Row::ratio(
-            "filling the queues of clients that are away: CPU per message",
+            "queuing for offline clients: CPU per message",
             "us",
             &queued,
             Limits {

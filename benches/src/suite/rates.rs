@@ -1,4 +1,4 @@
-//! What messages cost at the rates that most clusters carry, against NATS with three replicas.
+//! Workloads at typical fixed rates, compared with NATS with three replicas.
 
 use std::time::{Duration, Instant};
 
@@ -94,7 +94,7 @@ impl Suite {
             },
         ));
         self.rows.push(Row::ratio(
-            "durable QoS 2 at 1000 msg/s: the same, against own durable QoS 1",
+            "durable QoS 2 at 1000 msg/s: p99 from publisher to subscriber, against durable QoS 1",
             "ms",
             &qos2,
             Limits {
@@ -102,7 +102,7 @@ impl Suite {
                 aim: 1.5,
             },
         ));
-        let workload = "three nodes without clients: CPU together, of one core";
+        let workload = "three idle nodes: total CPU, as a share of one core";
         self.rows.push(Row::absolute(workload, "%", &idle, IDLE));
         Ok(())
     }

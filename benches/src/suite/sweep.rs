@@ -1,4 +1,4 @@
-//! What a message costs and how long it takes, from 50 to 20,000 messages per second.
+//! CPU cost and latency from 50 to 20,000 messages per second.
 
 use codec::ProtocolVersion;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! The nodes as containers, found by compose's labels, whichever version of compose made them.
+//! Nodes in containers, discovered by their labels under either version of Compose.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ async fn docker(arguments: &[&str]) -> Result<String, String> {
         .kill_on_drop(true)
         .output()
         .await;
-    let output = output.map_err(|error| format!("docker can't be run: {error}"))?;
+    let output = output.map_err(|error| format!("failed to run docker: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
@@ -71,7 +71,9 @@ impl Containers {
             .collect();
         found.sort_by_key(|(_, project, service)| (*project, *service));
         let Some((_, first, _)) = found.first().copied() else {
-            return Err("no containers of a compose cluster run here: start one as deploy/compose/README.md says".to_owned());
+            return Err(
+                "no running Compose cluster found: see deploy/compose/README.md".to_owned(),
+            );
         };
         if found.iter().any(|(_, of, _)| *of != first) {
             return Err(
@@ -80,7 +82,7 @@ impl Containers {
         }
         if found.len() < 3 {
             return Err(format!(
-                "{} nodes run; with fewer than 3 every fault stops the cluster",
+                "found {} running nodes: at least 3 are needed to tolerate a fault",
                 found.len()
             ));
         }
@@ -132,7 +134,7 @@ impl Containers {
             Kind::Pause => vec!["pause", id],
             Kind::Disconnect => vec!["network", "disconnect", network, id],
             Kind::KillAll | Kind::Stop | Kind::Empty | Kind::Replace => {
-                return Err(format!("{kind} is not for containers"));
+                return Err(format!("{kind} is not supported for containers"));
             }
         };
         docker(&arguments).await.map(drop)

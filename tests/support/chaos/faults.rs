@@ -1,4 +1,4 @@
-//! One fault after another, each while handshakes of the node's clients stand open.
+//! Injects faults in sequence, each while the node's clients have open handshakes.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What publishers were promised, what subscribers got, and when which fault began.
+//! Records acknowledgements, deliveries and the start of each fault.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -155,9 +155,9 @@ impl Ledger {
             .and_then(|(publisher, number)| Some((publisher.parse().ok()?, number.parse().ok()?)));
         let mut books = self.books();
         let Some(key) = key else {
-            books
-                .violations
-                .push(format!("a payload that nobody sent: {payload:?}"));
+            books.violations.push(format!(
+                "received a payload that was never sent: {payload:?}"
+            ));
             return;
         };
         let got = books.subscribers[subscriber]

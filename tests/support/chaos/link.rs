@@ -1,4 +1,4 @@
-//! One connection, and how a client comes to one.
+//! A client connection, and how it is established.
 
 use std::io;
 use std::net::SocketAddr;

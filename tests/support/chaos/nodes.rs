@@ -1,4 +1,4 @@
-//! What is tormented: somebody's containers, or processes of our own.
+//! The nodes under test: existing containers or local processes.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -84,7 +84,7 @@ impl fmt::Display for Nodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Containers(nodes) => nodes.fmt(f),
-            Self::Processes(nodes) => write!(f, "{} nodes of our own", nodes.len()),
+            Self::Processes(nodes) => write!(f, "{} local nodes", nodes.len()),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! The nodes as processes of this machine, started for the run: more can be done to them than to
-//! containers that are somebody's.
+//! Nodes as local processes started for the run, which support more faults than containers.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

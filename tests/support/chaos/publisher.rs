@@ -1,5 +1,5 @@
-//! A publisher: numbered messages on one topic, several under way, sent again in their order on the
-//! next connection.
+//! A publisher that pipelines numbered messages on one topic, and resends them in order after
+//! reconnecting.
 
 use std::collections::VecDeque;
 use std::io;
@@ -149,7 +149,7 @@ impl Publisher {
                 let Some((_, number, step)) = found else {
                     self.world
                         .ledger
-                        .violation(format!("{}: PUBREC of nothing", self.place.name));
+                        .violation(format!("{}: unexpected PUBREC", self.place.name));
                     return Ok(());
                 };
                 *step = Step::AwaitPubcomp;
@@ -181,10 +181,10 @@ impl Publisher {
             .iter()
             .position(|(id, ..)| *id == ack.packet_id)
         else {
-            return self.world.ledger.violation(format!(
-                "{}: an acknowledgement of nothing",
-                self.place.name
-            ));
+            return self
+                .world
+                .ledger
+                .violation(format!("{}: unexpected acknowledgement", self.place.name));
         };
         let Some((_, number, _)) = self.in_flight.remove(at) else {
             return;

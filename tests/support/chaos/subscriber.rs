@@ -1,5 +1,4 @@
-//! A subscriber to everything of the run, at QoS 2: notes each message that it hands on to its
-//! application.
+//! A QoS 2 subscriber to all topics of the run, which records each delivery.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -109,7 +108,7 @@ impl Subscriber {
                 if suback.reason_codes.iter().any(|code| code.is_error()) {
                     self.world
                         .ledger
-                        .violation(format!("{}: may not subscribe", self.place.name));
+                        .violation(format!("{}: subscription rejected", self.place.name));
                 }
                 self.is_subscribed = true;
                 self.world.ledger.subscribed(self.index);

@@ -1,4 +1,4 @@
-//! Promises against receipts: per kind of fault, as a table for people and as JSON.
+//! Compares acknowledgements with deliveries per fault, as a table or JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -59,22 +59,22 @@ impl Verdict {
             reasons.push(format!("{lost} lost"));
         }
         if repeated > 0 {
-            reasons.push(format!("{repeated} repeated"));
+            reasons.push(format!("{repeated} duplicated"));
         }
         if !self.violations.is_empty() {
-            reasons.push(format!(
-                "{} breaches of the protocol",
-                self.violations.len()
-            ));
+            reasons.push(format!("{} protocol violations", self.violations.len()));
         }
         // A run that did nothing proves nothing.
         for row in &self.rows {
             if row.count > 0 && row.acknowledged == 0 {
-                reasons.push(format!("nothing was acknowledged at any {}", row.fault));
+                reasons.push(format!(
+                    "nothing was acknowledged during any {} fault",
+                    row.fault
+                ));
             }
         }
         if self.rows.iter().all(|row| row.count == 0) {
-            reasons.push("no fault was made".to_owned());
+            reasons.push("no fault was injected".to_owned());
         }
         reasons
     }
@@ -82,7 +82,7 @@ impl Verdict {
     /// The faults as a table in Markdown.
     #[must_use]
     pub fn markdown(&self) -> String {
-        let mut text = "| fault | times | handshakes open | acknowledged | lost | repeated | QoS 1 again | worst pause |\n\
+        let mut text = "| Fault | Count | Open handshakes | Acknowledged | Lost | Duplicated | Redelivered | Longest pause |\n\
                         |---|---|---|---|---|---|---|---|\n"
             .to_owned();
         for row in self.rows.iter().filter(|row| row.count > 0) {
@@ -139,21 +139,21 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{:<11}{:>6}{:>10}{:>14}{:>7}{:>10}{:>13}{:>13}",
+            "{:<11}{:>6}{:>12}{:>14}{:>7}{:>12}{:>13}{:>15}",
             "fault",
             "count",
-            "mid-shake",
+            "handshakes",
             "acknowledged",
             "lost",
-            "repeated",
-            "QoS 1 again",
-            "worst pause"
+            "duplicated",
+            "redelivered",
+            "longest pause"
         )?;
         for row in &self.rows {
             let pause = format!("{:.1} s", row.worst_pause.as_secs_f64());
             writeln!(
                 f,
-                "{:<11}{:>6}{:>10}{:>14}{:>7}{:>10}{:>13}{:>13}",
+                "{:<11}{:>6}{:>12}{:>14}{:>7}{:>12}{:>13}{:>15}",
                 row.fault,
                 row.count,
                 row.open_handshakes,
@@ -165,13 +165,13 @@ impl fmt::Display for Verdict {
             )?;
         }
         for violation in self.violations.iter().take(SHOWN_MAX) {
-            writeln!(f, "breach: {violation}")?;
+            writeln!(f, "violation: {violation}")?;
         }
         let reasons = self.reasons();
         if reasons.is_empty() {
             write!(
                 f,
-                "verdict: nothing lost, nothing repeated; {} deliveries",
+                "verdict: nothing lost or duplicated; {} deliveries",
                 self.delivered
             )
         } else {
@@ -355,13 +355,13 @@ mod tests {
         let ledger = ledger(Qos::ExactlyOnce);
         receive(&ledger, 0, &[0, 1, 1, 2]);
         receive(&ledger, 1, &[0, 1, 2]);
-        assert_eq!(ledger.verdict().reasons(), ["1 repeated"]);
+        assert_eq!(ledger.verdict().reasons(), ["1 duplicated"]);
     }
 
     #[test]
     fn at_qos_1_a_repeat_needs_an_excuse() {
         for (dup, sent_again, expected) in [
-            (false, false, &["1 repeated"][..]),
+            (false, false, &["1 duplicated"][..]),
             (true, false, &[]),
             (false, true, &[]),
         ] {
@@ -383,8 +383,8 @@ mod tests {
         let ledger = ledger(Qos::ExactlyOnce);
         receive(&ledger, 0, &[0, 1, 2, 9]);
         receive(&ledger, 1, &[0, 1, 2]);
-        assert_eq!(ledger.verdict().reasons(), ["1 breaches of the protocol"]);
-        assert_eq!(Ledger::new().verdict().reasons(), ["no fault was made"]);
+        assert_eq!(ledger.verdict().reasons(), ["1 protocol violations"]);
+        assert_eq!(Ledger::new().verdict().reasons(), ["no fault was injected"]);
     }
 
     #[test]
