@@ -212,7 +212,7 @@ impl Nemesis<'_> {
             let output = command.output().await.expect("it starts");
             let said = String::from_utf8_lossy(&output.stderr).into_owned();
             self.note(format!("{arguments:?}: {} {said}", output.status));
-            output.status.success() || said.contains("there is no node")
+            output.status.success() || said.contains("is not a member of the cluster")
         })
         .await;
     }

@@ -106,32 +106,32 @@ async fn who_is_at_the_wrong_port_is_named() {
         (
             plain,
             HELLO,
-            "speaks TLS (kind mqtts or wss), and this listener expects MQTT",
+            "uses TLS (kind mqtts or wss), but this listener expects MQTT",
         ),
         (
             plain,
             request,
-            "speaks HTTP or WebSocket (kind ws), and this listener expects MQTT",
+            "uses HTTP or WebSocket (kind ws), but this listener expects MQTT",
         ),
         (
             encrypted,
             CONNECT,
-            "speaks MQTT without TLS (kind mqtt), and this listener expects TLS",
+            "uses MQTT without TLS (kind mqtt), but this listener expects TLS",
         ),
         (
             encrypted,
             request,
-            "speaks HTTP or WebSocket (kind ws), and this listener expects TLS",
+            "uses HTTP or WebSocket (kind ws), but this listener expects TLS",
         ),
         (
             web,
             HELLO,
-            "speaks TLS (kind mqtts or wss), and this listener expects HTTP",
+            "uses TLS (kind mqtts or wss), but this listener expects HTTP",
         ),
         (
             web,
             CONNECT,
-            "speaks MQTT without TLS (kind mqtt), and this listener expects HTTP",
+            "uses MQTT without TLS (kind mqtt), but this listener expects HTTP",
         ),
     ] {
         let mut stream = tcp(address).await;

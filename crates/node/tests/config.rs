@@ -239,12 +239,12 @@ fn a_folder_in_use_and_one_of_another_node_are_refused() {
     refused(
         &run(&flags, &["--node-id", "2"]),
         2,
-        &["node.id = 1", "says 2"],
+        &["node.id = 1", "specifies 2"],
     );
     refused(
         &run(&flags, &["--set", "cluster.shards=8"]),
         2,
-        &["cluster.shards = 1", "says 8"],
+        &["cluster.shards = 1", "specifies 8"],
     );
 }
 
@@ -267,7 +267,7 @@ fn a_port_in_use_is_refused_with_the_place_where_it_is_written() {
         "listener.0.bind=127.0.0.1:0",
     ];
     let place = format!("{file}:2: admin.bind = \"{address}\"");
-    refused(&arguments, 2, &[&place, "cannot listen there"]);
+    refused(&arguments, 2, &[&place, "cannot listen on this address"]);
 }
 
 #[test]
@@ -288,7 +288,11 @@ fn the_demo_names_the_port_that_is_taken() {
     let dir = path_of(folder.path(), "demo");
     let arguments = ["demo", "--nodes", "1", "--dir", &dir, "--mqtt-port", &port];
     if port.parse::<u16>().unwrap() <= 65_000 {
-        refused(&arguments, 2, &[&port, "MQTT of node 1", "--mqtt-port"]);
+        refused(
+            &arguments,
+            2,
+            &[&port, "MQTT port of node 1", "--mqtt-port"],
+        );
     }
 }
 

@@ -274,7 +274,7 @@ async fn a_corrupt_middle_is_refused_with_what_to_do() {
     assert!(
         error
             .to_string()
-            .contains("start it with an empty data folder"),
+            .contains("move its data directory aside and start it with an empty one"),
         "{error}"
     );
 }

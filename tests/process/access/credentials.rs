@@ -430,7 +430,7 @@ async fn no_secret_is_in_the_log() {
     cluster.terminate_and_wait(1).await;
     let log = std::fs::read_to_string(cluster.log_file(1)).unwrap();
     assert!(
-        log.contains("\"DEBUG\"") && log.contains("token not taken"),
+        log.contains("\"DEBUG\"") && log.contains("JWT rejected"),
         "it is talkative"
     );
     let signature = |token: &str| token.rsplit('.').next().unwrap().to_owned();

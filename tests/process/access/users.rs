@@ -65,7 +65,11 @@ async fn a_user_may_log_in_on_every_node_as_soon_as_the_command_returns() {
     }
     let url = format!("http://{}", cluster.admin(1));
     let nobody = run(&["users", "remove", "alice", "--url", &url]).await;
-    assert!(nobody.error.contains("no user"), "{}", nobody.error);
+    assert!(
+        nobody.error.contains("user \"alice\" does not exist"),
+        "{}",
+        nobody.error
+    );
 
     // Files and the cluster's users go together, and all of it is durable.
     let files = Files::new();
@@ -128,7 +132,10 @@ async fn rules_hold_for_connected_clients_on_all_nodes() {
     };
     add("group:ops", "--allow", "#").await;
     let said = add("all", "--allow", "open").await;
-    assert!(said.contains("what no rule allows is denied"), "{said}");
+    assert!(
+        said.contains("anything that no rule allows is denied"),
+        "{said}"
+    );
     // Not refused and ended: QoS 0 is only dropped.
     assert!(!gets_through(&mut client, &mut watcher, "a/b").await);
     add("anonymous", "--allow", "a/#").await;

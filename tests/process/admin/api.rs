@@ -407,7 +407,7 @@ async fn alerts_tell_of_certificates_that_expire_and_of_resources_that_are_short
     };
     for (name, detail) in [
         ("overload", "memory: "),
-        ("certificate_expires", "listener tls expired"),
+        ("certificate_expires", "listener tls on node 1 expired"),
     ] {
         let alert = of(name);
         assert_eq!(alert["severity"], "critical", "{alert}");

@@ -50,18 +50,23 @@ async fn a_reload_takes_over_what_it_can_and_names_the_rest() {
         text.replacen("[node]", "[node]\nname = \"other\"", 1)
     });
     cluster.hang_up(1);
-    logged(&cluster, &["need a restart", "node.name"], 1).await;
+    logged(&cluster, &["require a restart", "node.name"], 1).await;
     assert_eq!(answer(&cluster, "second").await, ReasonCode::QuotaExceeded);
     assert_eq!(answer(&cluster, "first").await, ReasonCode::Success);
     cluster.hang_up(1);
-    logged(&cluster, &["need a restart", "node.name"], 2).await;
+    logged(&cluster, &["require a restart", "node.name"], 2).await;
     // With a mistake anywhere nothing changes.
     cluster.reconfigure(1, |text| {
         let text = text.replace("sessions_max = 1", "sessions_max = 0");
         text.replacen("[limits]", "[limits]\nconnect_rate = \"many\"", 1)
     });
     cluster.hang_up(1);
-    logged(&cluster, &["not reloaded", "limits.connect_rate"], 1).await;
+    logged(
+        &cluster,
+        &["cannot reload the configuration", "limits.connect_rate"],
+        1,
+    )
+    .await;
     assert_eq!(answer(&cluster, "second").await, ReasonCode::QuotaExceeded);
     cluster.reconfigure(1, |text| text.replace("connect_rate = \"many\"", ""));
     cluster.hang_up(1);

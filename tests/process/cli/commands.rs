@@ -131,7 +131,7 @@ async fn a_node_says_whether_it_may_be_stopped() {
         check("1").await.code == 0 && check("2").await.code == 0
     })
     .await;
-    assert_eq!(check("2").await.out, "node 2 may be stopped now\n");
+    assert_eq!(check("2").await.out, "node 2 can be stopped safely\n");
     cluster.kill(3);
     wait_until("node 2 is needed", IN_TIME, async || {
         check("2").await.code == 1
@@ -139,14 +139,16 @@ async fn a_node_says_whether_it_may_be_stopped() {
     .await;
     let refused = check("2").await.error;
     assert!(
-        refused.contains("node 2 must not be stopped now: without this node 1 of 3"),
+        refused.contains(
+            "node 2 must not be stopped now: stopping node 2 would lose the quorum: 1 of 3"
+        ),
         "{refused}"
     );
     // Nothing was done: it serves on once the dead node's shards have other leaders.
     cluster.wait_node_ready(2).await;
     let status = ask(cluster.admin(1), &["status"]).await;
     assert!(
-        status.starts_with("cluster test: degraded: no answer from node 3"),
+        status.starts_with("cluster test: degraded: no response from node 3"),
         "{status}"
     );
 }
@@ -199,7 +201,7 @@ async fn publish_and_subscribe_are_a_client_of_every_qos() {
     assert_eq!(list["retained"][0]["payload_bytes"], 4);
     assert_eq!(
         ask(admin, &["retained", "delete", "--filter", "p/#"]).await,
-        "1 cleared\n"
+        "deleted 1 retained message\n"
     );
     let refused = run(&["publish", "$SYS/x", "--qos", "1", "-m", "x", "--url", &url]).await;
     assert_eq!(refused.code, 1, "{}", refused.error);
@@ -382,7 +384,7 @@ async fn lists_say_that_there_is_more_and_find_the_fullest_queue() {
 
     let fullest = list(&["--sort", "queued", "--limit", "1"]).await;
     assert!(fullest.contains("hoarder"), "{fullest}");
-    assert!(fullest.contains("2 more have less"), "{fullest}");
+    assert!(fullest.contains("2 more not shown"), "{fullest}");
     let full = ["sessions", "list", "--filter", "queued=3"];
     let full = ask_json(admin, &full).await;
     assert_eq!(full["clients"].as_array().unwrap().len(), 1, "{full}");
@@ -391,5 +393,5 @@ async fn lists_say_that_there_is_more_and_find_the_fullest_queue() {
     let all = run(&[&purge[..], &[" ", "--url", &format!("http://{admin}")]].concat()).await;
     assert_eq!(all.code, 2, "{}", all.error);
     let ended = ask(admin, &[&purge[..], &["connected=false"]].concat()).await;
-    assert_eq!(ended, "3 sessions have ended\n");
+    assert_eq!(ended, "deleted 3 sessions\n");
 }

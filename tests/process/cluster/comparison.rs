@@ -58,7 +58,7 @@ async fn a_copy_that_differs_is_found_and_named() {
     );
     let alerts = ask(cluster.admin(2), &["alerts"]).await;
     assert!(
-        alerts.contains("on node 3 differs from what most nodes have"),
+        alerts.contains("on node 3 differs from the majority"),
         "{alerts}"
     );
     wait_until("it is counted", IN_TIME, async || {

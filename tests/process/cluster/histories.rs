@@ -198,7 +198,7 @@ async fn expect_one_history(cluster: &Cluster, monitor: &Monitor, serving: &[Nod
     assert_eq!(acknowledging, serving, "the nodes that acknowledge");
     for node in cluster.running() {
         if !serving.contains(&node) {
-            wait_idle(cluster.admin(node), "another history").await;
+            wait_idle(cluster.admin(node), "a different history").await;
         }
     }
     expect_conflict_reported(cluster).await;

@@ -251,7 +251,7 @@ async fn a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so() {
     crash_copy(cluster.data_dir(2), &foreign);
     let own = exchange_folder(&cluster, 3, &foreign);
     cluster.restart(3);
-    stays_out(&cluster, 3, "made for node.id = 2").await;
+    stays_out(&cluster, 3, "created for node.id = 2").await;
     client.publish_qos1(1, "t", "still served").await;
     cluster.terminate_and_wait(3).await;
 
@@ -266,7 +266,12 @@ async fn a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so() {
     bytes[middle] ^= 0xFF;
     fs::write(&largest, &bytes).unwrap();
     cluster.restart(3);
-    stays_out(&cluster, 3, "start it with an empty data folder").await;
+    stays_out(
+        &cluster,
+        3,
+        "move its data directory aside and start it with an empty one",
+    )
+    .await;
     assert_eq!(fs::read(&largest).unwrap(), bytes, "nothing is overwritten");
     client.publish_qos1(2, "t", "still served").await;
     cluster.terminate_and_wait(3).await;
@@ -300,7 +305,7 @@ async fn empty_nodes_found_no_cluster_while_a_peer_is_away() {
         cluster.restart(node);
     }
     for node in [2, 3] {
-        stays_out(&cluster, node, "node 1 does not answer").await;
+        stays_out(&cluster, node, "node 1 is unreachable").await;
     }
     let_pass(NO_ELECTION_WITHIN).await;
     assert!(!cluster.is_ready(2).await && !cluster.is_ready(3).await);
@@ -336,7 +341,7 @@ async fn a_copy_of_a_running_node_takes_no_part() {
     wait_until(
         "the copy says where the other one runs",
         IN_TIME,
-        async || twin.log_tail(20).contains("runs already at"),
+        async || twin.log_tail(20).contains("is already running at"),
     )
     .await;
     let_pass(NO_ELECTION_WITHIN).await;
@@ -383,7 +388,7 @@ async fn nodes_find_each_other_where_their_configuration_says() {
     let wrong = nowhere.address().to_string();
     cluster.configure(3, |text| text.replace(&right, &wrong));
     cluster.restart(3);
-    let complaint = format!("node 1 does not answer at {wrong}: ");
+    let complaint = format!("node 1 is unreachable at {wrong}: ");
     wait_until("node 3 says where it looked", IN_TIME, async || {
         let log = fs::read_to_string(cluster.log_file(3)).unwrap();
         log.contains(&complaint)
@@ -416,7 +421,7 @@ async fn a_new_cluster_begins_when_all_of_its_nodes_are_there() {
     cluster.restart(1);
     cluster.restart(2);
     for node in [1, 2] {
-        stays_out(&cluster, node, "node 3 does not answer").await;
+        stays_out(&cluster, node, "node 3 is unreachable").await;
     }
     cluster.restart(3);
     cluster.wait_ready().await;

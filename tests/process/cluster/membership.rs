@@ -39,7 +39,7 @@ async fn add(cluster: &mut Cluster, asked: NodeId, added: &[NodeId]) {
     let mut arguments = vec!["members", "add"];
     arguments.extend(peers.iter().map(String::as_str));
     let said = ask(cluster.admin(asked), &arguments).await;
-    assert!(said.contains("may join"), "{said}");
+    assert!(said.contains("is joining"), "{said}");
     for id in added {
         cluster.restart(*id);
     }
@@ -59,7 +59,7 @@ async fn remove(cluster: &Cluster, asked: NodeId, removed: &[&str]) {
     let began = Instant::now();
     let arguments = [&["members", "remove"], removed].concat();
     let said = ask(cluster.admin(asked), &arguments).await;
-    assert!(said.contains("is no member any more"), "{said}");
+    assert!(said.contains("was removed: stop it"), "{said}");
     report(&format!("{removed:?} are gone after {:?}", began.elapsed()));
 }
 
@@ -177,7 +177,7 @@ async fn a_change_goes_on_whichever_leader_dies_at_whichever_step() {
         cluster.kill(leader);
         cluster.restart(leader);
     });
-    assert!(said.contains("is no member any more"), "{said}");
+    assert!(said.contains("was removed: stop it"), "{said}");
     publish(&cluster, asked, &mut sent).await;
 }
 
@@ -217,15 +217,19 @@ async fn changes_that_make_no_sense_are_refused_with_what_to_do() {
         assert_ne!(ran.code, 0, "{arguments:?}: {}", ran.out);
         assert!(ran.error.contains(words), "{arguments:?}: {}", ran.error);
     };
-    refused(&["add", "4"], "write ID@HOST:PORT").await;
+    refused(&["add", "4"], "expected ID@HOST:PORT").await;
     // Node 1 may have its lease from node 3 alone, and would then accept a move of node 2.
     wait_until("node 2 responds to node 1", IN_TIME, async || {
         cluster.metric(1, "holdfast_peer_up", ("peer", "2")).await > 0.5
     })
     .await;
-    refused(&["add", "2@127.0.0.1:1"], "give the new node another id").await;
-    refused(&["remove", "9"], "there is no node 9").await;
-    refused(&["promote", "9"], "there is no node 9").await;
+    refused(
+        &["add", "2@127.0.0.1:1"],
+        "use a different id for the new node",
+    )
+    .await;
+    refused(&["remove", "9"], "node 9 is not a member").await;
+    refused(&["promote", "9"], "node 9 is not a member").await;
     // One that never comes can be taken back, also while a member is dead.
     ask(cluster.admin(1), &["members", "add", "9@127.0.0.1:1"]).await;
     ask(cluster.admin(2), &["members", "add", "9@127.0.0.1:1"]).await;
@@ -241,7 +245,7 @@ async fn changes_that_make_no_sense_are_refused_with_what_to_do() {
     })
     .await;
     remove(&cluster, 1, &["9"]).await;
-    refused(&["remove", "2"], "start others first").await;
+    refused(&["remove", "2"], "start the others first").await;
     remove(&cluster, 1, &["3"]).await;
     // The node itself is asked, and does not hear of the end.
     add(&mut cluster, 1, &[4]).await;

@@ -23,7 +23,7 @@ const IN_TIME: Duration = Duration::from_secs(30);
 /// Messages acknowledged before the outage.
 const BEFORE: u64 = 20;
 /// The reason that `/readyz` reports for a lost lease.
-const NO_LEASE: &str = "a majority of the nodes does not answer";
+const NO_LEASE: &str = "cannot reach a majority of the nodes";
 
 /// How the other two nodes go.
 #[derive(Debug, Clone, Copy)]

@@ -73,7 +73,7 @@ async fn one_node_goes_on_alone_and_the_others_join_it_again() {
     let recovered = run(&recover).await;
     assert_eq!(recovered.code, 0, "{}", recovered.error);
     assert!(
-        recovered.out.contains("is a cluster of its own"),
+        recovered.out.contains("is now a single-node cluster"),
         "{}",
         recovered.out
     );
@@ -84,7 +84,7 @@ async fn one_node_goes_on_alone_and_the_others_join_it_again() {
     cluster.restart(2);
     wait_until("the old folder stays out", IN_TIME, async || {
         let ready = cluster.get(2, "/readyz?verbose").await;
-        ready.is_some_and(|(_, text)| text.contains("another history"))
+        ready.is_some_and(|(_, text)| text.contains("a different history"))
     })
     .await;
     cluster.terminate_and_wait(2).await;

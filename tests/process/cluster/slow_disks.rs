@@ -184,7 +184,7 @@ async fn a_stalled_leader_stays_while_the_other_disks_are_too_slow_for_an_electi
     cluster.shim(stalled).hold();
     wait_until("the node notices the stall", IN_TIME, async || {
         let ready = cluster.get(stalled, "/readyz?verbose").await;
-        ready.is_some_and(|(_, text)| text.contains("does not return"))
+        ready.is_some_and(|(_, text)| text.contains("write is stalled"))
     })
     .await;
     // Three times as long as a node waits before it transfers its leaderships.

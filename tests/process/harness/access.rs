@@ -142,10 +142,10 @@ pub(crate) async fn reload(cluster: &mut Cluster, node: NodeId, line: &str) {
     wait_until(line, READY_WITHIN, async || count(cluster) > before).await;
 }
 
-/// What a reload that worked says.
-pub(crate) const RELOADED: &str = "access reloaded";
-/// What one that did not says.
-pub(crate) const NOT_RELOADED: &str = "not reloaded";
+/// The log message of a successful reload.
+pub(crate) const RELOADED: &str = "access control reloaded";
+/// The log message of a failed reload.
+pub(crate) const NOT_RELOADED: &str = "cannot reload the configuration";
 
 /// The sum of a counter over the samples with these labels.
 pub(crate) async fn counted(

@@ -40,8 +40,8 @@ async fn a_mosquitto_installation_goes_on_as_holdfast() {
     let ran = run(&["import", "mosquitto", &path("mosquitto.conf"), "--to", &to]).await;
     assert_eq!(ran.code, 0, "{}{}", ran.out, ran.error);
     for expected in [
-        "mosquitto.conf:2: per_listener_settings false: users and rules are the same",
-        "mosquitto.conf:7: persistence true: everything is durable here",
+        "mosquitto.conf:2: per_listener_settings false: users and ACL rules apply to all listeners",
+        "mosquitto.conf:7: persistence true: not needed: persistence is always enabled",
     ] {
         assert!(ran.out.contains(expected), "{expected}: {}", ran.out);
     }
@@ -84,7 +84,7 @@ async fn a_mosquitto_installation_goes_on_as_holdfast() {
     let ran = run(&[&import[..], &login[..]].concat()).await;
     assert!(
         ran.out
-            .starts_with("2 retained messages are published\n1 sessions"),
+            .starts_with("imported 2 retained messages\nthe file also contains 1 session:"),
         "{}{}",
         ran.out,
         ran.error
@@ -168,8 +168,8 @@ async fn sessions_of_mosquitto_go_on_with_their_subscriptions_and_queues() {
 
     let url = format!("http://{}", cluster.admin(2));
     for expected in [
-        "2 sessions with 2 subscriptions and 60 queued messages are imported",
-        "2 clients have a session here already",
+        "imported 2 sessions with 2 subscriptions and 60 queued messages",
+        "skipped 2 existing sessions",
     ] {
         let ran = run(&[
             "import",
@@ -179,7 +179,8 @@ async fn sessions_of_mosquitto_go_on_with_their_subscriptions_and_queues() {
             &url,
         ])
         .await;
-        let refused = "\"hoarder\": not imported: limits.queue_max_messages is 40: raise it to 60";
+        let refused = "\"hoarder\": not imported: the session exceeds limits.queue_max_messages (40): \
+                       raise it to at least 60";
         assert!(
             ran.out.contains(expected) && ran.out.contains(refused),
             "{}{}",

@@ -274,7 +274,7 @@ async fn what_a_device_sends_while_its_node_has_no_lease_is_published_later() {
     }
     wait_until("node 1 has no lease", IN_TIME, async || {
         let ready = cluster.get(1, "/readyz?verbose").await;
-        ready.is_some_and(|(_, text)| text.contains("a majority of the nodes does not answer"))
+        ready.is_some_and(|(_, text)| text.contains("cannot reach a majority of the nodes"))
     })
     .await;
     let mut expected = BTreeSet::new();
@@ -336,8 +336,10 @@ async fn what_a_device_sends_before_it_leaves_a_drained_node_is_kept() {
         device.expect_publish().await;
     }
     cluster.terminate(1);
-    wait_until("clients are told to leave", IN_TIME, async || {
-        cluster.node_log(1).contains("clients are told to leave")
+    wait_until("the node disconnects its clients", IN_TIME, async || {
+        cluster
+            .node_log(1)
+            .contains("finished; disconnecting clients")
     })
     .await;
     let mut expected = BTreeSet::new();

@@ -29,7 +29,7 @@ async fn sticky_groups_keep_each_publisher_or_topic_with_one_member() {
     let cluster = Cluster::start(name, options).await;
     wait_until("both shards have the strategy", IN_TIME, async || {
         let logs = cluster.ids().into_iter().map(|node| cluster.node_log(node));
-        logs.collect::<String>().matches("a new strategy").count() >= 2
+        logs.collect::<String>().matches("strategy changed").count() >= 2
     })
     .await;
     for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {

@@ -184,7 +184,7 @@ async fn wildcard_subscriptions_can_be_off() {
             };
             assert_eq!(suback.reason_codes, [expected], "{filter}");
             let reason = suback.reason_string.map(|text| text.as_str().to_owned());
-            let expected = "filter 1: wildcard subscriptions are off";
+            let expected = "filter 1: wildcard subscriptions are disabled on this server";
             assert_eq!(reason.as_deref(), (version == V5).then_some(expected));
         }
         // Others are taken, and the connection goes on.
@@ -538,7 +538,7 @@ async fn without_memory_new_connections_are_refused() {
     };
     let cluster = Cluster::start(name, options).await;
     wait_until("unready for its memory", IN_TIME, async || {
-        matches!(cluster.get(1, "/readyz").await, Some((503, text)) if text == "memory: limits.memory_high: new connections are refused\n")
+        matches!(cluster.get(1, "/readyz").await, Some((503, text)) if text == "memory: memory usage exceeds limits.memory_high: new connections are refused\n")
     })
     .await;
     for version in VERSIONS {

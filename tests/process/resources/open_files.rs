@@ -61,20 +61,24 @@ async fn started(max_connections: u32, last: &str) -> (Vec<String>, String) {
 async fn a_node_takes_as_many_open_files_as_it_may() {
     let (log, limit) = started(100, "\"listening\"").await;
     assert_eq!(limit, "2000");
-    let told = log.iter().find(|line| line.contains("open files")).unwrap();
+    let told = log
+        .iter()
+        .find(|line| line.contains("\"open file limit\""))
+        .unwrap();
     assert!(
         told.contains("\"limit\":2000") && told.contains("\"before\":300"),
         "{told}"
     );
     assert!(
-        !log.iter().any(|line| line.contains("max_connections need")),
+        !log.iter()
+            .any(|line| line.contains("too low for max_connections")),
         "{log:#?}"
     );
 }
 
 #[tokio::test]
 async fn listeners_that_may_need_more_are_a_warning() {
-    let (log, limit) = started(1_000, "max_connections need").await;
+    let (log, limit) = started(1_000, "too low for max_connections").await;
     assert_eq!(limit, "2000");
     let warning = log.last().unwrap();
     assert!(

@@ -229,14 +229,18 @@ async fn what_is_no_backup_or_no_empty_folder_is_refused() {
 
     let url = format!("http://{}", cluster.admin(1));
     let again = run(&["backup", "create", file, "--url", &url]).await;
-    assert!(again.error.contains("exists already"), "{}", again.error);
+    assert!(again.error.contains("already exists"), "{}", again.error);
     let folder = cluster.data_dir(1).to_owned();
     let folder = folder.to_str().unwrap();
     let used = run(&["backup", "restore", file, "--data-dir", folder]).await;
     assert!(used.error.contains("in use"), "{}", used.error);
     cluster.kill(1);
     let used = run(&["backup", "restore", file, "--data-dir", folder]).await;
-    assert!(used.error.contains("a node has used it"), "{}", used.error);
+    assert!(
+        used.error.contains("already contains a node's data"),
+        "{}",
+        used.error
+    );
 
     let whole = std::fs::read(&saved.file).unwrap();
     let damaged = saved.file.with_extension("damaged");

@@ -254,7 +254,10 @@ async fn a_new_certificate_is_shown_to_new_connections_and_open_ones_stay() {
         sample(&cluster, "holdfast_tls_reloads_total", ("result", result)).await
     };
     wait_until("the broken file is seen", IN_TIME, async || {
-        reloads("failed").await >= 1.0 && cluster.node_log(1).contains("the old one stays in use")
+        reloads("failed").await >= 1.0
+            && cluster
+                .node_log(1)
+                .contains("failed to reload certificate; keeping the previous one")
     })
     .await;
     assert_eq!(shown(&port, &connector).await, first);
@@ -302,7 +305,10 @@ async fn a_node_does_not_start_with_a_certificate_that_is_of_no_use() {
     };
     let said = run(settings(cert));
     assert!(said.contains("listener.0.key = "), "{said}");
-    assert!(said.contains("not the key of the certificate"), "{said}");
+    assert!(
+        said.contains("the private key does not match the certificate"),
+        "{said}"
+    );
     let said = run(settings(Path::new("/nowhere/tls.crt")));
     assert!(said.contains("/nowhere/tls.crt"), "{said}");
     assert!(said.contains("No such file"), "{said}");

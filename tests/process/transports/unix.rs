@@ -57,8 +57,8 @@ async fn a_socket_in_use_and_another_file_are_left_alone() {
     let file = folder.path().join("file");
     std::fs::write(&file, "precious").unwrap();
     for (path, why) in [
-        (&path, "another process listens there"),
-        (&file, "no socket"),
+        (&path, "another process is listening on this socket"),
+        (&file, "is not a socket"),
     ] {
         let output =
             std::process::Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")))

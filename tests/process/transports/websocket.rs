@@ -232,7 +232,7 @@ async fn the_subprotocol_is_mqtt() {
     }
     // The log says what was asked for.
     let log = cluster.node_log(1);
-    for told in ["no subprotocol instead of mqtt", "chat", "/chat"] {
+    for told in ["missing subprotocol: expected mqtt", "chat", "/chat"] {
         assert!(log.contains(told), "{told}: {log}");
     }
 }

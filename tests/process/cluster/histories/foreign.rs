@@ -212,7 +212,7 @@ impl Case {
                     .get(node, "/readyz?verbose")
                     .await
                     .unwrap_or_default();
-                idle.extend(text.contains("another history").then_some(node));
+                idle.extend(text.contains("a different history").then_some(node));
             }
             idle == foreign || idle == majority
         })

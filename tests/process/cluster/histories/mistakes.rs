@@ -233,6 +233,6 @@ async fn a_single_node_keeps_serving_when_added_nodes_have_leftover_directories(
     wait_ready(&mut cluster, &[1]).await;
     expect_messages(&cluster, 1, &[real]).await;
     for node in [2, 3] {
-        wait_idle(cluster.admin(node), "another history").await;
+        wait_idle(cluster.admin(node), "a different history").await;
     }
 }

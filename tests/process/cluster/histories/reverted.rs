@@ -221,7 +221,7 @@ async fn a_reverted_node_that_wins_the_same_term_again_is_detected() {
     wait_purged(&cluster, 3, &before).await;
 
     cluster.restart(2);
-    wait_idle(cluster.admin(2), "another history").await;
+    wait_idle(cluster.admin(2), "a different history").await;
     expect_preserved(&mut cluster, 2, &[COMMON, FORGOTTEN]).await;
 }
 
@@ -249,6 +249,6 @@ async fn a_node_stays_out_after_the_majority_has_forgotten_the_leaders_of_its_ti
         .await;
     }
     cluster.restart(1);
-    wait_idle(cluster.admin(1), "another history").await;
+    wait_idle(cluster.admin(1), "a different history").await;
     expect_preserved(&mut cluster, 1, &[COMMON, FORGOTTEN]).await;
 }
