@@ -40,7 +40,7 @@ async fn rollouts_do_not_interrupt_the_other_pods() {
     }
     let result = traffic.finish().await;
     report(&format!(
-        "| rollouts | acknowledged | lost | duplicated | fewest pods ready | longest pause |\n\
+        "| Rollouts | Acknowledged | Lost | Duplicated | Fewest pods ready | Longest pause |\n\
          |---|---|---|---|---|---|\n| {rollouts} | {} | {} | {} | {} | {:.2} s |",
         result.acknowledged,
         result.lost,
@@ -193,7 +193,7 @@ async fn secrets_are_rotated_and_an_invalid_configuration_spares_the_running_pod
         let logs = format!("kubectl -n mqtt logs holdfast-{pod}");
         wait_until("the Secrets are reloaded", SECRET_TIMEOUT, async || {
             let log = kubernetes.poll(&logs).await;
-            log.contains("cluster secret reloaded") && log.contains("access reloaded")
+            log.contains("cluster secret reloaded") && log.contains("access control reloaded")
         })
         .await;
     }
