@@ -1,5 +1,5 @@
-//! Metrics: what is recorded is in the table of crates/node/src/metrics/table.rs, what is in the table is
-//! recorded, and docs/operations/metrics.md says all of it. `UPDATE=1` rewrites that page's tables.
+//! The table in crates/node/src/metrics/table.rs lists exactly the metrics that are recorded, and
+//! docs/operations/metrics.md documents them. `UPDATE=1` regenerates that page's tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -57,10 +57,8 @@ pub(crate) fn update(repository: &mut Repository) {
         .to_owned();
     let (before, rest) = page
         .split_once(BEGIN)
-        .expect("the page has the mark where tables begin");
-    let (_, after) = rest
-        .split_once(END)
-        .expect("the page has the mark where tables end");
+        .expect("the page has the start marker");
+    let (_, after) = rest.split_once(END).expect("the page has the end marker");
     let page = format!("{before}{BEGIN}{}{END}{after}", tables(repository));
     repository.write(PAGE, page);
 }
@@ -102,7 +100,7 @@ fn unrecorded(repository: &Repository, table: &[Metric]) -> Vec<String> {
             continue;
         }
         if path == TABLE {
-            // Its own functions record some: every word counts that is neither declared nor a row.
+            // The table names every metric, so only its recording calls count.
             recorded.extend(recorded_in_table(&source.code));
         } else {
             recorded.extend(words.map(str::to_owned));
@@ -118,7 +116,7 @@ fn unrecorded(repository: &Repository, table: &[Metric]) -> Vec<String> {
         .collect()
 }
 
-/// First arguments of `gauge!(…)` and its kin.
+/// Returns the first argument of each `counter!`, `gauge!` and `histogram!` call.
 fn recorded_in_table(code: &str) -> impl Iterator<Item = String> {
     let calls = ["counter!(", "gauge!(", "histogram!("];
     calls.into_iter().flat_map(|call| {
@@ -234,8 +232,8 @@ fn label_values_are_not_labels() {
 }
 
 /// Lists of label values, each below a comment with "Values of `LABEL` in `METRIC`": an array of strings, or an
-/// enum with the first string of each `row(…)` of its `impl`. A variant that nothing makes is an error of the
-/// compiler, so such a list has neither more nor less than what is recorded.
+/// enum with the first string of each `row(…)` of its `impl`. The compiler rejects a variant that is
+/// never constructed, so an enum lists exactly the recorded values.
 fn values(text: &str) -> Vec<Values> {
     let source = Source::parse(text);
     let names = names(text, &source);
@@ -316,18 +314,19 @@ fn process_metrics(text: &str) -> Vec<[String; 3]> {
     found
 }
 
-/// A literal that goes on in the next line.
+/// Joins the lines of a string literal that uses `\` continuations.
 fn unbroken(literal: &str) -> String {
     let mut parts = literal.split("\\\n");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |text, part| text + part.trim_start())
 }
 
-/// The page's generated part.
+/// Renders the generated region of the page.
 fn tables(repository: &Repository) -> String {
     let text = source(repository);
     let text = text.as_str();
-    let mut out = String::from("\n| name | type | labels | meaning |\n|---|---|---|---|\n");
+    let mut out = String::from("\n## Metrics\n\n");
+    out.push_str("| Name | Type | Labels | Description |\n|---|---|---|---|\n");
     for Metric {
         name,
         kind,
@@ -347,7 +346,7 @@ fn tables(repository: &Repository) -> String {
     for [name, kind, help] in process_metrics(repository.text(PROCESS).unwrap_or_default()) {
         writeln!(out, "| `{name}` | {kind} | | {help} |").unwrap();
     }
-    out.push_str("\n| label | of | values |\n|---|---|---|\n");
+    out.push_str("\n## Label values\n\n| Label | Metric | Values |\n|---|---|---|\n");
     for Values {
         label,
         metric,
