@@ -1,4 +1,4 @@
-//! One actor of a script: its connection, and what it received and no line has taken yet.
+//! One actor of a script: its connection and the received packets that no line has matched yet.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! Proof that what a node began has happened everywhere: a message that follows it through every
-//! shard to every node.
+//! A barrier that proves that a node's earlier operations have taken effect everywhere, by sending
+//! a message after them through every shard to every node.
 //!
-//! On each node there is a subscriber in each shard, with a session that outlives its connection:
-//! what is for it goes through its shard's log. A message that is published at a node after
-//! something else passes the same queues, of shards and between nodes, behind it.
+//! Each node has a persistent subscriber in each shard, whose messages pass through that shard's
+//! log. A later publish at a node passes through the same shard and peer queues, behind the earlier
+//! operations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The brokers that all scripts of one run share, started when first needed.
+//! The brokers that all scripts of one run share, started on first use.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -56,12 +56,12 @@ impl Brokers {
 /// Starts a broker.
 pub(crate) async fn start(configuration: &Configuration, nodes: u16) -> Cluster {
     let binary = env!("CARGO_BIN_EXE_holdfast");
-    let folder = root().join("tests/conformance");
+    let directory = root().join("tests/conformance");
     let auth = configuration.auth;
     let options = ClusterOptions {
         nodes,
         limits: configuration.limits,
-        auth: auth.replace("{conformance}", &folder.display().to_string()),
+        auth: auth.replace("{conformance}", &directory.display().to_string()),
         shared: true,
         target: "conformance",
         ..ClusterOptions::new(binary)

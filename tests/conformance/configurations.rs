@@ -1,4 +1,4 @@
-//! The named configurations: brokers that a script needs to be configured otherwise.
+//! Named broker configurations for scripts that need non-default settings.
 
 /// A broker's configuration.
 #[derive(Clone, Copy, Debug)]

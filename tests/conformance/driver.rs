@@ -1,10 +1,9 @@
-//! Runs one script against real brokers: what its actors send, and that they receive exactly what
-//! it says.
+//! Runs one script against real brokers: sends the actors' packets and checks that they receive
+//! exactly the expected ones.
 //!
-//! At the end of a turn every connected actor is asked for what it has not received yet: PINGRESP
-//! comes after all that was sent to it. Where effects reach others without being acknowledged to
-//! the actor, a message is sent through every shard behind them first
-//! ([`Barrier`](crate::barrier)).
+//! At the end of a turn, every connected actor sends PINGREQ, because PINGRESP follows everything
+//! already sent to it. If effects reach other actors without an acknowledgement to the sender, a
+//! message is first sent through every shard behind them ([`Barrier`](crate::barrier)).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The script files: read when the tests run, so that a new script needs no build.
+//! Loads the script files at run time, so that a new script needs no build.
 
 use std::path::{Path, PathBuf};
 
@@ -27,15 +27,15 @@ pub(crate) fn root() -> PathBuf {
 
 /// All scripts in the order of their names, or what is wrong with them.
 pub(crate) fn read_all() -> (Vec<File>, Vec<String>) {
-    let folder = root().join("tests/conformance/scripts");
+    let directory = root().join("tests/conformance/scripts");
     let (mut files, mut wrong) = (Vec::new(), Vec::new());
     let mut paths = Vec::new();
-    for area in entries(&folder) {
+    for area in entries(&directory) {
         paths.extend(entries(&area));
     }
     paths.retain(|path| path.extension().is_some_and(|end| end == "txt"));
     for path in paths {
-        match read(&folder, &path) {
+        match read(&directory, &path) {
             Ok(file) => files.push(file),
             Err(why) => wrong.push(format!("{}: {why}", path.display())),
         }
@@ -77,9 +77,12 @@ fn of_session(path: &Path) -> Option<File> {
     })
 }
 
-fn read(folder: &Path, path: &Path) -> Result<File, String> {
+fn read(directory: &Path, path: &Path) -> Result<File, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let name = path.strip_prefix(folder).unwrap_or(path).with_extension("");
+    let name = path
+        .strip_prefix(directory)
+        .unwrap_or(path)
+        .with_extension("");
     let header = Header::parse(&text)?;
     if header.ids.is_empty() {
         return Err("no version".to_owned());
@@ -94,8 +97,8 @@ fn read(folder: &Path, path: &Path) -> Result<File, String> {
     })
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten();
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten();
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     paths

@@ -1,4 +1,4 @@
-//! Keep Alive: how long a silent client is let be.
+//! Keep Alive: how long a silent client stays connected.
 
 use std::time::{Duration, Instant};
 

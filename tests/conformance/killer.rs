@@ -1,4 +1,4 @@
-//! The cluster of the kill form: a node dies under an actor, and is back for the next script.
+//! The cluster for the kill form: an actor's node is killed, and is restarted for the next script.
 
 use std::net::SocketAddr;
 

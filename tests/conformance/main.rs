@@ -1,12 +1,12 @@
-//! Conformance to MQTT 3.1, 3.1.1 and 5.0: readable scripts over TCP against real brokers, each on
-//! one node and on three; some also with nodes that are killed.
+//! Conformance to MQTT 3.1, 3.1.1 and 5.0. Scripts run over TCP against real brokers, on one node
+//! and on three, and some also while nodes are killed.
 //!
 //! ```text
 //! cargo test --release -p node --test conformance -- connect/          all scripts of an area
 //! cargo test --release -p node --test conformance -- ::5.0::cluster    one version and form
 //! ```
 //!
-//! `scripts` holds the scripts, `statements` the requirements whose ids they bear.
+//! `scripts` contains the scripts, and `statements` the requirements whose ids they cite.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,4 +1,5 @@
-//! Where a script runs: the nodes that its actors connect to, and what may be done to them.
+//! The environment of a script: the nodes that its actors connect to, and the faults allowed on
+//! them.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The tests that are written in Rust, for what a script cannot say: time, half-open connections,
-//! floods. They run in the same forms and bear ids in the same way.
+//! Tests written in Rust for what scripts cannot express: timing, half-open connections and floods.
+//! They run in the same forms and cite statement ids in the same way.
 //!
-//! A new one is a row of a table [`TESTS`](crate::keep_alive::TESTS) of its file, and its file a
-//! line of [`all`].
+//! To add one, add a row to its file's [`TESTS`](crate::keep_alive::TESTS) table, and list the file
+//! in [`all`].
 
 use std::future::Future;
 use std::net::SocketAddr;

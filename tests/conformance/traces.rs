@@ -1,4 +1,4 @@
-//! What a scenario leaves behind on a broker that others use after it: retained messages, sessions.
+//! Cleanup of the retained messages and sessions that a scenario leaves on a shared broker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The threads that tests run on. They stay until the end: the harness's own threads end when there
-//! is no test left for them, and a broker ends with the thread that started it.
+//! Worker threads that live for the whole run. A broker exits with the thread that started it, and
+//! the test harness's own threads exit when they run out of tests.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

@@ -1,4 +1,4 @@
-//! Compiles the messages of `peers.proto`, which `node` keeps to itself.
+//! Compiles the messages of `peers.proto`, which are private to `node`.
 
 use std::error::Error;
 
@@ -10,9 +10,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 #[cfg(feature = "store")]
 fn compile_peers() -> Result<(), Box<dyn Error>> {
-    let folder = "../../proto";
-    println!("cargo:rerun-if-changed={folder}/peers.proto");
-    let descriptors = protox::compile(["peers.proto"], [folder])?;
+    let directory = "../../proto";
+    println!("cargo:rerun-if-changed={directory}/peers.proto");
+    let descriptors = protox::compile(["peers.proto"], [directory])?;
     tonic_prost_build::configure()
         .build_client(false)
         .build_server(false)

@@ -5,8 +5,8 @@ use std::path::Path;
 
 /// Runs a check on every input that a fuzzer found worth keeping. Panics with each that fails.
 pub(crate) fn replay(target: &str, check: fn(&[u8])) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz/corpus");
-    let path = folder.join(target).with_extension("hex");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz/corpus");
+    let path = directory.join(target).with_extension("hex");
     let text = std::fs::read_to_string(&path).expect("the corpus is in the repository");
     let lines = text
         .lines()

@@ -1,4 +1,4 @@
-//! Before the session exists: first packets that are no CONNECT, and CONNECTs that break a rule.
+//! Before a session exists: first packets other than CONNECT, and invalid CONNECT packets.
 
 use codec::ProtocolVersion;
 

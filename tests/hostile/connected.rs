@@ -1,4 +1,4 @@
-//! After CONNECT: packets that break a rule, and legal ones that nobody asked for.
+//! After CONNECT: invalid packets, and valid but unsolicited ones.
 
 use codec::ProtocolVersion;
 

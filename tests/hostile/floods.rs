@@ -1,5 +1,5 @@
-//! Too much of what is legal, or of what is not: each flood runs while a healthy client works, and
-//! in the end a node has its memory back.
+//! Floods of valid and invalid traffic. A healthy client works during each flood, and the node's
+//! memory usage must recover afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

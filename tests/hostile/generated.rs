@@ -1,5 +1,5 @@
-//! Rows that follow a system: a packet cut at each of its fields, wrong flags for each packet type,
-//! and ill-formed text in each string.
+//! Generated rows: packets truncated at each field, invalid flags for each packet type, and
+//! ill-formed text in each string.
 
 use codec::ProtocolVersion;
 

@@ -1,4 +1,4 @@
-//! The clients that must not notice anything.
+//! Healthy clients that must remain unaffected.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
-//! Rows that the broker does not answer as it should, each until it is repaired; none at present. A
-//! row that is listed here and succeeds fails the test: it must be taken off the list.
+//! Rows that are known to fail; currently none. A listed row that passes fails the test and must be
+//! removed from the list.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
-//! Hostile input: malformed packets, packets out of place, slowness and floods. After each the
-//! broker has reacted as the standard says, a healthy client noticed nothing, and memory is back.
+//! Hostile input: malformed and unexpected packets, slow clients and floods. In each case the
+//! broker must react as the standard requires, a healthy client must be unaffected, and memory
+//! usage must recover.
 //!
-//! The tables are in `connect.rs` and `connected.rs`; `generated.rs` and `properties.rs` make rows
-//! after a system; `slow.rs` and `floods.rs` are about time and amount.
+//! The tables are in `connect.rs` and `connected.rs`. `generated.rs` and `properties.rs` generate
+//! rows, and `slow.rs` and `floods.rs` test timing and volume.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,11 +1,11 @@
-//! The notation of the tables: bytes that a person can read.
+//! The human-readable byte notation of the tables.
 //!
 //! | token | bytes |
 //! |---|---|
 //! | `30`, `0001` | pairs of hexadecimal digits |
 //! | `'text'` | the text |
 //! | `s'text'` | the text, its length in two bytes before it |
-//! | `x50*'a'`, `x3*00` | what follows `*`, so many times |
+//! | `x50*'a'`, `x3*00` | what follows `*`, repeated that many times |
 //! | `\|` | the Remaining Length of all that follows |
 //! | `{ … }` | properties, their length before them; nothing at all in 3.1.1 |
 //! | `LEVEL` | the protocol level of the version |

@@ -1,4 +1,5 @@
-//! Every property of 5.0 in every packet in which it must not be, and twice where it may be once.
+//! Every MQTT 5.0 property in every packet that forbids it, and duplicated where it is allowed
+//! once.
 
 use codec::ProtocolVersion;
 

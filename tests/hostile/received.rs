@@ -1,4 +1,4 @@
-//! What the broker sent, in words. Reads the bytes itself: the codec under test has no say here.
+//! Describes the broker's packets as text, without using the codec under test.
 
 /// One packet off the front of `bytes`, and the bytes it takes; `None` while it is not complete.
 pub(crate) fn packet(bytes: &[u8], is_v5: bool) -> Option<(String, usize)> {

@@ -1,4 +1,4 @@
-//! What a row of the tables says, and what is expected of the broker.
+//! A row of the tables: the input and the expected reaction of the broker.
 
 use codec::ProtocolVersion;
 

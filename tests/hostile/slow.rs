@@ -1,5 +1,5 @@
-//! Clients that take their time: each is cut off when its time is over, no sooner and not much
-//! later. All of them wait side by side.
+//! Slow clients, run concurrently. Each is disconnected when its timeout expires, no sooner and not
+//! much later.
 
 use std::net::SocketAddr;
 use std::time::Duration;

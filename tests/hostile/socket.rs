@@ -1,4 +1,4 @@
-//! A client without manners: it writes bytes, and tells in words what came back.
+//! A raw client that writes bytes and describes the response as text.
 
 use std::net::SocketAddr;
 use std::time::Duration;

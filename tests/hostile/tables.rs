@@ -1,4 +1,4 @@
-//! Runs the rows of the tables, one after another, and asks a healthy client after each.
+//! Runs the rows of the tables in sequence, and checks a healthy client after each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

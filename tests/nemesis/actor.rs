@@ -1,5 +1,4 @@
-//! A client that does everything a client may do, at random, and what the standard asks of it,
-//! always.
+//! A client that performs random valid operations and always conforms to the standard.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Backups that are taken while the nemesis works, and what the clusters made of them must hold.
+//! Backups taken during faults, and checks of the clusters restored from them.
 //!
-//! A publisher in each shard sends numbered QoS 2 messages to a session that stays away. In a restored
-//! cluster that session has each one that was acknowledged before the backup began: once, and in order.
+//! A publisher in each shard sends numbered QoS 2 messages to an offline session. In a restored
+//! cluster, that session must have every message acknowledged before the backup started, once and
+//! in order.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const SIZES: [u16; 3] = [1, 3, 5];
 
 /// The publishers, and the backups so far.
 pub(crate) struct Backups {
-    folder: TempDir,
+    directory: TempDir,
     urls: Vec<String>,
     publishers: Vec<Sender>,
     taken: Vec<Backup>,
@@ -68,7 +69,7 @@ impl Backups {
         }
         let url = |node| format!("http://{}", cluster.admin(node));
         Self {
-            folder: TempDir::new().unwrap(),
+            directory: TempDir::new().unwrap(),
             urls: cluster.ids().into_iter().map(url).collect(),
             publishers,
             taken: Vec::new(),
@@ -81,7 +82,7 @@ impl Backups {
             let_pass(BACKUP_EVERY).await;
             let promised = |by: &Sender| (by.name().to_owned(), by.log().received.len());
             let promised = self.publishers.iter().map(promised).collect();
-            let file = self.folder.path().join(format!("{number}.tar.zst"));
+            let file = self.directory.path().join(format!("{number}.tar.zst"));
             let mut command = Command::new(binary());
             command.args(["backup", "create", "--url", url]).arg(&file);
             let output = command.kill_on_drop(true).output().await.unwrap();

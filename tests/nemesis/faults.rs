@@ -1,4 +1,4 @@
-//! The nemesis: one fault after another, at random; in the end everything runs.
+//! The nemesis: injects random faults in sequence, and finally restores all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the clients use. A feature that the broker refuses is off, in this place only.
+//! The MQTT features that the clients use. Features that the broker rejects are disabled here only.
 
 /// Which features the clients use.
 #[derive(Debug, Clone, Copy)]

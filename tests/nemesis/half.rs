@@ -1,5 +1,5 @@
-//! A client's half of a session, kept as the standard asks of clients: what it sent and is not
-//! acknowledged, what it received and not answered.
+//! The client side of the session state, as the standard requires it: unacknowledged outgoing
+//! messages and incomplete incoming ones.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Single faults that last beyond the failover time, while the availability checker judges.
+//! Single faults that outlast the failover time, evaluated by the availability checker.
 
 use std::time::Duration;
 

@@ -1,11 +1,12 @@
-//! Random clients, random faults, and a judge that knows only the standard.
+//! Random clients and random faults, verified by a checker that is based only on the standard.
 //!
-//! Some two dozen clients of 3.1.1 and 5.0 publish, subscribe, leave, come back and take over on
-//! three nodes, while the nemesis kills, stops and replaces nodes. Everything that they sent and received is
-//! recorded and judged by `testkit::checker`. `HOLDFAST_TEST_SCALE` says how many rounds of three
-//! minutes, `HOLDFAST_TEST_SEED` repeats the random choices, though not their timing.
+//! About two dozen MQTT 3.1.1 and 5.0 clients publish, subscribe, disconnect, reconnect and take
+//! over sessions on three nodes, while the nemesis kills, stops and replaces nodes. All their
+//! packets are recorded and verified by `testkit::checker`. `HOLDFAST_TEST_SCALE` sets the number
+//! of three-minute rounds. `HOLDFAST_TEST_SEED` reproduces the random choices, but not their
+//! timing.
 //!
-//! `testkit::monitor` judges availability while a fault lasts, and what `holdfast status` reports.
+//! `testkit::monitor` checks availability during a fault, and the output of `holdfast status`.
 //! `HOLDFAST_NEMESIS_PLANS` restricts the faults to those named, such as `InboundCut,ForeignDisk`.
 #![allow(
     clippy::unwrap_used,

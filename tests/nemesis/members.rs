@@ -1,4 +1,4 @@
-//! Changes of the membership. The nodes that stay must serve throughout.
+//! Membership changes. The remaining nodes must serve throughout.
 
 use std::time::Duration;
 

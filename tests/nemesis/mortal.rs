@@ -1,4 +1,4 @@
-//! Clients that come to die: each has a will and ends in one of the ways in which clients end.
+//! Short-lived clients that have a will and disconnect in each of the possible ways.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the nemesis can do to the cluster, and in which order it does it.
+//! The faults that the nemesis can inject, and their order.
 
 use testkit::Random;
 

@@ -1,4 +1,4 @@
-//! Who the clients of a run are.
+//! The client profiles of a run.
 
 use std::time::Duration;
 

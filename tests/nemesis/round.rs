@@ -1,4 +1,4 @@
-//! One round: clients and nemesis for a while, then the drain, then the verdict.
+//! One round: clients and faults for a fixed time, then the drain, then the verdict.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -154,7 +154,7 @@ fn judge(
         let lines: Vec<String> = records.iter().map(ToString::to_string).collect();
         let violations = verdict.render(records);
         let text = format!("{}\n\n{violations}", lines.join("\n"));
-        std::fs::write(&kept, text).expect("the temporary folder is writable");
+        std::fs::write(&kept, text).expect("the temporary directory is writable");
         panic!(
             "round {number} of seed {seed} breaks {} rules or more:\n{violations}\nall packets: {}",
             verdict.violations.len(),

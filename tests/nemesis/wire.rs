@@ -1,4 +1,4 @@
-//! One connection, every packet of which is recorded: before it is written, after it was read.
+//! A connection that records every packet, before writing it or after reading it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

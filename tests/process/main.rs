@@ -1,10 +1,10 @@
-//! Whole-system tests with the real binary: three processes, real RocksDB, kill -9, clients that
-//! control and record every packet. Each scenario runs for 3.1.1 and 5.0, with clients in every
-//! shard, so some of them led by the node that is killed and some not.
+//! System tests with the real binary: three processes, real RocksDB, kill -9, and clients that
+//! control and record every packet. Each scenario runs for MQTT 3.1.1 and 5.0 with clients in every
+//! shard, so the killed node leads the shards of some clients but not of others.
 //!
-//! A failing test prints its seed, all packets and the ends of the nodes' logs.
-//! `HOLDFAST_TEST_SEED` repeats the random choices, `HOLDFAST_TEST_SCALE` lengthens the random
-//! tests.
+//! A failing test prints its seed, all packets and the tails of the nodes' logs.
+//! `HOLDFAST_TEST_SEED` reproduces the random choices, and `HOLDFAST_TEST_SCALE` lengthens the
+//! random tests.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

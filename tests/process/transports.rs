@@ -1,5 +1,5 @@
-//! What MQTT is carried by: TLS, WebSocket, Unix sockets, and PROXY headers in front of them. One
-//! node each, with real sockets; clients of other people are in `interop`.
+//! MQTT transports: TLS, WebSocket, Unix sockets and the PROXY protocol, each on one node with real
+//! sockets. Third-party clients are tested in `interop`.
 
 mod access;
 mod clients;
@@ -95,9 +95,9 @@ async fn who_is_at_the_wrong_port_is_named() {
 
     const HELLO: &[u8] = b"\x16\x03\x01\x00\x05hello";
     const CONNECT: &[u8] = b"\x10\x0D\x00\x04MQTT\x04\x02\x00\x3C\x00\x01a";
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (encrypted, web) = (Port::reserve(), Port::reserve());
-    let files = tls::Files::new(folder.path());
+    let files = tls::Files::new(directory.path());
     let lines = listener("mqtts", &encrypted, &files.server()) + &listener("ws", &web, "");
     let cluster = node("who_is_at_the_wrong_port_is_named", lines).await;
     let (plain, encrypted, web) = (cluster.mqtt(1), encrypted.address(), web.address());
@@ -151,10 +151,10 @@ async fn who_is_at_the_wrong_port_is_named() {
 async fn a_handshake_that_takes_too_long_is_broken_off() {
     use tokio::io::AsyncReadExt as _;
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let ports = [Port::reserve(), Port::reserve(), Port::reserve()];
     let [tls, ws, proxied] = &ports;
-    let files = tls::Files::new(folder.path());
+    let files = tls::Files::new(directory.path());
     let lines = [
         listener("mqtts", tls, &files.server()),
         listener("ws", ws, ""),

@@ -1,4 +1,4 @@
-//! Certificates for tests: authorities, and what they sign.
+//! Test CAs and the certificates that they issue.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
 };
 
-/// Who signs certificates.
+/// A certificate authority.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// What a certificate says.
+/// The contents of a certificate.
 #[derive(Debug, Clone)]
 pub struct Subject {
     /// Its common name.
@@ -20,7 +20,7 @@ pub struct Subject {
     pub host: Option<String>,
     /// The address that it is for, if any.
     pub address: Option<IpAddr>,
-    /// It was good once.
+    /// Whether the certificate has expired.
     pub expired: bool,
 }
 
@@ -47,10 +47,10 @@ pub struct CertificateFiles {
 }
 
 impl Authority {
-    /// A new one.
+    /// Creates a CA.
     ///
     /// # Panics
-    /// Never: the parameters are sound.
+    /// Never: the parameters are valid.
     #[must_use]
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
@@ -62,26 +62,26 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, key).expect("the parameters are sound"))
     }
 
-    /// Its own certificate, PEM.
+    /// The CA certificate in PEM format.
     #[must_use]
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// Writes its own certificate into a folder.
+    /// Writes the CA certificate to a directory.
     ///
     /// # Panics
     /// When it cannot be written.
-    pub fn write(&self, folder: &Path, name: &str) -> PathBuf {
-        let path = folder.join(format!("{name}.crt"));
-        std::fs::write(&path, self.pem()).expect("the folder is writable");
+    pub fn write(&self, directory: &Path, name: &str) -> PathBuf {
+        let path = directory.join(format!("{name}.crt"));
+        std::fs::write(&path, self.pem()).expect("the directory is writable");
         path
     }
 
-    /// Signs a certificate for both sides of a connection: it, and its private key, as PEM.
+    /// Issues a certificate for both client and server use. Returns it and its private key as PEM.
     ///
     /// # Panics
-    /// When the subject cannot be one.
+    /// When the subject is invalid.
     #[must_use]
     pub fn issue(&self, subject: &Subject) -> (String, String) {
         let mut params = CertificateParams::default();
@@ -107,19 +107,19 @@ impl Authority {
         (signed.pem(), key.serialize_pem())
     }
 
-    /// Signs a certificate and writes it and its key as `NAME.crt` and `NAME.key`, over what is
-    /// there.
+    /// Issues a certificate and writes it and its key to `NAME.crt` and `NAME.key`, replacing
+    /// existing files.
     ///
     /// # Panics
     /// When they cannot be written.
-    pub fn issue_files(&self, folder: &Path, name: &str, subject: &Subject) -> CertificateFiles {
+    pub fn issue_files(&self, directory: &Path, name: &str, subject: &Subject) -> CertificateFiles {
         let files = CertificateFiles {
-            cert: folder.join(format!("{name}.crt")),
-            key: folder.join(format!("{name}.key")),
+            cert: directory.join(format!("{name}.crt")),
+            key: directory.join(format!("{name}.key")),
         };
         let (cert, key) = self.issue(subject);
-        std::fs::write(&files.cert, cert).expect("the folder is writable");
-        std::fs::write(&files.key, key).expect("the folder is writable");
+        std::fs::write(&files.cert, cert).expect("the directory is writable");
+        std::fs::write(&files.key, key).expect("the directory is writable");
         files
     }
 }

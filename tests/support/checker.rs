@@ -1,26 +1,26 @@
-//! Judges what clients of a broker saw, by the standard alone: it knows MQTT and the order of the
-//! records, and nothing of how the broker is built. Pure: records in, violations out.
+//! Verifies what the clients of a broker observed, using only the MQTT standard and the order of
+//! the records. It is a pure function from records to violations.
 //!
-//! What it expects of a history:
-//! - payloads are unique, but for empty ones (which clear a retained message); a message that is
-//!   sent again has the payload of the first time;
-//! - a client has one connection at a time; when it opens the next one, it is done with the one
-//!   before;
+//! Requirements on a history:
+//! - payloads are unique, except empty ones (which clear a retained message), and a
+//!   retransmission has the original payload;
+//! - a client has one connection at a time; it stops using a connection when it opens the next
+//!   one;
 //! - SUBSCRIBE and UNSUBSCRIBE have one filter each, publishers use no Topic Alias;
 //! - a CONNECT with Clean Start that got no CONNACK is followed by another one with Clean Start,
-//!   and so is one that came when the session may have expired: or nobody could say whether the
+//!   and so is one that came when the session may have expired: otherwise it is unknown whether the
 //!   session that is present next is the old one or one that the unanswered CONNECT began.
 //!
-//! Where a history leaves open what the broker has to do, because it can't show whether a packet
-//! was processed before a connection broke, the checker accepts every outcome that the standard
-//! allows. `docs/TESTING.md` lists these windows. One file per rule:
+//! If a history cannot show whether a packet was processed before a connection broke, the checker
+//! accepts every outcome that the standard allows. `docs/TESTING.md` lists these windows. Each file
+//! implements the following rules:
 //!
 //! | file | rules |
 //! |---|---|
 //! | `presence.rs` | [`Rule::SessionPresent`] |
 //! | `receiver.rs` | [`Rule::PacketId`], [`Rule::Dup`], [`Rule::Resend`], [`Rule::Release`], [`Rule::Window`]: the handshakes, as the receiving client must see them |
 //! | `sender.rs` | [`Rule::Acknowledgement`] |
-//! | `matching.rs` | [`Rule::Phantom`], [`Rule::Altered`], [`Rule::Expiry`]: each delivery by itself |
+//! | `matching.rs` | [`Rule::Phantom`], [`Rule::Altered`], [`Rule::Expiry`]: each delivery individually |
 //! | `copies.rs` | [`Rule::Repetition`], [`Rule::Order`] |
 //! | `loss.rs` | [`Rule::Loss`] |
 //! | `shared.rs` | [`Rule::Shared`] |
@@ -29,9 +29,9 @@
 //! | `takeover.rs` | [`Rule::Takeover`] |
 //! | `drain.rs` | [`Rule::Drain`] |
 //!
-//! `counting.rs` says how much there was to judge.
-//! `story.rs` makes connections, sessions and messages of the records, `subscription.rs` says which
-//! subscriptions a session may or must have had at a time.
+//! `counting.rs` measures how much was checked. `story.rs` builds connections, sessions and
+//! messages from the records, and `subscription.rs` computes the subscriptions that a session may
+//! or must have had at a given time.
 
 mod copies;
 mod counting;
@@ -58,17 +58,17 @@ pub use verdict::{Counts, Rule, Verdict, Violation};
 use crate::recording::Record;
 use story::Story;
 
-/// What a history is judged by, apart from the standard.
+/// The assumptions of a check, in addition to the standard.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The history ends with a drain: no faults any more, and every persistent client that is still
-    /// there has been connected long enough to get all that it must get.
+    /// The history ends with a drain: faults have stopped, and every remaining persistent client
+    /// was connected long enough to receive all its messages.
     pub drained: bool,
     /// How long after its acknowledgement a QoS 2 message may still be matched with subscriptions,
-    /// and how long an unacknowledged message may still come after its connection ended.
+    /// and how long after its connection ended an unacknowledged message may still arrive.
     pub settle: Duration,
-    /// How much later than the client sees it the broker may notice that a connection is gone, or
-    /// that time has passed; how long it may need to close a connection that was taken over.
+    /// How much later than the client the broker may detect a lost connection or a timeout, and how
+    /// long it may take to close a connection after a takeover.
     pub slack: Duration,
 }
 
@@ -84,7 +84,7 @@ impl Settings {
     }
 }
 
-/// Judges a history. O(records + sessions * messages).
+/// Checks a history. O(records + sessions * messages).
 #[must_use]
 pub fn check(records: &[Record], settings: &Settings) -> Verdict {
     let story = Story::new(records, settings.clone());

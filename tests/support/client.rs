@@ -1,5 +1,5 @@
-//! A raw MQTT client: it does nothing by itself, and every packet goes through the test's hands and
-//! into its history. It reads from the socket only when asked to.
+//! A raw MQTT client without automatic behavior: the test controls every packet, and each is
+//! recorded in its history. The client reads from the socket only on request.
 
 mod steps;
 
@@ -20,7 +20,7 @@ use crate::history::{Direction, History};
 use crate::summary::summary;
 use crate::wire;
 
-/// How long a client waits for a packet that must come. Longer than any election.
+/// Timeout for an expected packet. Longer than any election.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 /// How long a client tries to connect: all nodes may be restarting.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// A peer that does not read for this long will not read.
 const WRITE_WITHIN: Duration = Duration::from_secs(5);
 
-/// Why there is no packet.
+/// Why no packet was received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecvError {
     /// The connection is closed: by FIN, reset or a dead peer.
@@ -42,7 +42,7 @@ pub enum RecvError {
     Malformed(String),
 }
 
-/// What a client's packets are carried by.
+/// The transport of a client.
 pub trait Carrier: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Carrier for T {}
@@ -66,7 +66,7 @@ impl Client {
     /// Opens a network connection and sends nothing.
     ///
     /// # Errors
-    /// When TCP refuses.
+    /// When the TCP connection fails.
     pub async fn open(
         address: SocketAddr,
         name: &str,
@@ -82,7 +82,7 @@ impl Client {
         Ok(Self::over(stream, address, (name, version), history))
     }
 
-    /// A client on a connection to `peer` that is open already, over whatever.
+    /// Creates a client on an open connection to `peer`, over any transport.
     #[must_use]
     pub fn over(
         stream: impl Carrier + 'static,
@@ -171,7 +171,7 @@ impl Client {
         panic!("{} was given no address", options.client_id)
     }
 
-    /// CONNACK.
+    /// The CONNACK of this connection.
     #[must_use]
     pub fn connack(&self) -> &Connack {
         &self.connack
@@ -195,14 +195,14 @@ impl Client {
         self.connack.session_present
     }
 
-    /// Sends a packet. A peer that is gone is noticed when reading, as a real client would.
+    /// Sends a packet. A closed connection is detected only when reading, as with a real client.
     pub async fn send(&mut self, packet: &Packet) {
         self.history
             .record(&self.name, Direction::Sent, summary(packet));
         self.write(&wire::encode(packet, self.version)).await;
     }
 
-    /// Sends bytes, legal or not.
+    /// Sends raw bytes, which may be invalid.
     pub async fn send_raw(&mut self, bytes: &[u8]) {
         self.history
             .record(&self.name, Direction::Sent, format!("{bytes:02X?}"));
@@ -270,10 +270,10 @@ impl Client {
         Ok(packet)
     }
 
-    /// Receives until a packet satisfies `last`; returns those before it.
+    /// Receives until a packet satisfies `last`, and returns the preceding ones.
     ///
     /// # Panics
-    /// When it does not come.
+    /// When no such packet arrives.
     pub async fn recv_until(&mut self, what: &str, last: impl Fn(&Packet) -> bool) -> Vec<Packet> {
         let mut before = Vec::new();
         loop {
@@ -285,7 +285,7 @@ impl Client {
         }
     }
 
-    /// Receives until the connection is closed; returns what came before.
+    /// Receives until the connection is closed, and returns the packets.
     ///
     /// # Panics
     /// When it is not closed within `limit`.
@@ -314,7 +314,7 @@ impl Client {
         self.half_close().await;
     }
 
-    /// Closes our half of the connection (FIN); reading goes on.
+    /// Shuts down the write half of the connection (FIN); reading continues.
     pub async fn half_close(&mut self) {
         self.history
             .record(&self.name, Direction::Note, "FIN".into());

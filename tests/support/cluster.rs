@@ -1,7 +1,8 @@
-//! Real broker processes on loopback that form one cluster: started, killed, suspended, restarted.
+//! A cluster of real broker processes on loopback that can be started, killed, suspended and
+//! restarted.
 //!
-//! Nodes are named by their id, from 1. All of them end with the [`Cluster`], also when a test
-//! panics; then the history of all clients, the seed and the ends of the nodes' logs are printed.
+//! Node ids start at 1. All nodes exit when the [`Cluster`] is dropped. If the test panics, the
+//! client history, the seed and the tails of the nodes' logs are printed.
 
 mod disks;
 mod links;
@@ -41,7 +42,7 @@ pub type NodeId = u16;
 const CLUSTERS_MAX: u32 = 2;
 static CLUSTERS: Semaphore = Semaphore::const_new(CLUSTERS_MAX as usize);
 
-/// Until all nodes of a new or healed cluster are ready, on a busy machine.
+/// Timeout for all nodes of a new or healed cluster to become ready, on a busy machine.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Until a process has ended after SIGTERM.
 const ENDED_WITHIN: Duration = Duration::from_secs(60);
@@ -56,33 +57,34 @@ const LOG_LINES_MAX: usize = 100;
 pub struct ClusterOptions {
     /// The binary `holdfast`.
     pub binary: PathBuf,
-    /// Nodes, ids from 1.
+    /// The number of nodes; ids start at 1.
     pub nodes: u16,
-    /// Only the first ones of them begin, and know each other; the rest is added later.
+    /// The number of initial members; the remaining nodes are added later.
     pub founders: u16,
-    /// Shards.
+    /// The number of shards.
     pub shards: u16,
-    /// Our own cap on messages in flight to one client.
+    /// The broker's limit on messages in flight to one client.
     pub inflight_max: u16,
-    /// Further lines of the section `[limits]`; sections of their own may follow.
+    /// Additional lines of the `[limits]` section; further sections may follow.
     pub limits: &'static str,
-    /// Log entries after which a shard's log is cut off.
+    /// The number of log entries after which a shard's log is compacted.
     pub snapshot_after: u64,
-    /// Further lines of the section `[storage]`.
+    /// Additional lines of the `[storage]` section.
     pub storage: &'static str,
-    /// Lines of the section `[auth]`; sections of their own may follow.
+    /// Lines of the `[auth]` section; further sections may follow.
     pub auth: String,
-    /// Further lines of the section `[cluster]`; sections of their own may follow.
+    /// Additional lines of the `[cluster]` section; further sections may follow.
     pub cluster: String,
-    /// Further `[[listener]]`s.
+    /// Additional `[[listener]]` sections.
     pub listeners: String,
-    /// Further lines of the section `[admin]`.
+    /// Additional lines of the `[admin]` section.
     pub admin: String,
     /// `log.level`.
     pub log: &'static str,
-    /// Nothing else may run beside it: for tests that measure time.
+    /// No other cluster may run concurrently; for tests that measure time.
     pub alone: bool,
-    /// Many tests use it, and it takes no turn: whoever starts it limits how many there are.
+    /// Many tests share the cluster, and it is exempt from the concurrency limit: the caller limits
+    /// the number of such clusters.
     pub shared: bool,
     /// Nodes start with the fsync shim.
     pub shim: bool,
@@ -93,9 +95,9 @@ pub struct ClusterOptions {
     pub proxied: bool,
     /// Nodes know each other by host name, so that IP addresses can change. Implies `proxied`.
     pub named: bool,
-    /// The nodes begin with the data folders in this archive; see [`Cluster::pack_folders`].
+    /// An archive with the initial data directories; see [`Cluster::pack_folders`].
     pub folders: Option<PathBuf>,
-    /// The test target, for the command that repeats a failed test.
+    /// The test target, for the command that reproduces a failed test.
     pub target: &'static str,
 }
 
@@ -206,7 +208,7 @@ impl Cluster {
         self.nodes.keys().copied().collect()
     }
 
-    /// All nodes but `id`, from the one after it.
+    /// All nodes except `id`, starting with the one after it.
     #[must_use]
     pub fn others(&self, id: NodeId) -> Vec<NodeId> {
         let ids = self.ids();
@@ -223,13 +225,13 @@ impl Cluster {
         self.node(id).admin.address()
     }
 
-    /// Where a node's clients connect.
+    /// A node's MQTT address.
     #[must_use]
     pub fn mqtt(&self, id: NodeId) -> SocketAddr {
         self.node(id).mqtt.address()
     }
 
-    /// Where the clients of all nodes but `id` connect.
+    /// The MQTT addresses of all nodes except `id`.
     #[must_use]
     pub fn mqtt_of_others(&self, id: NodeId) -> Vec<SocketAddr> {
         self.others(id)
@@ -238,7 +240,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Where clients connect, from node `first` on.
+    /// The MQTT addresses of all nodes, starting with node `first`.
     #[must_use]
     pub fn mqtt_from(&self, first: NodeId) -> Vec<SocketAddr> {
         std::iter::once(first)
@@ -253,7 +255,7 @@ impl Cluster {
         &self.history
     }
 
-    /// This test's random numbers.
+    /// This test's random number generator.
     pub fn random(&mut self) -> &mut Random {
         &mut self.random
     }
@@ -270,13 +272,13 @@ impl Cluster {
         &self.options.binary
     }
 
-    /// A node's data folder.
+    /// A node's data directory.
     #[must_use]
     pub fn data_dir(&self, id: NodeId) -> &Path {
         &self.node(id).data_dir
     }
 
-    /// Puts the data folders of all nodes, none of which may run, into a `.tar.gz`.
+    /// Packs the data directories of all nodes, which must be stopped, into a `.tar.gz`.
     ///
     /// # Panics
     /// When a node runs, or `tar` fails.
@@ -294,7 +296,7 @@ impl Cluster {
     /// A node's shim.
     ///
     /// # Panics
-    /// When the cluster was started without.
+    /// When the cluster was started without shims.
     #[must_use]
     pub fn shim(&self, id: NodeId) -> &Shim {
         self.node(id)
@@ -313,17 +315,17 @@ impl Cluster {
         at.unwrap_or_else(Instant::now)
     }
 
-    /// Removes the data folder of a node that does not run.
+    /// Removes the data directory of a stopped node.
     ///
     /// # Panics
     /// When there is none.
     pub fn empty_disk(&self, id: NodeId) {
         self.history
             .note(format!("the disk of node {id} is emptied"));
-        std::fs::remove_dir_all(self.data_dir(id)).expect("the folder is there");
+        std::fs::remove_dir_all(self.data_dir(id)).expect("the directory is there");
     }
 
-    /// kill -9 of all nodes, none of which sees another one go.
+    /// Kills all nodes with SIGKILL, so that none observes another's exit.
     pub fn kill_all(&mut self) {
         self.history.note("kill -9 of all nodes");
         for node in self.nodes.values_mut() {
@@ -348,7 +350,7 @@ impl Cluster {
         self.spawn(id);
     }
 
-    /// Another binary for a node's next start.
+    /// Sets the binary for a node's next start.
     ///
     /// # Panics
     /// When the node runs.
@@ -386,13 +388,13 @@ impl Cluster {
         std::fs::write(&path, change(text)).expect("it is writable");
     }
 
-    /// A member as `cluster.peers` has it.
+    /// A node's entry in `cluster.peers`.
     #[must_use]
     pub fn peer(&self, id: NodeId) -> String {
         format!("{id}@{}", self.advertised(id))
     }
 
-    /// Which nodes `cluster.peers` of a node that is not running lists.
+    /// Sets the nodes listed in `cluster.peers` of a stopped node.
     ///
     /// # Panics
     /// When its file is not there.
@@ -410,7 +412,7 @@ impl Cluster {
         });
     }
 
-    /// SIGSTOP: from here on the process neither reads nor answers nor dies.
+    /// Suspends a node with SIGSTOP: the process stays alive, but neither reads nor responds.
     ///
     /// # Panics
     /// When it does not stop.
@@ -443,8 +445,8 @@ impl Cluster {
         link.cut();
     }
 
-    /// Nothing that node `from` sends reaches node `to`, whoever opened the connection; what `to`
-    /// sends reaches `from`.
+    /// Stalls all traffic from node `from` to node `to`, regardless of which opened the connection.
+    /// The opposite direction is unaffected.
     ///
     /// # Panics
     /// When the cluster was not started with `proxied`.
@@ -454,7 +456,8 @@ impl Cluster {
         self.set_mode(from, to, Mode::Stall);
     }
 
-    /// What node `from` sends reaches node `to` in this mode, whoever opened the connection.
+    /// Sets the mode for traffic from node `from` to node `to`, regardless of which opened the
+    /// connection.
     ///
     /// # Panics
     /// When the cluster was not started with `proxied`.
@@ -464,7 +467,7 @@ impl Cluster {
         links.link(to, from).set(Way::Back, mode);
     }
 
-    /// All links work again.
+    /// Restores all links.
     ///
     /// # Panics
     /// When the cluster was not started with `proxied`.
@@ -509,14 +512,14 @@ impl Cluster {
         self.signal(id, Signal::TERM);
     }
 
-    /// Gives every node's configuration other lines in the section `[auth]`; who runs does not
-    /// look.
+    /// Replaces the `[auth]` section in every node's configuration, without reloading running
+    /// nodes.
     pub fn set_auth(&mut self, auth: String) {
         self.options.auth = auth;
         self.write_configurations();
     }
 
-    /// SIGTERM; returns when the process has ended by itself.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Panics
     /// When it does not.
@@ -533,7 +536,7 @@ impl Cluster {
         self.is_gone(id);
     }
 
-    /// Waits until every running node answers `/readyz` with 200.
+    /// Waits until every running node responds to `/readyz` with 200.
     ///
     /// # Panics
     /// When one does not, or exits.
@@ -543,7 +546,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until one node answers `/readyz` with 200.
+    /// Waits until one node responds to `/readyz` with 200.
     ///
     /// # Panics
     /// When it does not, or exits.
@@ -573,7 +576,7 @@ impl Cluster {
             .note(format!("node {id} is ready after {took:?}"));
     }
 
-    /// Whether a node answers `/readyz` with 200 now.
+    /// Whether a node currently responds to `/readyz` with 200.
     pub async fn is_ready(&self, id: NodeId) -> bool {
         matches!(self.get(id, "/readyz").await, Some((200, _)))
     }
@@ -587,7 +590,7 @@ impl Cluster {
         http::get_within(node.admin.address(), path, RESPONSE_TIMEOUT).await
     }
 
-    /// A node's metrics; none when it does not answer.
+    /// A node's metrics; empty if it does not respond.
     pub async fn metrics(&self, id: NodeId) -> Vec<http::Sample> {
         self.get(id, "/metrics")
             .await
@@ -631,7 +634,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Whether a node's process is there, suspended or not.
+    /// Whether a node's process exists, even if suspended.
     #[must_use]
     pub fn is_started(&self, id: NodeId) -> bool {
         self.node(id).process.is_some()
@@ -647,13 +650,13 @@ impl Cluster {
         running.map(|(id, _)| *id).collect()
     }
 
-    /// The end of a node's log.
+    /// The tail of a node's log.
     #[must_use]
     pub fn node_log(&self, id: NodeId) -> String {
         tail(&self.node(id).options.log, LOG_LINES_MAX)
     }
 
-    /// A node's log, from its first start on.
+    /// The path of a node's log, which covers all its starts.
     #[must_use]
     pub fn log_file(&self, id: NodeId) -> &Path {
         &self.node(id).options.log

@@ -1,4 +1,4 @@
-//! How a client connects, and what came of it.
+//! Connection options and errors of test clients.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct ConnectOptions {
     pub session_expiry_interval_s: u32,
     /// v5 only; `None` sends none.
     pub receive_maximum: Option<u16>,
-    /// 0: off.
+    /// Keep Alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
     /// Its delay and the properties of its message: v5 only.
     pub will: Option<Will>,
@@ -149,7 +149,7 @@ impl ConnectOptions {
     }
 }
 
-/// Why there is no connection.
+/// Why a connection attempt failed.
 #[derive(Debug)]
 pub enum ConnectError {
     /// TCP: refused, reset, or closed before CONNACK.
@@ -161,7 +161,7 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// The reason code of a CONNACK that refused.
+    /// The reason code of a CONNACK that rejected the connection.
     #[must_use]
     pub fn reason_code(&self) -> Option<ReasonCode> {
         match self {

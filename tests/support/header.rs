@@ -1,4 +1,4 @@
-//! The comments at the head of a conformance script: which statements it shows, and how it is run.
+//! The header comments of a conformance script: the statements that it covers, and how it is run.
 //!
 //! ```text
 //! # 3.1.1: MQTT-3.1.2-6
@@ -9,33 +9,33 @@
 
 use std::collections::BTreeMap;
 
-/// The versions that a script can be for, as it names them.
+/// The version labels that a script can use.
 pub const LABELS: [&str; 3] = ["3.1", "3.1.1", "5.0"];
 
-/// What a script says about itself.
+/// The metadata of a script.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// Version → the statements that the script shows there. It runs with these versions.
+    /// The statements that the script covers, by version. It runs with these versions.
     pub ids: BTreeMap<&'static str, Vec<String>>,
-    /// Duties without an id.
+    /// Requirements without a statement id.
     pub also: Vec<String>,
-    /// A broker that is configured like this; `None`: the default.
+    /// The name of the broker configuration; `None` for the default.
     pub config: Option<String>,
     /// Nothing else may run on the broker.
     pub is_alone: bool,
-    /// The one form in which it makes sense, and why.
+    /// The only form in which the script applies, and the reason.
     pub only: Option<(String, String)>,
     /// It also runs against sessions without sockets.
     pub is_pure: bool,
-    /// What it shows.
+    /// A description of what the script tests.
     pub title: String,
 }
 
 impl Header {
-    /// Reads the comments at the head of a script.
+    /// Parses the header comments of a script.
     ///
     /// # Errors
-    /// A sentence with the number of the line that cannot be read.
+    /// A message with the number of the invalid line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut header = Self::default();
         for (index, line) in text.lines().enumerate() {
@@ -93,10 +93,10 @@ impl Header {
     }
 }
 
-/// A version and its statements: `5.0: MQTT-3.1.2-22, MQTT-3.1.2-24`.
+/// Parses a version and its statements: `5.0: MQTT-3.1.2-22, MQTT-3.1.2-24`.
 ///
 /// # Errors
-/// A sentence that says what is wrong.
+/// A description of the error.
 pub fn parse_version(text: &str) -> Result<(&'static str, Vec<String>), String> {
     let (key, value) = text.split_once(':').ok_or("no version")?;
     let label = LABELS.into_iter().find(|label| *label == key);

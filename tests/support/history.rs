@@ -1,5 +1,5 @@
-//! Every packet of every client of one test, in the order seen, with monotonic times: printed when
-//! the test fails.
+//! All packets of all clients of one test, in order and with monotonic times. Printed when the test
+//! fails.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// Lines kept; older ones are dropped (and counted), so that a long test stays bounded.
 const LINES_MAX: usize = 200_000;
 
-/// Which way a packet went, seen from the client.
+/// The direction of a packet, from the client's perspective.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// The client wrote it.
@@ -22,11 +22,11 @@ pub enum Direction {
 /// One line of a history.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// Since the test began.
+    /// The time since the test started.
     pub at: Duration,
     /// Client, node or test.
     pub who: Arc<str>,
-    /// Which way.
+    /// The direction.
     pub direction: Direction,
     /// The packet in one line.
     pub text: String,
@@ -55,7 +55,7 @@ impl Default for History {
 }
 
 impl History {
-    /// An empty history that begins now.
+    /// An empty history that starts now.
     #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Inner {

@@ -1,4 +1,4 @@
-//! `GET` against a node's admin port, and the metrics it answers.
+//! HTTP requests to a node's admin port, and parsing of its metrics.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 /// A node that is stopped with SIGSTOP accepts connections but answers nothing.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Status and body of one `GET`; `None` when nothing answers.
+/// The status and body of one `GET`; `None` if there is no response.
 pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
     get_within(address, path, ANSWER_WITHIN).await
 }
@@ -26,7 +26,7 @@ async fn exchange(address: SocketAddr, path: &str) -> Option<(u16, String)> {
     parse_response(&answer)
 }
 
-/// An answer with its head, for tests that look at both.
+/// A response with its headers and body.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// Status code.
@@ -40,10 +40,10 @@ pub struct Answer {
 /// Longest that the admin API may take before it gives up itself.
 const ANSWER_OF_API_WITHIN: Duration = Duration::from_secs(35);
 
-/// One request with any method; a body goes out as it is, with its length.
+/// Sends one request with any method. A body is sent unchanged, with its length.
 ///
 /// # Panics
-/// When nothing answers: these tests ask nodes that run.
+/// When there is no response.
 pub async fn request(
     address: SocketAddr,
     (method, path): (&str, &str),
@@ -108,7 +108,7 @@ pub struct Sample {
     pub value: f64,
 }
 
-/// The samples of a text exposition. Lines that are no samples are passed over.
+/// Parses the samples of a text exposition, skipping other lines.
 #[must_use]
 pub fn parse_metrics(text: &str) -> Vec<Sample> {
     text.lines()

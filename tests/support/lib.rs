@@ -1,8 +1,8 @@
-//! Harness of the whole-system tests: real broker processes, clients that control and record every
-//! packet, a disk that can be held or lose what was not synced.
+//! The harness of the system tests: real broker processes, clients that control and record every
+//! packet, and a disk that can block or lose unsynced data.
 //!
-//! Start reading at [`Cluster`] and [`Client`]. A test that fails prints its seed, the packets of
-//! all its clients and the ends of the nodes' logs.
+//! Start with [`Cluster`] and [`Client`]. A failing test prints its seed, the packets of all its
+//! clients and the tails of the nodes' logs.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

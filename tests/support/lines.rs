@@ -1,5 +1,5 @@
-//! The lines of scripts as MQTT packets and back, for a client that sends whatever it is told to
-//! and shows all that it gets. It shares no code with the broker.
+//! Converts between script lines and MQTT packets, for a client that sends arbitrary packets and
+//! reports all that it receives. It shares no code with the broker.
 
 pub mod compare;
 pub mod decode;

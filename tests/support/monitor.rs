@@ -1,9 +1,9 @@
-//! Watches a cluster while a fault lasts: which nodes acknowledge, and what `holdfast status` says.
+//! Monitors a cluster during a fault: which nodes acknowledge, and what `holdfast status` reports.
 //!
-//! Each node has a probe, a client that publishes at QoS 1 and subscribes to what all probes
-//! publish. A persistent session in every shard subscribes as well, so one PUBACK needs a commit in
-//! every shard and a response from every node that is not declared down.
-//! [`availability`] and [`status`] judge the observations; both are pure.
+//! Each node has a probe, a client that publishes at QoS 1 and subscribes to the messages of all
+//! probes. A persistent session in every shard also subscribes, so one PUBACK requires a commit in
+//! every shard and a response from every node that is not declared down. [`availability`] and
+//! [`status`] check the observations; both are pure.
 
 pub mod availability;
 mod probe;
@@ -170,12 +170,12 @@ impl Monitor {
         .await;
     }
 
-    /// Lets a fault that began at `since` last long enough for both checkers to judge it.
+    /// Waits until a fault that started at `since` has lasted long enough for both checkers.
     pub async fn let_last(&self, since: Duration) {
         let_pass((since + FAILOVER + STEADY).saturating_sub(self.now())).await;
     }
 
-    /// Lets a fault that began at `since` last beyond [`FAILOVER`], and judges the whole time.
+    /// Lets a fault that started at `since` outlast [`FAILOVER`], and checks the whole period.
     /// Returns the majority that served. The clients of `exempt` nodes may be disconnected.
     ///
     /// # Errors
@@ -225,7 +225,7 @@ impl Monitor {
         availability::check(&self.timeline.since(from), &requirement)
     }
 
-    /// Every "healthy" so far that was not true.
+    /// All incorrect "healthy" reports so far.
     #[must_use]
     pub fn judge_status(&self) -> Vec<status::Violation> {
         let limits = status::Limits {
@@ -236,7 +236,7 @@ impl Monitor {
         status::check(&self.timeline.since(Duration::ZERO), limits)
     }
 
-    /// Waits until `holdfast status` on this node says "healthy".
+    /// Waits until `holdfast status` on this node reports "healthy".
     ///
     /// # Panics
     /// When it does not.

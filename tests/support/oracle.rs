@@ -1,4 +1,4 @@
-//! What a subscriber must have seen of one publisher's numbered messages.
+//! Checks the numbered messages that a subscriber received from one publisher.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub fn sequence_of(payload: &str, prefix: &str) -> Option<u64> {
 /// Exactly once and in order (G3, G4): `seen` is 0, 1, 2, ... up to `count`.
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the violation.
 pub fn exactly_once(seen: &[u64], count: u64) -> Result<(), String> {
     let expected: Vec<u64> = (0..count).collect();
     if seen == expected {
@@ -29,10 +29,10 @@ pub fn exactly_once(seen: &[u64], count: u64) -> Result<(), String> {
     ))
 }
 
-/// At least once and in order of first sight (G1, G4): all of `acknowledged` were seen.
+/// At least once and ordered by first delivery (G1, G4): all of `acknowledged` were seen.
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the violation.
 pub fn at_least_once(seen: &[u64], acknowledged: &[u64]) -> Result<(), String> {
     let lost = missing(seen, acknowledged);
     if !lost.is_empty() {
@@ -50,10 +50,10 @@ pub fn at_least_once(seen: &[u64], acknowledged: &[u64]) -> Result<(), String> {
     }
 }
 
-/// Not twice and in order (G3, G4), whatever is missing.
+/// At most once and in order (G3, G4); messages may be missing.
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the violation.
 pub fn at_most_once(seen: &[u64]) -> Result<(), String> {
     match seen.windows(2).find(|pair| pair[0] >= pair[1]) {
         Some(pair) => Err(format!(

@@ -1,9 +1,9 @@
-//! TCP ports that stay ours for the length of a test, also while the node that listens is dead.
+//! TCP ports that stay reserved for a whole test, even while the listening node is dead.
 //!
-//! Port 0 would give a port of the range from which outgoing connections are numbered: while a
-//! killed node is down, any connection of any process could take its port, and the restart would
-//! fail. So ports come from below that range, and a locked file per port keeps tests of other
-//! processes away. The lock goes with the process, however it ends.
+//! Port 0 would select an ephemeral port, which any outgoing connection could take while a killed
+//! node is down, so the restart would fail. Ports therefore come from below the ephemeral range,
+//! and a lock file per port excludes tests in other processes. The lock is released when the
+//! process exits.
 
 use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

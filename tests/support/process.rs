@@ -1,4 +1,4 @@
-//! One real broker process: started, signalled, killed, and its log kept.
+//! One real broker process that can be started, signaled and killed, and its log.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -21,9 +21,9 @@ pub struct ProcessOptions {
     pub binary: PathBuf,
     /// Its arguments.
     pub arguments: Vec<OsString>,
-    /// Set in addition to our own environment.
+    /// Variables added to the test's own environment.
     pub environment: Vec<(OsString, OsString)>,
-    /// Where its standard error goes; appended to.
+    /// The file that standard error is appended to.
     pub log: PathBuf,
 }
 
@@ -87,7 +87,7 @@ impl Process {
         }
     }
 
-    /// SIGSTOP; returns when every thread has stopped: the signal alone only asks for it.
+    /// Sends SIGSTOP and waits until every thread has stopped, because the signal is asynchronous.
     ///
     /// # Panics
     /// When they do not stop.
@@ -102,12 +102,12 @@ impl Process {
         .await;
     }
 
-    /// How it ended, if it did.
+    /// The exit status, if the process has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Waits up to `limit` for it to end by itself.
+    /// Waits up to `limit` for the process to exit.
     pub async fn wait_exit(&mut self, limit: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + limit;
         loop {
@@ -141,7 +141,7 @@ fn is_stopped(task: &Path) -> bool {
         .is_some_and(|(_, rest)| rest.trim_start().starts_with('T'))
 }
 
-/// The last `lines_max` lines of a text file, long lines cut.
+/// The last `lines_max` lines of a text file, with long lines truncated.
 #[must_use]
 pub fn tail(path: &Path, lines_max: usize) -> String {
     let text = fs::read(path)

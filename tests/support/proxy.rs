@@ -1,7 +1,6 @@
-//! A TCP proxy between a client and a server, or between two nodes, that does to a connection what
-//! networks do: let bytes stand in one direction or both (a half-open connection), delay them, let
-//! them through slowly, cut it, refuse it. Switched at any time, also for connections that are
-//! open.
+//! A TCP proxy that injects network faults between a client and a server, or between two nodes. It
+//! can stall one or both directions (a half-open connection), delay or throttle traffic, and reset
+//! or refuse connections. Changes also apply to open connections.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -47,7 +46,7 @@ pub enum Mode {
     Rate(u32),
 }
 
-/// A direction, seen from who opened the connection.
+/// A direction, from the perspective of the side that opened the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
     /// To the server.
@@ -56,8 +55,8 @@ pub enum Way {
     Back,
 }
 
-/// What happens to all connections of one kind, e.g. from one node to another. Clones are the same
-/// link.
+/// The fault settings for a group of connections, such as those from one node to another. Clones
+/// share the settings.
 #[derive(Debug, Clone)]
 pub struct Link(Arc<LinkState>);
 
@@ -85,7 +84,7 @@ impl Default for Link {
 }
 
 impl Link {
-    /// From now on.
+    /// Sets the mode of one direction.
     pub fn set(&self, way: Way, mode: Mode) {
         self.mode(way).send_replace(mode);
     }
@@ -96,18 +95,18 @@ impl Link {
         self.0.cuts.send_modify(|cuts| *cuts += 1);
     }
 
-    /// From now on new connections are reset, or accepted again.
+    /// Sets whether new connections are reset or accepted.
     pub fn refuse(&self, refuses: bool) {
         self.0.refuses.store(refuses, Ordering::SeqCst);
     }
 
-    /// Bytes that whoever opened the connections has sent so far, all of them together.
+    /// The total bytes sent so far by the side that opened the connections.
     #[must_use]
     pub fn carried_there(&self) -> u64 {
         self.0.carried.load(Ordering::Relaxed)
     }
 
-    /// Everything passes again.
+    /// Removes all faults.
     pub fn heal(&self) {
         self.refuse(false);
         self.set(Way::There, Mode::Pass);
@@ -150,7 +149,7 @@ impl Proxy {
         Self::start_at(any, target, move |_| Some(link.clone()))
     }
 
-    /// Listens at `address`; `choose` says which link a connection belongs to, by its origin.
+    /// Listens at `address`; `choose` selects the link of a connection by its origin.
     ///
     /// # Panics
     /// When it can't listen there.
@@ -173,14 +172,13 @@ impl Proxy {
         }
     }
 
-    /// Where to connect instead of to the target.
+    /// The address to connect to instead of the target.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Whether there is anybody at this address: while there is not, the system refuses
-    /// connections.
+    /// Starts or stops listening. While stopped, the operating system refuses connections.
     pub fn listen(&self, listens: bool) {
         self.listens.send_replace(listens);
     }

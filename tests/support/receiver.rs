@@ -1,6 +1,6 @@
-//! A subscriber as a good client library has it: acknowledges everything, keeps its half of the
-//! session over connections, connects to another node when its own is gone. It notes each message
-//! that it hands on to its application, and every breach of the protocol's promises that it sees.
+//! A subscriber that behaves like a good client library: it acknowledges everything, keeps its
+//! session state across connections, and fails over to another node. It records each message
+//! delivered to the application and every protocol violation.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,14 +24,14 @@ pub struct Receiver {
     task: JoinHandle<()>,
 }
 
-/// What a subscriber saw.
+/// The observations of a subscriber.
 #[derive(Debug, Default, Clone)]
 pub struct Log {
-    /// Handed on to the application, in order.
+    /// Messages delivered to the application, in order.
     pub messages: Vec<Delivery>,
-    /// Breaches of the protocol.
+    /// Protocol violations.
     pub violations: Vec<String>,
-    /// When each CONNACK came.
+    /// The time of each CONNACK.
     pub connected_at: Vec<Instant>,
     /// The port of the node of the newest connection.
     pub connected_to: u16,
@@ -95,14 +95,13 @@ impl Receiver {
         &self.name
     }
 
-    /// What it saw so far.
+    /// The observations so far.
     #[must_use]
     pub fn log(&self) -> Log {
         lock(&self.log).clone()
     }
 
-    /// The sequence numbers at the ends of the payloads that begin with `prefix/`, in the order
-    /// handed on.
+    /// The trailing sequence numbers of the payloads that start with `prefix/`, in delivery order.
     #[must_use]
     pub fn sequence(&self, prefix: &str) -> Vec<u64> {
         lock(&self.log)
@@ -112,7 +111,7 @@ impl Receiver {
             .collect()
     }
 
-    /// Waits until a message with this payload was handed on.
+    /// Waits until a message with this payload is delivered.
     ///
     /// # Panics
     /// When it is not, within `limit`.
@@ -147,7 +146,7 @@ impl Receiver {
             .find(|at| *at > instant)
     }
 
-    /// Drops the connection without DISCONNECT and returns what it saw.
+    /// Drops the connection without DISCONNECT and returns the observations.
     #[must_use]
     pub fn stop(self) -> Log {
         self.task.abort();

@@ -1,9 +1,8 @@
-//! Every packet of every client of one run as the client saw it, for the [checker](crate::checker):
-//! whole packets, no text.
+//! All packets of all clients of one run, in structured form, for the [checker](crate::checker).
 //!
-//! The order of the records is the proof of what came before what: a client records a packet before
-//! it writes it, and after it read one. So if the record of a received packet stands before that of
-//! a sent one, of whatever client, the first really was there before the second left.
+//! The order of the records establishes happens-before: a client records a packet before writing it
+//! and after reading it. If a received packet is recorded before a sent one, by any clients, the
+//! first arrived before the second was sent.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,13 +16,13 @@ use crate::summary::summary;
 /// One record.
 #[derive(Debug, Clone)]
 pub struct Record {
-    /// Since the recording began; never decreases from one record to the next.
+    /// The time since the recording started; monotonic.
     pub at: Duration,
     /// What happened.
     pub event: Event,
 }
 
-/// What a record is about.
+/// The subject of a record.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// A step of one connection of a client.
@@ -79,7 +78,7 @@ impl Step {
     }
 }
 
-/// Why a client is done with a connection.
+/// Why a client's connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// The client closed it without DISCONNECT.
@@ -96,7 +95,7 @@ pub enum End {
     Superseded,
 }
 
-/// What was done to a node.
+/// A fault injected into a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// kill -9 is about to be sent.
@@ -134,7 +133,7 @@ impl Default for Recording {
 }
 
 impl Recording {
-    /// An empty recording that begins now.
+    /// An empty recording that starts now.
     #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Inner {
@@ -165,7 +164,7 @@ impl Recording {
         self.record(Event::Fault(fault));
     }
 
-    /// Appends a line for people.
+    /// Appends a human-readable note.
     pub fn note(&self, text: impl Into<String>) {
         self.record(Event::Note(text.into()));
     }

@@ -1,12 +1,12 @@
-//! The two variables that steer random and long tests: `HOLDFAST_TEST_SCALE` and
+//! The variables that control random and long tests: `HOLDFAST_TEST_SCALE` and
 //! `HOLDFAST_TEST_SEED`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How much longer than in `make test` a long test runs: `HOLDFAST_TEST_SCALE`, 1 when unset.
+/// The length multiplier for long tests: `HOLDFAST_TEST_SCALE`, or 1 if unset.
 ///
 /// # Panics
-/// When the variable is set to something other than a whole number from 1.
+/// When the variable is not a positive integer.
 #[must_use]
 pub fn scale() -> u32 {
     match std::env::var("HOLDFAST_TEST_SCALE") {
@@ -59,7 +59,7 @@ impl Random {
         Self { seed, state: seed }
     }
 
-    /// What to set `HOLDFAST_TEST_SEED` to for the same choices.
+    /// The value of `HOLDFAST_TEST_SEED` that reproduces these choices.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed

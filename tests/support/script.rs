@@ -1,4 +1,4 @@
-//! Readable scenarios: one packet per line, a comment says why.
+//! Readable scenarios with one packet per line and explanatory comments.
 //!
 //! ```text
 //! # A client that stays silent keeps its inflight window. [MQTT-4.4.0-1]
@@ -9,14 +9,14 @@
 //! a! drop
 //! ```
 //!
-//! `a>` the actor `a` sends a packet, `a<` it receives one, `a!` something happens to it. Actors
-//! are client ids, unless CONNECT says `client_id=…`; `broker` is the broker itself. The same files
-//! run against a pure driver and over TCP: this parser knows no driver and needs only `codec`.
+//! With `a>` the actor `a` sends a packet, with `a<` it receives one, and `a!` is an event. Actors
+//! are client ids, unless CONNECT specifies `client_id=…`; `broker` is the broker itself. The same
+//! files run against a pure driver and over TCP, so this parser is independent of the driver and
+//! needs only `codec`.
 //!
-//! An action (`>` or `!`) and the lines received before the next action form a turn. Within a turn
-//! the order counts per actor. After a `PUBLISH` without `id=` the driver carries out the
-//! publisher's whole handshake and shows none of it. A line may be for one version only: `[5.0] a<
-//! …`.
+//! An action (`>` or `!`) and the lines received before the next action form a turn. Within a turn,
+//! order matters per actor. For a `PUBLISH` without `id=`, the driver completes the publisher's
+//! handshake without showing it. A line may be restricted to one version: `[5.0] a< …`.
 
 use std::fmt;
 
@@ -32,15 +32,15 @@ pub struct Script {
 pub struct Step {
     /// Line number, from 1.
     pub line: usize,
-    /// The version that it is for, if only for one: `3.1`, `3.1.1` or `5.0`.
+    /// The version that the line is restricted to, if any: `3.1`, `3.1.1` or `5.0`.
     pub version: Option<String>,
-    /// Who.
+    /// The actor's name.
     pub actor: String,
-    /// What was sent, received, or happens.
+    /// The packet or event.
     pub packet: PacketLine,
 }
 
-/// An action and what is received because of it.
+/// An action and the packets received as a result.
 pub struct Turn<'a> {
     /// `true`: the actor sends a packet; `false`: an event.
     pub is_send: bool,
@@ -53,7 +53,7 @@ pub struct Turn<'a> {
 /// A packet or event in words: `NAME word … "payload" key=value flag`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PacketLine {
-    /// Packet type in capitals, or event in small letters.
+    /// The packet type in upper case, or the event in lower case.
     pub name: String,
     words: Vec<String>,
 }
@@ -69,10 +69,10 @@ enum Line {
 }
 
 impl Script {
-    /// Reads a script.
+    /// Parses a script.
     ///
     /// # Errors
-    /// A sentence with the number of the first line that cannot be read.
+    /// A message with the number of the first invalid line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut lines = Vec::new();
         let mut has_action = false;
@@ -99,7 +99,7 @@ impl Script {
         Self::turns_of(self.lines.iter())
     }
 
-    /// The turns in order, without the lines for other versions. What is for 3.1.1 is for 3.1 too.
+    /// The turns in order, without the lines for other versions. Lines for 3.1.1 also apply to 3.1.
     #[must_use]
     pub fn turns_for(&self, version: &str) -> Vec<Turn<'_>> {
         let is_for = |step: &Step| match step.version.as_deref() {
@@ -253,7 +253,7 @@ impl PacketLine {
         self.words.iter().filter(plain).nth(n).map(String::as_str)
     }
 
-    /// Whether the word is there, e.g. `dup`.
+    /// Whether the word is present, such as `dup`.
     #[must_use]
     pub fn has(&self, flag: &str) -> bool {
         self.words.iter().any(|word| word == flag)
@@ -306,7 +306,7 @@ impl PacketLine {
     }
 }
 
-/// Seconds in `60s`; `never` is `u32::MAX`, which is what it means in MQTT.
+/// Parses seconds, such as `60s`. `never` is `u32::MAX`, as in MQTT.
 #[must_use]
 pub fn parse_seconds(text: &str) -> Option<u32> {
     match text {

@@ -1,5 +1,5 @@
-//! A publisher as a good client library has it: numbered messages on one topic, several in flight,
-//! re-sent in order through another node when its own is gone.
+//! A publisher that behaves like a good client library: it sends numbered messages on one topic,
+//! several in flight, and retransmits them in order through another node after a failure.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -30,11 +30,11 @@ pub struct SenderOptions {
     pub topic: String,
     /// QoS 1 or 2.
     pub qos: Qos,
-    /// Messages in flight at most.
+    /// The maximum number of messages in flight.
     pub in_flight_max: usize,
-    /// Between two messages: shapes the load.
+    /// The interval between two messages.
     pub interval: Duration,
-    /// Messages in all; `None`: until [`Sender::finish`].
+    /// The total number of messages; `None` publishes until [`Sender::finish`].
     pub count: Option<u64>,
 }
 
@@ -48,18 +48,19 @@ pub struct Sender {
     task: JoinHandle<()>,
 }
 
-/// What a publisher did.
+/// The progress of a publisher.
 #[derive(Debug, Default, Clone)]
 pub struct SenderLog {
-    /// Messages begun: their numbers are below this.
+    /// The number of messages started; their sequence numbers are below this.
     pub begun: u64,
-    /// Numbers whose PUBACK or PUBCOMP (or, with PUBREC, whose promise) came, in that order.
+    /// The sequence numbers acknowledged by PUBACK or PUBCOMP (or promised by PUBREC), in that
+    /// order.
     pub acknowledged: Vec<u64>,
-    /// Numbers whose PUBREC came.
+    /// The sequence numbers whose PUBREC arrived.
     pub received: Vec<u64>,
-    /// Breaches of the protocol.
+    /// Protocol violations.
     pub violations: Vec<String>,
-    /// When each CONNACK came.
+    /// The time of each CONNACK.
     pub connected_at: Vec<Instant>,
     /// The port of the node of the newest connection.
     pub connected_to: u16,
@@ -85,7 +86,7 @@ struct Agent {
 }
 
 impl Sender {
-    /// Connects and begins to publish.
+    /// Connects and starts publishing.
     ///
     /// # Panics
     /// When it can't connect.
@@ -113,19 +114,19 @@ impl Sender {
         }
     }
 
-    /// Its client id, which begins its payloads.
+    /// Its client id, which prefixes its payloads.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What it did so far.
+    /// The progress so far.
     #[must_use]
     pub fn log(&self) -> SenderLog {
         lock(&self.log).clone()
     }
 
-    /// Waits until `count` messages were acknowledged since the beginning.
+    /// Waits until a total of `count` messages are acknowledged.
     ///
     /// # Panics
     /// When they are not, within `limit`.
@@ -154,7 +155,7 @@ impl Sender {
             .find(|at| *at > instant)
     }
 
-    /// Waits until all messages are acknowledged, and disconnects. Begins no more of them unless a
+    /// Waits until all messages are acknowledged, and disconnects. Starts no new messages unless a
     /// count was given.
     ///
     /// # Panics

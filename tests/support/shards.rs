@@ -1,4 +1,4 @@
-//! Which shard a client id lives in, computed apart from the broker: `xxh3_64(client_id) % shards`.
+//! The shard of a client id, computed independently of the broker: `xxh3_64(client_id) % shards`.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -9,7 +9,7 @@ pub fn shard_of(client_id: &str, shards: u16) -> u16 {
     u16::try_from(shard).unwrap_or(0)
 }
 
-/// A client id that begins with `prefix` and lives in `shard`.
+/// A client id that starts with `prefix` and belongs to `shard`.
 ///
 /// # Panics
 /// When `shard` is not below `shards`.

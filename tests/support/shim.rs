@@ -1,10 +1,10 @@
-//! The disk of one node under the test's control: held fsyncs, slow ones, and power failures.
+//! Disk fault injection for one node: blocked fsyncs, slow fsyncs and power failures.
 //!
-//! `fsync_shim.c` is compiled with `cc` and preloaded into the node. It blocks every fsync while
-//! [`Shim::hold`] is in force, lets each take as long as [`Shim::delay`] says, and keeps a mirror
-//! of exactly what was synced, from which [`Shim::discard_unsynced`] rebuilds the data folder after
-//! the process was killed: kill -9 alone loses nothing, as the page cache survives it.
-//! [`Shim::killed_at`] kills it at any write.
+//! `fsync_shim.c` is compiled with `cc` and preloaded into the node. It blocks every fsync after
+//! [`Shim::hold`], delays each by [`Shim::delay`], and mirrors exactly the data that was synced.
+//! [`Shim::discard_unsynced`] rebuilds the data directory from that mirror after a kill, because
+//! kill -9 alone loses nothing: the page cache survives it. [`Shim::killed_at`] kills the process
+//! at a chosen write.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -26,7 +26,7 @@ impl Shim {
     /// A shim that keeps its files in `directory` and watches `data_dir`.
     ///
     /// # Panics
-    /// When the folders can't be made or the C compiler fails.
+    /// When the directories can't be made or the C compiler fails.
     #[must_use]
     pub fn new(directory: &Path, data_dir: &Path) -> Self {
         fs::create_dir_all(directory).expect("the temporary directory is writable");
@@ -40,7 +40,7 @@ impl Shim {
         }
     }
 
-    /// What to set for the process.
+    /// The environment variables for the process.
     ///
     /// # Panics
     /// When the shim does not compile.
@@ -55,7 +55,8 @@ impl Shim {
         ]
     }
 
-    /// The same, and the process is killed before its `change`th change to a file, counted from 1.
+    /// The environment variables that also kill the process before its `change`th change to a file,
+    /// counted from 1.
     ///
     /// # Panics
     /// When the shim does not compile.
@@ -66,8 +67,8 @@ impl Shim {
         environment
     }
 
-    /// Begins a new mirror, in which all that is in the data folder now counts as synced. Called
-    /// before each start of the process.
+    /// Starts a new mirror, in which the current contents of the data directory count as synced.
+    /// Called before each start of the process.
     ///
     /// # Panics
     /// When the files can't be written.
@@ -82,7 +83,7 @@ impl Shim {
         fs::write(self.journal(), journal).expect("the mirror is writable");
     }
 
-    /// From now on no fsync of the process returns.
+    /// Blocks every fsync of the process.
     ///
     /// # Panics
     /// When the control file can't be written.
@@ -90,14 +91,13 @@ impl Shim {
         fs::write(self.hold_file(), b"").expect("the temporary directory is writable");
     }
 
-    /// Lets all fsyncs go on.
+    /// Unblocks all fsyncs.
     pub fn release(&self) {
         // Not held: nothing to release.
         drop(fs::remove_file(self.hold_file()));
     }
 
-    /// From now on each fsync of the process takes so much longer; zero: no longer than the disk
-    /// wants.
+    /// Adds a delay to each fsync of the process; zero removes it.
     ///
     /// # Panics
     /// When the control file can't be written.
@@ -107,8 +107,8 @@ impl Shim {
         fs::rename(written, self.delay_file()).expect("the directory is writable");
     }
 
-    /// Turns the data folder into what a power failure leaves: only what was synced. The process
-    /// must be gone. Returns the number of bytes that were there and are not any more.
+    /// Simulates a power failure by reducing the data directory to what was synced. The process
+    /// must have exited. Returns the number of bytes discarded.
     ///
     /// # Panics
     /// When the files can't be written.
@@ -119,9 +119,9 @@ impl Shim {
         for (path, inode) in names {
             let content = self.inodes().join(&inode);
             if content.exists() {
-                let parent = path.parent().expect("a file has a folder");
-                fs::create_dir_all(parent).expect("the data folder is writable");
-                fs::copy(content, &path).expect("the data folder is writable");
+                let parent = path.parent().expect("a file has a directory");
+                fs::create_dir_all(parent).expect("the data directory is writable");
+                fs::copy(content, &path).expect("the data directory is writable");
             }
         }
         before.saturating_sub(size_of(&self.data_dir))
@@ -161,10 +161,10 @@ impl Shim {
     }
 
     fn seed(&self, directory: &Path, journal: &mut String) {
-        for entry in fs::read_dir(directory).expect("the data folder is readable") {
-            let entry = entry.expect("the data folder is readable");
+        for entry in fs::read_dir(directory).expect("the data directory is readable") {
+            let entry = entry.expect("the data directory is readable");
             let path = entry.path();
-            let metadata = entry.metadata().expect("the data folder is readable");
+            let metadata = entry.metadata().expect("the data directory is readable");
             if metadata.is_dir() {
                 self.seed(&path, journal);
             } else {
@@ -244,14 +244,14 @@ fn size_of(directory: &Path) -> u64 {
         .sum()
 }
 
-/// Removes all files and keeps the folders.
+/// Removes all files and keeps the directories.
 fn remove_files(directory: &Path) {
-    for entry in fs::read_dir(directory).expect("the data folder is readable") {
-        let path = entry.expect("the data folder is readable").path();
+    for entry in fs::read_dir(directory).expect("the data directory is readable") {
+        let path = entry.expect("the data directory is readable").path();
         if path.is_dir() {
             remove_files(&path);
         } else {
-            fs::remove_file(&path).expect("the data folder is writable");
+            fs::remove_file(&path).expect("the data directory is writable");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! A test that can't run here says so, and only tests that are known to be skippable may.
+//! Reporting of skipped tests. Only tests on the allow list may be skipped.
 
 use std::io::Write;
 
 /// One name per line; lines that start with `#` are comments.
 const ALLOWED: &str = include_str!("../allowed_skips");
 
-/// Prints `SKIP: name: reason` past the test harness's capture. The caller then returns.
+/// Prints `SKIP: name: reason`, bypassing output capture. The caller then returns.
 ///
 /// # Panics
 /// When `name` is not in `tests/allowed_skips`.
@@ -17,8 +17,7 @@ pub fn skip(name: &str, reason: &str) {
     report(&format!("SKIP: {name}: {reason}"));
 }
 
-/// Prints one line past the test harness's capture: figures that a reader of the log wants to see
-/// of a passing test too.
+/// Prints one line, bypassing output capture, for figures that are useful even if the test passes.
 pub fn report(line: &str) {
     // A closed stderr only loses the line.
     drop(writeln!(std::io::stderr(), "{line}"));

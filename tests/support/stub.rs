@@ -1,5 +1,5 @@
-//! A peer that speaks exactly what a unit test tells it to: shows that the clients notice a broker
-//! that breaks its promises.
+//! A scripted broker for unit tests, used to verify that the test clients detect protocol
+//! violations.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::wire;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The stub; speaks v5, serves one connection at a time.
+/// The stub broker. It uses v5 and serves one connection at a time.
 pub(crate) struct Stub {
     listener: TcpListener,
     connection: Mutex<Option<(TcpStream, Decoder, BytesMut)>>,
@@ -47,7 +47,7 @@ impl Stub {
         &self.history
     }
 
-    /// Accepts a connection, reads CONNECT, answers CONNACK.
+    /// Accepts a connection, reads CONNECT, and responds with CONNACK.
     pub(crate) async fn accept(&self, session_present: bool) {
         let (stream, _) = timeout(PATIENCE, self.listener.accept())
             .await

@@ -1,4 +1,4 @@
-//! Waiting for a condition instead of for a time: no test sleeps to synchronise.
+//! Waiting for conditions: no test sleeps to synchronize.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tokio::time::Instant;
 /// How often a condition is looked at.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Waits until `condition` holds; returns how long that took.
+/// Waits until `condition` holds, and returns the elapsed time.
 ///
 /// # Panics
-/// When it does not hold within `limit`; `what` says what was waited for.
+/// When it does not hold within `limit`; `what` describes the condition.
 pub async fn wait_until(
     what: &str,
     limit: Duration,
@@ -24,14 +24,13 @@ pub async fn wait_until(
     started.elapsed()
 }
 
-/// Lets `duration` of real time pass because the time itself is what a test is about (a node is
-/// suspended that long, traffic runs that long), never to wait for something to happen.
+/// Sleeps for `duration`. Use it only when the duration itself is under test, such as the length of
+/// a pause, and never to wait for an event.
 pub async fn let_pass(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// The same until an instant: what a client or a proxy does then, it does at a time of its own
-/// choice.
+/// Sleeps until an instant, for a client or proxy that acts at a time of its own choice.
 pub async fn let_pass_until(instant: Instant) {
     tokio::time::sleep_until(instant).await;
 }

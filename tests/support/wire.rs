@@ -1,4 +1,4 @@
-//! Packets to bytes and back: the broker's own codec, seen from the client's side.
+//! Encodes and decodes packets with the broker's codec, from the client's side.
 
 use bytes::{Bytes, BytesMut};
 use codec::{Decoder, Limits, Packet, ProtocolVersion};

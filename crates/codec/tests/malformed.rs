@@ -1,8 +1,8 @@
-//! Bad bytes → the rule they break, and what the peer is told.
+//! Malformed packets, each with the rule that it violates and the reason code sent to the peer.
 //!
-//! A row is written in a small notation: pairs of hex digits; `'text'` for its bytes, `s'text'`
-//! with its two-byte length before; `|` for the Remaining Length of what follows; `{ … }` for
-//! properties with their length.
+//! Row notation: pairs of hex digits; `'text'` for its bytes; `s'text'` for its bytes with a
+//! two-byte length prefix; `|` for the Remaining Length of what follows; `{ … }` for properties
+//! with their length.
 
 #![expect(
     clippy::unwrap_used,

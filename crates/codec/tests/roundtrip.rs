@@ -1,4 +1,4 @@
-//! What is encoded is decoded to the same packet, however the bytes arrive.
+//! An encoded packet decodes to the same packet, however the bytes are split.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

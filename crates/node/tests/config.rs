@@ -1,5 +1,4 @@
-//! The binary as an operator meets it before a node serves: messages, exit codes, and that nothing
-//! is overwritten.
+//! Startup behavior of the binary: error messages, exit codes, and preservation of existing files.
 
 #![expect(
     clippy::expect_used,
@@ -52,8 +51,12 @@ fn refused(arguments: &[&str], code: i32, parts: &[&str]) {
     }
 }
 
-fn path_of(folder: &Path, name: &str) -> String {
-    folder.join(name).to_str().expect("a UTF-8 path").to_owned()
+fn path_of(directory: &Path, name: &str) -> String {
+    directory
+        .join(name)
+        .to_str()
+        .expect("a UTF-8 path")
+        .to_owned()
 }
 
 /// `--set` flags for a node that disturbs nobody.
@@ -113,8 +116,8 @@ impl Drop for Running {
 
 #[test]
 fn a_right_configuration_is_confirmed() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = path_of(folder.path(), "holdfast.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = path_of(directory.path(), "holdfast.toml");
     std::fs::write(
         &file,
         "[node]\nid = 2\n[cluster]\npeers = [\"1@a:1\", \"2@b:1\", \"3@c:1\"]\n",
@@ -139,8 +142,8 @@ fn the_example_serves_every_member() {
 
 #[test]
 fn each_mistake_is_one_line_with_file_line_key_and_what_is_allowed() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = path_of(folder.path(), "holdfast.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = path_of(directory.path(), "holdfast.toml");
     std::fs::write(&file, "[mqtt]\n\nreceive_maximun = 5\n").unwrap();
     let place = format!("{file}:3: mqtt.receive_maximun = 5");
     refused(
@@ -205,19 +208,19 @@ fn usage_errors_exit_with_2_and_the_version_is_printed() {
 
 #[test]
 fn a_foreign_data_folder_is_refused_and_stays_as_it_is() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("thesis.txt");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("thesis.txt");
     std::fs::write(&file, "precious").unwrap();
-    let flags = quiet_node(folder.path().to_str().unwrap());
+    let flags = quiet_node(directory.path().to_str().unwrap());
     refused(&run(&flags, &[]), 2, &["thesis.txt", "node.data_dir"]);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "precious");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
 #[test]
 fn a_data_folder_that_cannot_be_made_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = path_of(folder.path(), "file");
+    let directory = tempfile::tempdir().unwrap();
+    let file = path_of(directory.path(), "file");
     std::fs::write(&file, "").unwrap();
     let flags = quiet_node(&format!("{file}/data"));
     refused(&run(&flags, &[]), 2, &["cannot create it", &file]);
@@ -225,8 +228,8 @@ fn a_data_folder_that_cannot_be_made_is_refused() {
 
 #[test]
 fn a_folder_in_use_and_one_of_another_node_are_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let data_dir = path_of(folder.path(), "data");
+    let directory = tempfile::tempdir().unwrap();
+    let data_dir = path_of(directory.path(), "data");
     let flags = quiet_node(&data_dir);
     let running = Running::start(&run(&flags, &[]));
     let process = format!("(process {})", running.0.id());
@@ -250,13 +253,13 @@ fn a_folder_in_use_and_one_of_another_node_are_refused() {
 
 #[test]
 fn a_port_in_use_is_refused_with_the_place_where_it_is_written() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let file = path_of(folder.path(), "holdfast.toml");
+    let file = path_of(directory.path(), "holdfast.toml");
     let mut content = std::fs::File::create(&file).unwrap();
     writeln!(content, "[admin]\nbind = \"{address}\"").unwrap();
-    let data_dir = format!("node.data_dir={}", path_of(folder.path(), "data"));
+    let data_dir = format!("node.data_dir={}", path_of(directory.path(), "data"));
     let arguments = [
         "run",
         "--config",
@@ -272,8 +275,8 @@ fn a_port_in_use_is_refused_with_the_place_where_it_is_written() {
 
 #[test]
 fn a_node_tied_to_its_parent_stops_when_standard_input_ends() {
-    let folder = tempfile::tempdir().unwrap();
-    let flags = quiet_node(&path_of(folder.path(), "data"));
+    let directory = tempfile::tempdir().unwrap();
+    let flags = quiet_node(&path_of(directory.path(), "data"));
     let mut running = Running::start(&run(&flags, &["--exit-with-stdin"]));
     drop(running.0.stdin.take());
     let status = running.0.wait().unwrap();
@@ -282,10 +285,10 @@ fn a_node_tied_to_its_parent_stops_when_standard_input_ends() {
 
 #[test]
 fn the_demo_names_the_port_that_is_taken() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
-    let dir = path_of(folder.path(), "demo");
+    let dir = path_of(directory.path(), "demo");
     let arguments = ["demo", "--nodes", "1", "--dir", &dir, "--mqtt-port", &port];
     if port.parse::<u16>().unwrap() <= 65_000 {
         refused(
@@ -299,8 +302,8 @@ fn the_demo_names_the_port_that_is_taken() {
 /// SIGHUP will reload; a node that has nothing to reload must not die of it.
 #[test]
 fn a_hangup_does_not_stop_a_node_but_a_termination_does() {
-    let folder = tempfile::tempdir().unwrap();
-    let flags = quiet_node(&path_of(folder.path(), "data"));
+    let directory = tempfile::tempdir().unwrap();
+    let flags = quiet_node(&path_of(directory.path(), "data"));
     let mut running = Running::start(&run(&flags, &[]));
     let process = Pid::from_raw(running.0.id().try_into().unwrap()).unwrap();
     kill_process(process, Signal::HUP).unwrap();

@@ -1,4 +1,4 @@
-//! What README.md tells a newcomer to type is what CI runs.
+//! The commands in README.md are the ones that CI runs.
 
 #![expect(
     clippy::expect_used,

@@ -1,5 +1,5 @@
-//! The log after a crash, on real files: what was acknowledged is there, a torn end is cut, and a
-//! corrupt middle is refused.
+//! Crash recovery of the log on real files: acknowledged entries survive, a torn tail is truncated,
+//! and corruption in the middle is rejected.
 
 #![allow(
     clippy::unwrap_used,
@@ -43,8 +43,8 @@ async fn check_entries(log: &mut LogStore, count: u64, bytes: usize) {
 }
 
 /// The newest write-ahead log file that holds something.
-fn newest_wal(folder: &Path) -> PathBuf {
-    let items = fs::read_dir(folder.join("log"))
+fn newest_wal(directory: &Path) -> PathBuf {
+    let items = fs::read_dir(directory.join("log"))
         .unwrap()
         .map(|item| item.unwrap().path());
     let wals = items.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
@@ -80,8 +80,8 @@ fn flip(file: &Path, at: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_acknowledged_is_there_after_a_crash() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let vote = Vote {
         leader_id: LeaderId::new(7, 2),
         committed: true,
@@ -93,7 +93,7 @@ async fn what_was_acknowledged_is_there_after_a_crash() {
             append(&mut log, vec![entry(1, index, 100)]).await;
         }
     }
-    let after = crash_copy(folder.path());
+    let after = crash_copy(directory.path());
     let storage = Storage::open(after.path()).unwrap();
     for shard in 0..4 {
         let mut log = storage.shard(shard);
@@ -104,8 +104,8 @@ async fn what_was_acknowledged_is_there_after_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_truncation_and_a_purge_survive_a_crash_with_what_was_appended_after_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let mut log = storage.shard(2);
     let mut neighbour = storage.shard(3);
     append(
@@ -122,7 +122,7 @@ async fn a_truncation_and_a_purge_survive_a_crash_with_what_was_appended_after_t
     log.purge(log_id(1, 3)).await.unwrap();
     append(&mut log, vec![entry(2, 7, 10)]).await;
 
-    let after = crash_copy(folder.path());
+    let after = crash_copy(directory.path());
     let storage = Storage::open(after.path()).unwrap();
     let mut log = storage.shard(2);
     assert_eq!(indices(&mut log).await, [4, 5, 6, 7]);
@@ -134,8 +134,8 @@ async fn a_truncation_and_a_purge_survive_a_crash_with_what_was_appended_after_t
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_was_cut_off_at_its_beginning_may_be_torn_at_its_end() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let mut log = storage.shard(0);
     for index in 0..30 {
         append(&mut log, vec![entry(1, index, 200)]).await;
@@ -146,7 +146,7 @@ async fn a_log_that_was_cut_off_at_its_beginning_may_be_torn_at_its_end() {
     log.reclaim();
     append(&mut log, vec![entry(1, 31, 200)]).await;
 
-    let after = crash_copy(folder.path());
+    let after = crash_copy(directory.path());
     cut(&newest_wal(after.path()), 3);
     let storage = Storage::open(after.path()).unwrap();
     let mut log = storage.shard(0);
@@ -170,11 +170,11 @@ async fn a_log_that_was_cut_off_at_its_beginning_may_be_torn_at_its_end() {
 /// Of 40 MB that are logged, the last 50 entries are kept all the time.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_disk_space_of_a_log_that_is_cut_off_levels_off_and_comes_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open_with(folder.path(), small(), &owner()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open_with(directory.path(), small(), &owner()).unwrap();
     let mut log = storage.shard(0);
     let bytes = || -> u64 {
-        let items = fs::read_dir(folder.path().join("log")).unwrap();
+        let items = fs::read_dir(directory.path().join("log")).unwrap();
         let files = items.filter_map(|item| item.unwrap().metadata().ok());
         files.map(|file| file.len()).sum()
     };
@@ -202,12 +202,12 @@ async fn the_disk_space_of_a_log_that_is_cut_off_levels_off_and_comes_back() {
 /// A follower that lags is read for while the log is cut off.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_can_be_read_while_it_is_cut_off() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let budget = Budget {
         log_tail_bytes: 0,
         ..small()
     };
-    let storage = Storage::open_with(folder.path(), budget, &owner()).unwrap();
+    let storage = Storage::open_with(directory.path(), budget, &owner()).unwrap();
     let mut log = storage.shard(0);
     append(&mut log, vec![entry(1, 0, 10)]).await;
     let is_over = Arc::new(AtomicBool::new(false));
@@ -239,14 +239,14 @@ async fn a_log_can_be_read_while_it_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_torn_end_is_cut_and_the_log_goes_on_from_there() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let mut log = storage.shard(0);
     for index in 0..30 {
         append(&mut log, vec![entry(1, index, 200)]).await;
     }
     for tear in [|wal: &Path| cut(wal, 3), |wal: &Path| flip(wal, -2)] {
-        let after = crash_copy(folder.path());
+        let after = crash_copy(directory.path());
         tear(&newest_wal(after.path()));
         let storage = Storage::open(after.path()).unwrap();
         let mut log = storage.shard(0);
@@ -261,13 +261,13 @@ async fn a_torn_end_is_cut_and_the_log_goes_on_from_there() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_middle_is_refused_with_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let mut log = storage.shard(0);
     for index in 0..30 {
         append(&mut log, vec![entry(1, index, 2000)]).await;
     }
-    let after = crash_copy(folder.path());
+    let after = crash_copy(directory.path());
     flip(&newest_wal(after.path()), 20_000);
     let error = Storage::open(after.path()).err().unwrap();
     assert!(matches!(error, StoreError::CorruptLog { .. }), "{error}");
@@ -282,14 +282,14 @@ async fn a_corrupt_middle_is_refused_with_what_to_do() {
 /// Several megabytes, so that files are rotated and used again.
 #[tokio::test(flavor = "multi_thread")]
 async fn recycled_files_keep_the_same_promises() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open_with(folder.path(), small(), &owner()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open_with(directory.path(), small(), &owner()).unwrap();
     let mut log = storage.shard(1);
     let bytes = 10_000;
     for index in 0..600 {
         append(&mut log, vec![entry(1, index, bytes)]).await;
     }
-    let whole = crash_copy(folder.path());
+    let whole = crash_copy(directory.path());
     check_entries(
         &mut Storage::open(whole.path()).unwrap().shard(1),
         600,
@@ -298,7 +298,7 @@ async fn recycled_files_keep_the_same_promises() {
     .await;
 
     // The last record ends somewhere inside a longer, older file: garble its payload.
-    let torn = crash_copy(folder.path());
+    let torn = crash_copy(directory.path());
     let wal = newest_wal(torn.path());
     let content = fs::read(&wal).unwrap();
     let last = vec![(599 % 251) as u8; 64];
@@ -314,7 +314,7 @@ async fn recycled_files_keep_the_same_promises() {
     )
     .await;
 
-    let corrupt = crash_copy(folder.path());
+    let corrupt = crash_copy(directory.path());
     let wal = newest_wal(corrupt.path());
     flip(&wal, 100);
     assert!(matches!(
@@ -325,8 +325,8 @@ async fn recycled_files_keep_the_same_promises() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_of_several_shards_share_an_fsync_and_are_told_in_order() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let mut logs: Vec<LogStore> = (0..4).map(|shard| storage.shard(shard)).collect();
     let before = storage.writer.fsyncs();
     let mut waiters = Vec::new();
@@ -355,8 +355,8 @@ async fn writes_of_several_shards_share_an_fsync_and_are_told_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_appended_entry_can_be_read_before_it_is_durable_and_after_the_tail_dropped_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Storage::open(directory.path()).unwrap();
     let mut log = storage.shard(0);
     let (told, waiter) = TypeConfig::oneshot();
     log.append(vec![entry(1, 0, 10)], IOFlushed::signal(told))
@@ -378,10 +378,11 @@ async fn an_appended_entry_can_be_read_before_it_is_durable_and_after_the_tail_d
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_of_another_node_cluster_or_shard_count_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(Storage::open(folder.path()).unwrap());
-    let open =
-        |owner: Owner| Storage::open_with(crash_copy(folder.path()).path(), small(), &owner).err();
+    let directory = tempfile::tempdir().unwrap();
+    drop(Storage::open(directory.path()).unwrap());
+    let open = |owner: Owner| {
+        Storage::open_with(crash_copy(directory.path()).path(), small(), &owner).err()
+    };
     assert!(open(owner()).is_none());
     let other_node = open(Owner {
         node: NodeId(2),
@@ -414,8 +415,8 @@ async fn a_folder_of_another_node_cluster_or_shard_count_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_in_use_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let _open = Storage::open(folder.path()).unwrap();
-    let error = Storage::open(folder.path()).err().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let _open = Storage::open(directory.path()).unwrap();
+    let error = Storage::open(directory.path()).err().unwrap();
     assert!(matches!(error, StoreError::InUse { .. }), "{error}");
 }

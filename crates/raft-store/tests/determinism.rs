@@ -1,5 +1,5 @@
-//! The same log gives the same bytes: on every replica, live or replayed, whenever it writes its
-//! tables or starts from them.
+//! The same log produces the same bytes on every replica, live or replayed, regardless of when the
+//! replica flushes its tables or restarts from them.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,8 +1,8 @@
-//! openraft's own storage test suite on the log store.
+//! Runs openraft's storage test suite against the log store.
 //!
-//! The suite wants a state machine with snapshots; ours has none yet. So it runs with the small one
-//! below, and every one of its cases exercises the real log store. The cases that are about a state
-//! machine run on the real one in `src/state_machine.rs`.
+//! The suite requires a state machine, so it runs with the minimal one below, and every case
+//! exercises the real log store. The state machine cases run against the real state machine in
+//! `src/replica/state_machine.rs`.
 
 #![allow(
     clippy::unwrap_used,
@@ -109,10 +109,10 @@ impl StoreBuilder<TypeConfig, LogStore, Counting, (Storage, TempDir)> for Builde
     async fn build(
         &self,
     ) -> Result<((Storage, TempDir), LogStore, Counting), StorageError<TypeConfig>> {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = Storage::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let storage = Storage::open(directory.path()).unwrap();
         let log = storage.shard(0);
-        Ok(((storage, folder), log, Counting::default()))
+        Ok(((storage, directory), log, Counting::default()))
     }
 }
 

@@ -1,8 +1,9 @@
-//! Random commands on one shard, and on three with their outboxes, against a naive model: equal
-//! answers, equal effects, equal storage after each entry; and what holds from the clients' side.
+//! Applies random commands to one shard, and to three shards with their outboxes, and compares
+//! responses, effects and storage with a naive model after each entry. Also checks the guarantees
+//! that clients observe.
 //!
-//! A second replica of each shard writes its tables now and then and starts from them: it must go
-//! on as if nothing happened. `HOLDFAST_TEST_SCALE=1000` makes it a night's work.
+//! A second replica of each shard periodically flushes its tables and restarts from them, and must
+//! behave identically. `HOLDFAST_TEST_SCALE=1000` runs for about a night.
 
 #![expect(
     clippy::unwrap_used,

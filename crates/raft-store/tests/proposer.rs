@@ -1,6 +1,6 @@
-//! Streams of batches over a network that drops, repeats, delays and reorders, under leaders that
-//! come and go: every command takes effect once and in order, and its waiter gets the answer of
-//! that very application.
+//! Streams of batches over a network that drops, duplicates, delays and reorders, with changing
+//! leaders. Every command takes effect once and in order, and its caller receives the response of
+//! that application.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,5 @@
-//! Logs that are cut off behind the durable state, and snapshots for nodes that were away longer.
+//! Log compaction behind the durable state, and snapshots for nodes that have fallen behind the
+//! log.
 
 #![allow(
     clippy::unwrap_used,
@@ -363,8 +364,8 @@ async fn a_proposer_is_answered_when_its_batch_comes_in_a_snapshot() {
     cluster.stop_all().await;
 }
 
-fn disk_bytes(folder: &Path) -> u64 {
-    let items = fs::read_dir(folder).unwrap();
+fn disk_bytes(directory: &Path) -> u64 {
+    let items = fs::read_dir(directory).unwrap();
     // A file may go meanwhile.
     items
         .filter_map(|item| item.unwrap().metadata().ok())

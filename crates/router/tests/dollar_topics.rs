@@ -1,4 +1,4 @@
-//! Topics that start with `$`: wildcards at the first level pass them by [MQTT-4.7.2-1].
+//! A wildcard at the first level does not match topics that start with `$` [MQTT-4.7.2-1].
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The trie against a scan, filter by filter, over a plain list of subscriptions.
+//! Compares the trie with a linear scan over a list of subscriptions.
 
 #[path = "model/scan.rs"]
 mod scan;

@@ -1,4 +1,4 @@
-//! The tree of retained messages against a scan, topic by topic.
+//! Compares the tree of retained messages with a linear scan over topics.
 
 #![expect(clippy::unwrap_used, reason = "a test: a panic is its failure")]
 

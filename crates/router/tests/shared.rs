@@ -1,4 +1,4 @@
-//! The table of shared subscriptions against a plain list of memberships.
+//! Compares the table of shared subscriptions with a list of memberships.
 
 #[path = "model/scan.rs"]
 mod scan;

@@ -1,4 +1,4 @@
-//! What fuzzing found worth keeping still holds: see docs/TESTING.md.
+//! Replays the fuzzing corpus; see docs/TESTING.md.
 
 #![expect(
     clippy::expect_used,

@@ -1,5 +1,6 @@
-//! Random inputs against a naive model: equal outputs, equal contents, invariants after each step,
-//! and a session that is rebuilt from its parts at random points goes on as if nothing happened.
+//! Compares outputs and contents with a naive model under random inputs, and checks invariants
+//! after each step. A session that is rebuilt from its parts at random points must behave
+//! identically.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Runs every `tests/scripts/*.txt` against sessions and a broker of a page, and those of the whole
-//! system's conformance scripts that say `# pure`.
+//! Runs every `tests/scripts/*.txt`, and the conformance scripts marked `# pure`, against sessions
+//! in a minimal broker.
 //!
 //! `UPDATE=1 cargo test -p session --test scripts` rewrites the expectations; review the diff.
 
@@ -26,14 +26,14 @@ use script::{PacketLine, Script, Step};
 
 #[test]
 fn every_script_runs_as_written() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let mut paths: Vec<_> = fs::read_dir(&folder)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
+    let mut paths: Vec<_> = fs::read_dir(&directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
     paths.sort();
-    assert!(!paths.is_empty(), "no script in {}", folder.display());
+    assert!(!paths.is_empty(), "no script in {}", directory.display());
     let failures: Vec<String> = paths.iter().filter_map(|path| run(path)).collect();
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
@@ -41,8 +41,8 @@ fn every_script_runs_as_written() {
 /// The scripts that are run over TCP too: there they are about more than sessions.
 #[test]
 fn every_pure_script_of_the_conformance_tests_runs_as_written() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/conformance/scripts");
-    let Ok(areas) = fs::read_dir(&folder) else {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/conformance/scripts");
+    let Ok(areas) = fs::read_dir(&directory) else {
         // A copy of the pure crates alone has none.
         return;
     };
@@ -52,7 +52,7 @@ fn every_pure_script_of_the_conformance_tests_runs_as_written() {
         .filter(|path| is_pure(&fs::read_to_string(path).unwrap()))
         .collect();
     paths.sort();
-    assert!(!paths.is_empty(), "none in {} is pure", folder.display());
+    assert!(!paths.is_empty(), "none in {} is pure", directory.display());
     let failures: Vec<String> = paths.iter().filter_map(|path| run_shared(path)).collect();
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }

@@ -1,18 +1,18 @@
-//! What one client sends, over any number of connections, drives a session as the broker does it,
-//! with messages of others, lost connections, time and restarts in between.
+//! Drives a session as the broker does, with the packets of one client over any number of
+//! connections, interleaved with other clients' messages, lost connections, time and restarts.
 //!
-//! Input: the limits (1 byte), then MQTT packets. Where a packet would begin, a first byte that no
-//! client may send stands for what else happens:
+//! Input: the limits (1 byte), then MQTT packets. At a packet boundary, a first byte that no client
+//! may send encodes another event:
 //!
 //! | upper half | event | lower half |
 //! |---|---|---|
-//! | 0 | a message of somebody else | QoS, expiry, length |
+//! | 0 | a message from another client | QoS, expiry, length |
 //! | 2 | the connection is lost; without one, a CONNECT | which CONNECT; 15: it takes over |
 //! | 9 | time passes | twice as long with each |
 //! | B | below 4 the session is stored and loaded, else the client subscribes | 3: packet ids have come full circle; filter and QoS |
 //! | D | 0: the session ends; below 8 the client acknowledges what is in flight, below 12 it publishes at QoS 2, else it sends PUBREL | which |
 //!
-//! The oracle knows the rules of the standard and the contract of the crate, not the code.
+//! The oracle is based on the standard and the crate's contract, not on its implementation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

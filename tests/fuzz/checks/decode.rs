@@ -1,7 +1,7 @@
-//! Any bytes, from either side, of any version: packets or an error, the same in whatever pieces
-//! they arrive; an error can be answered.
+//! Arbitrary bytes, from either side and in any version, decode to the same packets or error
+//! however they are split, and every error has a valid response.
 //!
-//! Input: which side and version and limits (1 byte), sizes of the pieces (1 byte), the stream.
+//! Input: side, version and limits (1 byte), chunk sizes (1 byte), then the stream.
 
 use bytes::BytesMut;
 use codec::{

@@ -1,8 +1,8 @@
-//! What is in the log and in the tables: any bytes are a value or an error, and a value comes back
-//! as it was. Keys sort as their bytes do.
+//! The log and table encodings: arbitrary bytes decode to a value or an error, values round-trip,
+//! and keys sort like their bytes.
 //!
-//! Input: which format (1 byte), the bytes. Where two things are needed, the first has its length
-//! in front (1 byte).
+//! Input: the format (1 byte), then the bytes. If two values are needed, the first has a length
+//! prefix (1 byte).
 
 use std::fmt::{Debug, Display};
 

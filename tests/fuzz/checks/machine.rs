@@ -1,11 +1,11 @@
-//! Any committed entries: the machine applies them without a panic and answers each command; a
-//! replica that is stopped, has its contents on disk or got a snapshot says the same as one that
-//! does and has not.
+//! The state machine applies arbitrary committed entries without panicking and responds to each
+//! command. A replica that restarts, evicts its contents to disk or installs a snapshot behaves
+//! like one that does not.
 //!
-//! Input: entries, each with one byte in front: bit 7 stops and starts the replica after the entry,
-//! bit 6 takes the contents out of its memory, bit 5 catches up with its last start, as after an
-//! installed snapshot. With bit 0 the entry is a batch as it is logged, its length in front; else
-//! it is composed of commands, see `commands`.
+//! Input: entries, each preceded by one byte. Bit 7 restarts the replica after the entry, bit 6
+//! evicts the contents from memory, and bit 5 catches up with its last start, as after installing a
+//! snapshot. With bit 0, the entry is a length-prefixed batch in the log format; otherwise it is
+//! composed of commands (see `commands`).
 
 #[path = "machine/commands.rs"]
 mod commands;

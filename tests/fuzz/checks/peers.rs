@@ -1,7 +1,6 @@
-//! What nodes say to each other, up to the point where it is plain values of checked types: any
-//! bytes are that or an error.
+//! Peer messages: arbitrary bytes decode to validated values or an error.
 //!
-//! Input: which message (1 byte), its bytes.
+//! Input: the message type (1 byte), then its bytes.
 
 use std::fmt::Debug;
 

@@ -1,7 +1,7 @@
-//! What decodes also encodes, to as many bytes as announced, and decodes again to the same packet;
-//! a message can be sent on in each version.
+//! A decoded packet encodes to the announced length and decodes to the same packet again, and a
+//! message can be forwarded in every version.
 //!
-//! Input: as of `decode`, without the sizes of pieces.
+//! Input: as for `decode`, without the chunk sizes.
 
 use bytes::BytesMut;
 use codec::{

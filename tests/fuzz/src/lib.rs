@@ -1,8 +1,7 @@
-//! What all fuzz targets share: a bound on memory.
+//! The memory limit shared by all fuzz targets.
 //!
-//! "Nothing is allocated for bytes that did not arrive" is a promise of every decoder here. Each
-//! input may therefore make a check allocate so many bytes at a time, and no more:
-//! [`FIXED_BYTES`] and [`BYTES_PER_BYTE`] for each of its own. Whatever is above is a finding.
+//! No decoder may allocate for bytes that have not arrived. A check may therefore hold at most
+//! [`FIXED_BYTES`] plus [`BYTES_PER_BYTE`] for each input byte. Exceeding that is a failure.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -1,5 +1,5 @@
-//! Rules: what clients may publish, subscribe to, leave as a will and get delivered; each allowed
-//! and denied, for 3.1.1 and 5.0; and what a reload of them means for clients that are connected.
+//! ACL rules for publishes, subscriptions, wills and deliveries, allowed and denied, in MQTT 3.1.1
+//! and 5.0, and the effect of a reload on connected clients.
 
 use codec::{
     Message, MessageProperties, Packet, ProtocolVersion, Qos, ReasonCode, TopicName, Will,

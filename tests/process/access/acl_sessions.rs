@@ -1,5 +1,5 @@
-//! What rules mean for messages and handshakes that a session has from before: none gets around
-//! them, and none is lost to a client that keeps to them.
+//! ACL rules and the existing messages and handshakes of a session: none bypasses the rules, and
+//! none that the rules allow is lost.
 
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use testkit::client::is_unsuback;

@@ -1,4 +1,4 @@
-//! Between nodes: mutual TLS or a shared secret, and a node that does not belong is refused,
+//! Peer authentication with mutual TLS or a shared secret. An unauthorized node is rejected,
 //! counted and logged.
 
 use std::path::Path;
@@ -27,8 +27,8 @@ fn tls(files: &CertificateFiles, ca: &Path) -> String {
     format!("[cluster.tls]\ncert = \"{cert}\"\nkey = \"{key}\"\nca = \"{ca}\"\n")
 }
 
-fn secret(folder: &Path, name: &str, text: &str) -> String {
-    let path = folder.join(name);
+fn secret(directory: &Path, name: &str, text: &str) -> String {
+    let path = directory.join(name);
     std::fs::write(&path, text).unwrap();
     format!("secret_file = \"{}\"", path.display())
 }
@@ -99,10 +99,10 @@ async fn stranger(cluster: &mut Cluster, reason: &str, (old, new): (&str, &str))
 
 #[tokio::test]
 async fn nodes_with_certificates_of_the_clusters_authority_form_a_cluster() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("cluster");
-    let ca = authority.write(folder.path(), "ca");
-    let files = authority.issue_files(folder.path(), "node", &Subject::new("node"));
+    let ca = authority.write(directory.path(), "ca");
+    let files = authority.issue_files(directory.path(), "node", &Subject::new("node"));
     let good = tls(&files, &ca);
     let name = "nodes_with_certificates_of_the_clusters_authority_form_a_cluster";
     let mut cluster = cluster(name, good.clone()).await;
@@ -111,7 +111,7 @@ async fn nodes_with_certificates_of_the_clusters_authority_form_a_cluster() {
     }
     // One that trusts the others, but whom they do not trust.
     let other = Authority::new("cluster");
-    let other = other.issue_files(folder.path(), "other", &Subject::new("node"));
+    let other = other.issue_files(directory.path(), "other", &Subject::new("node"));
     stranger(&mut cluster, "tls", (&good, &tls(&other, &ca))).await;
     // One that does not even try.
     stranger(&mut cluster, "tls", (&good, OPEN)).await;
@@ -119,9 +119,9 @@ async fn nodes_with_certificates_of_the_clusters_authority_form_a_cluster() {
 
 #[tokio::test]
 async fn nodes_that_know_the_secret_form_a_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let good = secret(folder.path(), "secret", "correct horse battery staple\n");
-    let wrong = secret(folder.path(), "wrong", "correct horse battery stable\n");
+    let directory = tempfile::tempdir().unwrap();
+    let good = secret(directory.path(), "secret", "correct horse battery staple\n");
+    let wrong = secret(directory.path(), "wrong", "correct horse battery stable\n");
     let name = "nodes_that_know_the_secret_form_a_cluster";
     let mut cluster = cluster(name, good.clone()).await;
     for (from, to) in [(1, 2), (2, 3), (3, 1)] {
@@ -137,7 +137,7 @@ async fn nodes_that_know_the_secret_form_a_cluster() {
 async fn a_node_of_another_cluster_is_refused() {
     let name = "a_node_of_another_cluster_is_refused";
     let mut cluster = cluster(name, String::new()).await;
-    // It is what its data folder says it is; only what it calls its cluster has changed.
+    // It is what its data directory says it is; only what it calls its cluster has changed.
     let data_dir = format!("{}", cluster.data_dir(3).display());
     cluster.kill(3);
     std::fs::rename(&data_dir, format!("{data_dir}-kept")).unwrap();

@@ -1,5 +1,5 @@
-//! Passwords, tokens, bans, throttling and what a reload means for them; each with a good and a bad
-//! one, for 3.1.1 and 5.0.
+//! Passwords, tokens, bans, throttling and their reloads, with valid and invalid credentials, in
+//! MQTT 3.1.1 and 5.0.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

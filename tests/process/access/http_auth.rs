@@ -1,4 +1,4 @@
-//! `auth.http`: a web service decides who may log in.
+//! `auth.http`: authentication by an HTTP service.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};

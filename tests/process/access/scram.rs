@@ -1,5 +1,5 @@
-//! Enhanced authentication (5.0, section 4.12) with SCRAM-SHA-256, by a client of `rsasl`, which
-//! also checks that the broker knows the password.
+//! Enhanced authentication (5.0, section 4.12) with SCRAM-SHA-256, using an `rsasl` client that
+//! also verifies the server.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -21,10 +21,10 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A node or three where only `alice` and `bob` may connect, both with the password `pencil`.
 async fn cluster(name: &'static str, nodes: u16) -> Cluster {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Removed with the machine's other temporary files: the nodes read it once more when they
     // restart.
-    let path = folder.keep().join("scram.txt");
+    let path = directory.keep().join("scram.txt");
     for user in ["alice", "bob"] {
         hash_password(&["--user", user, "--append", path.to_str().unwrap()]);
     }

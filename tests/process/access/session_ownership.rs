@@ -1,5 +1,5 @@
-//! A session belongs to the user who created it: nobody else takes it over, resumes or clears it,
-//! on any node, with its owner there or away, and after the death of its shard's leader.
+//! A session belongs to the user who created it. No other user can take it over, resume it or clear
+//! it on any node, whether the owner is online or offline, even after the shard's leader fails.
 
 use codec::{ProtocolVersion, Qos, ReasonCode};
 use testkit::{Client, Cluster, ConnectOptions, VERSIONS};

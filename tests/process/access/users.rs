@@ -1,4 +1,4 @@
-//! Users and rules that the cluster keeps: the same on all nodes, at once.
+//! Users and ACL rules stored in the cluster take effect on all nodes immediately.
 
 use std::net::SocketAddr;
 use std::process::Stdio;

@@ -1,5 +1,5 @@
-//! The admin API: any node answers about the whole cluster, who may do what, and what its OpenAPI
-//! file says of it.
+//! The admin API: cluster-wide responses from any node, authorization, and consistency with the
+//! OpenAPI file.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -377,10 +377,10 @@ async fn a_node_that_does_not_answer_is_named() {
 #[tokio::test]
 async fn alerts_tell_of_certificates_that_expire_and_of_resources_that_are_short() {
     let name = "alerts_tell_of_certificates_that_expire_and_of_resources_that_are_short";
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::new("old.example");
     subject.expired = true;
-    let files = Authority::new("test authority").issue_files(folder.path(), "old", &subject);
+    let files = Authority::new("test authority").issue_files(dir.path(), "old", &subject);
     let options = ClusterOptions {
         nodes: 1,
         // More memory than this is in use from the start.

@@ -1,4 +1,4 @@
-//! How long a message takes from one client to another, as a node measures it.
+//! Client-to-client message latency, as measured by a node.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Whose messages are lost: a session that nobody comes back to costs only itself, and an operator
-//! finds it.
+//! Per-client message losses: an abandoned session affects only itself, and an operator can
+//! identify it.
 
 use std::time::Duration;
 

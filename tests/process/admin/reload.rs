@@ -1,5 +1,5 @@
-//! SIGHUP: what can change while a node runs does, what cannot is named, and a mistake changes
-//! nothing.
+//! SIGHUP applies the reloadable keys and logs those that require a restart. An invalid
+//! configuration changes nothing.
 
 use std::time::Duration;
 

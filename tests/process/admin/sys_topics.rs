@@ -1,5 +1,4 @@
-//! `$SYS/`: statistics of the whole cluster as retained messages, from whichever node leads shard
-//! 0.
+//! `$SYS/`: cluster-wide statistics, published as retained messages by the leader of shard 0.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `holdfast trace` and `[otlp]`: the way of a message over all nodes.
+//! `holdfast trace` and `[otlp]`: the path of a message across nodes.
 
 use std::time::Duration;
 

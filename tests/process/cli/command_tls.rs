@@ -1,4 +1,4 @@
-//! Commands over every way to a node, and what a node logs from its start to its end.
+//! Commands over every transport, and a node's log from startup to shutdown.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,14 +15,14 @@ use crate::cli::commands::{holdfast, run};
 const IN_TIME: Duration = Duration::from_secs(60);
 const LISTENERS: [&str; 4] = ["mqtt", "mqtts", "ws", "wss"];
 
-fn configuration(folder: &Path, admin: &Port, ports: &[Port]) -> String {
+fn configuration(directory: &Path, admin: &Port, ports: &[Port]) -> String {
     let tls = format!(
         "cert = \"{0}/server.crt\"\nkey = \"{0}/server.key\"\n",
-        folder.display()
+        directory.display()
     );
     let mut text = format!(
         "[node]\ndata_dir = \"{}/data\"\n[admin]\nbind = \"{}\"\n{tls}",
-        folder.display(),
+        directory.display(),
         admin.address()
     );
     for (kind, port) in LISTENERS.iter().zip(ports) {
@@ -39,13 +39,16 @@ fn configuration(folder: &Path, admin: &Port, ports: &[Port]) -> String {
 /// `--ca-file` names. The log begins with what runs, ends with its end, and has no error between.
 #[tokio::test]
 async fn commands_reach_a_node_over_tls_and_websocket() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("test authority");
-    let ca = authority.write(folder.path(), "ca").display().to_string();
-    authority.issue_files(folder.path(), "server", &Subject::new("server"));
+    let ca = authority
+        .write(directory.path(), "ca")
+        .display()
+        .to_string();
+    authority.issue_files(directory.path(), "server", &Subject::new("server"));
     let (admin, ports) = (Port::reserve(), LISTENERS.map(|_| Port::reserve()));
-    let file = folder.path().join("holdfast.toml");
-    std::fs::write(&file, configuration(folder.path(), &admin, &ports)).unwrap();
+    let file = directory.path().join("holdfast.toml");
+    std::fs::write(&file, configuration(directory.path(), &admin, &ports)).unwrap();
     let mut node = holdfast(&["run", "--config", &file.display().to_string()])
         .stderr(Stdio::piped())
         .spawn()

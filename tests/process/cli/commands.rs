@@ -1,4 +1,4 @@
-//! The commands of `holdfast` that ask a node, as people and scripts run them.
+//! The `holdfast` commands that query a node, with text and JSON output.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -259,8 +259,8 @@ async fn a_node_without_quorum_has_its_own_exit_code() {
     }
 }
 
-/// Every replica that stands for the same entry has the same digest; a folder in use is left alone,
-/// and one with a broken table is refused.
+/// Every replica that stands for the same entry has the same digest; a directory in use is left
+/// alone, and one with a broken table is refused.
 #[tokio::test]
 async fn a_data_folder_is_verified_while_no_node_uses_it() {
     let name = "a_data_folder_is_verified_while_no_node_uses_it";
@@ -269,11 +269,11 @@ async fn a_data_folder_is_verified_while_no_node_uses_it() {
     let mut client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
     client.subscribe("k/+", Qos::AtLeastOnce).await;
     client.disconnect().await;
-    let folder = cluster.data_dir(1).display().to_string();
-    let in_use = run(&["check", &folder]).await;
+    let directory = cluster.data_dir(1).display().to_string();
+    let in_use = run(&["check", &directory]).await;
     assert_eq!(in_use.code, 2, "{}{}", in_use.out, in_use.error);
     cluster.terminate_and_wait(1).await;
-    let ran = run(&["check", &folder, "--json"]).await;
+    let ran = run(&["check", &directory, "--json"]).await;
     assert_eq!(ran.code, 0, "{}{}", ran.out, ran.error);
     let report: Value = serde_json::from_str(&ran.out).unwrap();
     let shards = report["shards"].as_array().unwrap();
@@ -283,7 +283,7 @@ async fn a_data_folder_is_verified_while_no_node_uses_it() {
         .map(|shard| shard["sessions"].as_u64().unwrap())
         .sum();
     assert_eq!(sessions, 1, "{report}");
-    let again = run(&["check", &folder, "--json"]).await;
+    let again = run(&["check", &directory, "--json"]).await;
     assert_eq!(again.out, ran.out);
 
     let tables = std::fs::read_dir(cluster.data_dir(1).join("state")).unwrap();
@@ -294,7 +294,7 @@ async fn a_data_folder_is_verified_while_no_node_uses_it() {
     let mut bytes = std::fs::read(&table).unwrap();
     bytes[20] ^= 0xff;
     std::fs::write(&table, bytes).unwrap();
-    let broken = run(&["check", &folder]).await;
+    let broken = run(&["check", &directory]).await;
     assert_eq!(broken.code, 1, "{}{}", broken.out, broken.error);
 }
 

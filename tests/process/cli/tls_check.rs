@@ -1,4 +1,4 @@
-//! `holdfast tls check`: what is wrong with certificates is found before a node starts with them.
+//! `holdfast tls check` detects certificate problems before a node starts.
 
 use std::path::Path;
 use std::process::Output;
@@ -8,13 +8,13 @@ use tokio::process::Command;
 
 use crate::harness::scene::options;
 
-async fn check(folder: &Path, more: &[&str]) -> Output {
-    check_by("tls", folder, more).await
+async fn check(directory: &Path, more: &[&str]) -> Output {
+    check_by("tls", directory, more).await
 }
 
 /// `holdfast tls check` or `holdfast config check`.
-async fn check_by(what: &str, folder: &Path, more: &[&str]) -> Output {
-    let file = folder.join("holdfast.toml");
+async fn check_by(what: &str, directory: &Path, more: &[&str]) -> Output {
+    let file = directory.join("holdfast.toml");
     let mut command = Command::new(options().binary);
     command.arg(what).arg("check").arg("--config").arg(file);
     command.args(more).output().await.expect("it starts")
@@ -24,22 +24,22 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn configure(folder: &Path, cert: &Path, key: &Path) {
+fn configure(directory: &Path, cert: &Path, key: &Path) {
     let (cert, key) = (cert.display(), key.display());
     let lines = format!(
         "[[listener]]\nname = \"tls\"\nkind = \"mqtts\"\nbind = \"127.0.0.1:0\"\ncert = \"{cert}\"\nkey = \"{key}\"\n"
     );
-    std::fs::write(folder.join("holdfast.toml"), lines).unwrap();
+    std::fs::write(directory.join("holdfast.toml"), lines).unwrap();
 }
 
 #[tokio::test]
 async fn certificates_are_checked_without_a_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
     let authority = Authority::new("test authority");
-    let good = authority.issue_files(folder, "good", &Subject::new("good.example"));
-    configure(folder, &good.cert, &good.key);
-    let ran = check(folder, &[]).await;
+    let good = authority.issue_files(directory, "good", &Subject::new("good.example"));
+    configure(directory, &good.cert, &good.key);
+    let ran = check(directory, &[]).await;
     let (out, error) = (text(&ran.stdout), text(&ran.stderr));
     assert_eq!(ran.status.code(), Some(0), "{out}{error}");
     assert!(
@@ -49,9 +49,9 @@ async fn certificates_are_checked_without_a_node() {
 
     let mut subject = Subject::new("old.example");
     subject.expired = true;
-    let expired = authority.issue_files(folder, "expired", &subject);
-    configure(folder, &expired.cert, &expired.key);
-    let ran = check(folder, &["--json"]).await;
+    let expired = authority.issue_files(directory, "expired", &subject);
+    configure(directory, &expired.cert, &expired.key);
+    let ran = check(directory, &["--json"]).await;
     let (out, error) = (text(&ran.stdout), text(&ran.stderr));
     assert_eq!(ran.status.code(), Some(1), "{out}{error}");
     assert!(
@@ -67,22 +67,22 @@ async fn certificates_are_checked_without_a_node() {
     let problem = listener["problems"][0].as_str().unwrap();
     assert!(problem.contains("has expired"), "{problem}");
 
-    configure(folder, &good.cert, &expired.key);
-    assert_eq!(check(folder, &[]).await.status.code(), Some(1));
+    configure(directory, &good.cert, &expired.key);
+    assert_eq!(check(directory, &[]).await.status.code(), Some(1));
     // As a start would.
-    let ran = check_by("config", folder, &[]).await;
+    let ran = check_by("config", directory, &[]).await;
     assert_eq!(ran.status.code(), Some(2), "{}", text(&ran.stdout));
-    configure(folder, &folder.join("missing.crt"), &good.key);
-    let ran = check_by("config", folder, &[]).await;
+    configure(directory, &directory.join("missing.crt"), &good.key);
+    let ran = check_by("config", directory, &[]).await;
     assert_eq!(ran.status.code(), Some(2), "{}", text(&ran.stdout));
     assert!(text(&ran.stderr).contains("missing.crt"));
-    configure(folder, &good.cert, &good.key);
-    let ran = check_by("config", folder, &[]).await;
+    configure(directory, &good.cert, &good.key);
+    let ran = check_by("config", directory, &[]).await;
     assert_eq!(ran.status.code(), Some(0), "{}", text(&ran.stderr));
     std::fs::write(
-        folder.join("holdfast.toml"),
+        directory.join("holdfast.toml"),
         "[[listener]]\nkind = \"tea\"\n",
     )
     .unwrap();
-    assert_eq!(check(folder, &[]).await.status.code(), Some(2));
+    assert_eq!(check(directory, &[]).await.status.code(), Some(2));
 }

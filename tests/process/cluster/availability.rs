@@ -1,7 +1,7 @@
 //! A healthy majority keeps serving, whatever the other nodes do.
 //!
-//! These tests judge the cluster while the fault lasts, with the default timeouts; see
-//! [`testkit::monitor`]. Afterwards they repair the fault, and every node must serve again.
+//! These tests check the cluster during the fault, with the default timeouts; see
+//! [`testkit::monitor`]. They then repair the fault, and every node must serve again.
 
 mod addresses;
 mod changes;

@@ -1,4 +1,4 @@
-//! The nodes' copies of the data, compared.
+//! Comparison of the replicas' data.
 
 use std::path::Path;
 

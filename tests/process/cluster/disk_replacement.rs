@@ -1,5 +1,5 @@
-//! How long a node with an emptied disk takes to come back, and what the others' clients notice.
-//! `SCALE=16` fills it with a gigabyte.
+//! The recovery time of a node with an empty disk, and the impact on other nodes' clients.
+//! `SCALE=16` stores one gigabyte.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! A node that is asked to stop: balancers, leaderships and clients go first, and nobody loses or
-//! gets anything twice by it.
+//! Graceful shutdown: load balancers, leadership and clients move away first, and no message is
+//! lost or duplicated.
 
 use std::time::Duration;
 

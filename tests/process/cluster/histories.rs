@@ -1,7 +1,7 @@
-//! Two histories never mix: a directory of another history is not written to, its node disturbs no
-//! other node, and both sides report the conflict.
+//! Two histories never mix: a data directory with a different history is not written to, its node
+//! does not disturb other nodes, and both sides report the conflict.
 //!
-//! Each history gets messages with labels of its own, queued for one offline session per shard.
+//! Each history receives messages with its own labels, queued for one offline session per shard.
 
 mod foreign;
 mod mistakes;

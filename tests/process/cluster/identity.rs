@@ -1,4 +1,4 @@
-//! Nodes whose data is gone, or whose peers are somewhere else than at the first start.
+//! Nodes that have lost their data, or whose peers have moved since the first start.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ const IN_TIME: Duration = Duration::from_secs(60);
 const NO_ELECTION_WITHIN: Duration = Duration::from_secs(3);
 const MESSAGES: u64 = 100;
 
-/// Removes parts of the data folder of a node that is not running.
+/// Removes parts of the data directory of a node that is not running.
 fn lose(cluster: &Cluster, node: NodeId, parts: &[&str]) {
     cluster
         .history()
@@ -99,7 +99,7 @@ async fn received_once(receiver: &Receiver, messages: u64) {
     assert_eq!(oracle::exactly_once(&seen, messages), Ok(()));
 }
 
-/// Not the log alone, nor the whole folder, nor a second time.
+/// Not the log alone, nor the whole directory, nor a second time.
 #[tokio::test]
 async fn an_emptied_node_is_back_by_itself_with_everything() {
     let name = "an_emptied_node_is_back_by_itself_with_everything";
@@ -133,8 +133,8 @@ async fn an_emptied_node_is_back_by_itself_with_everything() {
     cluster.wait_node_ready(1).await;
 }
 
-/// `cluster.shards` was 4 by default once. Neither a folder from then nor a node that begins again
-/// in such a cluster needs the key.
+/// `cluster.shards` was 4 by default once. Neither a directory from then nor a node that begins
+/// again in such a cluster needs the key.
 #[tokio::test]
 async fn a_node_has_as_many_shards_as_its_cluster() {
     let mut cluster = Cluster::start("a_node_has_as_many_shards_as_its_cluster", options()).await;
@@ -150,13 +150,13 @@ async fn a_node_has_as_many_shards_as_its_cluster() {
     assert!(identity.contains("\"shards\": 4"), "{identity}");
 }
 
-/// Puts another folder in the place of a stopped node's, which it returns the path of.
-fn exchange_folder(cluster: &Cluster, node: NodeId, other: &Path) -> PathBuf {
-    let folder = cluster.data_dir(node);
-    let aside = tempfile::tempdir_in(folder.parent().unwrap()).unwrap();
-    let aside = aside.keep().join("folder");
-    fs::rename(folder, &aside).unwrap();
-    fs::rename(other, folder).unwrap();
+/// Puts another directory in the place of a stopped node's, which it returns the path of.
+fn exchange_directory(cluster: &Cluster, node: NodeId, other: &Path) -> PathBuf {
+    let directory = cluster.data_dir(node);
+    let aside = tempfile::tempdir_in(directory.parent().unwrap()).unwrap();
+    let aside = aside.keep().join("directory");
+    fs::rename(directory, &aside).unwrap();
+    fs::rename(other, directory).unwrap();
     aside
 }
 
@@ -194,24 +194,24 @@ async fn the_others_serve_on_while_a_node_with_an_old_folder_stays_out() {
     .await;
 
     cluster.terminate_and_wait(3).await;
-    let newest = exchange_folder(&cluster, 3, &old);
+    let newest = exchange_directory(&cluster, 3, &old);
     cluster.restart(3);
     stays_out(&cluster, 3, "is an old copy").await;
     the_others_serve_on(&cluster, &mut client, &to_3).await;
 
-    // Without any folder it is back; the newest one is of no use from then on.
+    // Without any directory it is back; the newest one is of no use from then on.
     cluster.terminate_and_wait(3).await;
     fs::remove_dir_all(cluster.data_dir(3)).unwrap();
     cluster.restart(3);
     cluster.wait_ready().await;
     cluster.terminate_and_wait(3).await;
-    let replacing = exchange_folder(&cluster, 3, &newest);
+    let replacing = exchange_directory(&cluster, 3, &newest);
     cluster.restart(3);
     stays_out(&cluster, 3, "was replaced: since 20").await;
     the_others_serve_on(&cluster, &mut client, &to_3).await;
 
     cluster.terminate_and_wait(3).await;
-    exchange_folder(&cluster, 3, &replacing);
+    exchange_directory(&cluster, 3, &replacing);
     cluster.restart(3);
     cluster.wait_ready().await;
 }
@@ -239,8 +239,8 @@ async fn the_others_serve_on(cluster: &Cluster, client: &mut Client, to_3: &Link
     assert!(drawn < 500_000, "{drawn} bytes in two seconds");
 }
 
-/// A folder of another node, and one whose log is damaged: the node says so, changes nothing, and
-/// does not end, so that nobody starts it again and again.
+/// A directory of another node, and one whose log is damaged: the node says so, changes nothing,
+/// and does not end, so that nobody starts it again and again.
 #[tokio::test]
 async fn a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so() {
     let name = "a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so";
@@ -249,13 +249,13 @@ async fn a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so() {
     cluster.terminate_and_wait(3).await;
     let foreign = cluster.data_dir(3).with_extension("foreign");
     crash_copy(cluster.data_dir(2), &foreign);
-    let own = exchange_folder(&cluster, 3, &foreign);
+    let own = exchange_directory(&cluster, 3, &foreign);
     cluster.restart(3);
     stays_out(&cluster, 3, "created for node.id = 2").await;
     client.publish_qos1(1, "t", "still served").await;
     cluster.terminate_and_wait(3).await;
 
-    exchange_folder(&cluster, 3, &own);
+    exchange_directory(&cluster, 3, &own);
     let logs = fs::read_dir(cluster.data_dir(3).join("log")).unwrap();
     let logs = logs.map(|entry| entry.unwrap().path());
     let is_log = |path: &PathBuf| path.extension().is_some_and(|end| end == "log");
@@ -350,12 +350,12 @@ async fn a_copy_of_a_running_node_takes_no_part() {
     cluster.wait_ready().await;
 }
 
-/// The configuration of a node with a folder and ports of its own, which looks for its peers,
+/// The configuration of a node with a directory and ports of its own, which looks for its peers,
 /// itself included, where they are.
-fn elsewhere(text: &str, folder: &Path, ports: &[Port]) -> String {
+fn elsewhere(text: &str, directory: &Path, ports: &[Port]) -> String {
     let mut ports = ports.iter();
     let lines = text.lines().map(|line| match line.split_once(" = ") {
-        Some(("data_dir", _)) => format!("data_dir = \"{}\"", folder.display()),
+        Some(("data_dir", _)) => format!("data_dir = \"{}\"", directory.display()),
         Some((key @ ("listen" | "bind"), _)) => {
             format!("{key} = \"{}\"", ports.next().unwrap().address())
         }

@@ -1,4 +1,4 @@
-//! Nodes are added to a cluster that serves, and removed from it.
+//! Adding nodes to a running cluster and removing them.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! A node is declared down at once when its process is dead, and not because somebody cannot reach
-//! it.
+//! A node is declared down immediately when its process is dead, but not merely because a peer
+//! cannot reach it.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! (h) A node without a lease acknowledges nothing, turns unready, and closes its clients within
-//! lease + `quorum_lost_after` + 1 s; after healing nothing acknowledged is lost (G8).
+//! A node without a lease acknowledges nothing, becomes unready, and disconnects its clients within
+//! lease + `quorum_lost_after` + 1 s. No acknowledged message is lost after healing (G8).
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A majority of the nodes is lost for good.
+//! Recovery after the permanent loss of a majority of the nodes.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ async fn one_node_goes_on_alone_and_the_others_join_it_again() {
     cluster.wait_node_ready(1).await;
     publish(&cluster, 1, MESSAGES).await;
     cluster.restart(2);
-    wait_until("the old folder stays out", IN_TIME, async || {
+    wait_until("the old directory stays out", IN_TIME, async || {
         let ready = cluster.get(2, "/readyz?verbose").await;
         ready.is_some_and(|(_, text)| text.contains("a different history"))
     })

@@ -1,5 +1,5 @@
-//! Disks that answer slowly, or not at all, for a while: a dead leader is followed by another in
-//! time, nothing acknowledged is lost, and no node takes in more than its memory holds (G1, G9).
+//! Slow or stalled disks: a failed leader is replaced in time, no acknowledged message is lost, and
+//! memory usage stays bounded (G1, G9).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

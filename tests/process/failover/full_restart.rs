@@ -1,4 +1,4 @@
-//! (f) kill -9 of all three nodes under load, restart: every acknowledged message is there (G1).
+//! Every acknowledged message survives kill -9 of all three nodes under load (G1).
 
 use std::time::Duration;
 

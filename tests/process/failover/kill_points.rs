@@ -1,5 +1,5 @@
-//! Kills at each packet boundary of every exchange, and at random instants under load. The clients'
-//! resumption times over all these kills are judged as well.
+//! Kills nodes at each packet boundary of every exchange, and at random times under load. Also
+//! checks the clients' resumption times across these kills.
 
 use std::time::{Duration, Instant};
 

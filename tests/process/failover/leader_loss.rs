@@ -1,6 +1,6 @@
-//! (d) A shard's leader dies while the client's own node lives: its connection stays, nothing is
-//! re-sent on it, nothing is lost. And a publisher's node dies right after its PUBACK: live
-//! subscribers elsewhere still get the message (G2, G10).
+//! When a shard's leader fails but the client's node survives, the connection stays open and
+//! nothing is retransmitted or lost. When a publisher's node fails right after its PUBACK, live
+//! subscribers on other nodes still receive the message (G2, G10).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! (e) A thousand messages for offline sessions while nodes are killed in turn; then the clients
-//! connect and get all of them, in order, once (G1, G3, G4).
+//! Queues a thousand messages for offline sessions while nodes are killed in turn. The clients then
+//! receive all of them, once and in order (G1, G3, G4).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! (c) The node of a QoS 2 publisher dies before its PUBREC, after it, after the PUBREL, after the
-//! PUBCOMP: the publisher goes on through another node, and every subscriber, persistent and
-//! transient, on each node and in each shard, sees each message once (G3).
+//! The node of a QoS 2 publisher fails before the PUBREC, or after the PUBREC, PUBREL or PUBCOMP.
+//! The publisher resumes on another node, and every persistent and transient subscriber, on each
+//! node and in each shard, receives each message once (G3).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! (a) QoS 1 messages that were not acknowledged when a node died come back on another one: exactly
-//! those, with their packet ids, in their order, with DUP=1 (G2).
+//! Exactly the QoS 1 messages that were unacknowledged when a node failed are retransmitted by
+//! another node, in order, with their packet ids and DUP=1 (G2).
 
 use codec::{ProtocolVersion, Qos};
 use testkit::client::delivery;

@@ -1,5 +1,5 @@
-//! (b) QoS 2 handshakes in every state when a node dies: PUBLISH with DUP=1 where no PUBREC was
-//! recorded, PUBREL where one was, same ids, in order, no payload twice (G2, G3).
+//! QoS 2 handshakes resume from every state after a node fails: PUBLISH with DUP=1 if no PUBREC was
+//! recorded and PUBREL otherwise, in order, with the same ids and no duplicate payloads (G2, G3).
 
 use std::collections::BTreeSet;
 

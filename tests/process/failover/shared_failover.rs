@@ -1,5 +1,5 @@
-//! Shared subscriptions when nodes die (5.0 section 4.8.2; failover.md section 15): that of a
-//! member at each step of a delivery, and that of the publisher.
+//! Shared subscriptions when a member's node fails at each step of a delivery, or the publisher's
+//! node fails (5.0 section 4.8.2; failover.md section 15).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! (g) One connection per client id in the whole cluster: the older one is closed and what is in
-//! flight moves. A node that slept with acknowledgements and publishes unread in its sockets wakes,
-//! and nothing that it then reads changes anything (G6).
+//! Each client id has one connection in the cluster: the older one is closed and its in-flight
+//! messages move. When a paused node resumes, the acknowledgements and publishes left unread in its
+//! sockets have no effect (G6).
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What tests about who may do what share: files of credentials, logins, reloads.
+//! Helpers for access control tests: credential files, logins and reloads.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, wait_unti
 
 use crate::harness::scene::options;
 
-/// Until a closed connection is seen closed, on a busy machine.
+/// Timeout for observing that a connection is closed, on a busy machine.
 pub(crate) const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Files of credentials, gone with the test.
+/// Temporary credential files.
 pub(crate) struct Files(TempDir);
 
 impl Files {
@@ -31,7 +31,7 @@ impl Files {
         std::fs::write(self.path(name), content).unwrap();
     }
 
-    /// A password file with these users, by `holdfast hash-password --append`.
+    /// Writes a password file with these users, using `holdfast hash-password --append`.
     pub(crate) fn passwords(&self, users: &[(&str, &str)]) {
         std::fs::remove_file(self.path("passwd")).ok();
         for (user, password) in users {
@@ -51,7 +51,7 @@ impl Files {
     }
 }
 
-/// `holdfast hash-password`; what it prints.
+/// Runs `holdfast hash-password` and returns its output.
 pub(crate) fn hash_password(arguments: &[&str], password: &str) -> String {
     let mut child = Command::new(options().binary)
         .arg("hash-password")
@@ -68,7 +68,7 @@ pub(crate) fn hash_password(arguments: &[&str], password: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A cluster with this in its section `[auth]`, and behind it.
+/// Starts a cluster with these lines in the `[auth]` section; further sections may follow them.
 pub(crate) async fn cluster(name: &'static str, nodes: u16, auth: String) -> Cluster {
     let options = ClusterOptions {
         nodes,
@@ -78,7 +78,7 @@ pub(crate) async fn cluster(name: &'static str, nodes: u16, auth: String) -> Clu
     Cluster::start(name, options).await
 }
 
-/// CONNECT with clean start and without a session that stays; a user `""` shows nothing.
+/// Options for a transient session with Clean Start. The user `""` sends no credentials.
 pub(crate) fn transient(
     client_id: &str,
     version: ProtocolVersion,
@@ -90,7 +90,7 @@ pub(crate) fn transient(
     )
 }
 
-/// The same with credentials, unless the user is `""`.
+/// Adds credentials to the options, unless the user is `""`.
 pub(crate) fn with_user(options: ConnectOptions, (user, password): (&str, &str)) -> ConnectOptions {
     if user.is_empty() {
         return options;
@@ -105,7 +105,8 @@ pub(crate) async fn connected(cluster: &Cluster, node: NodeId, options: &Connect
         .unwrap_or_else(|error| panic!("{}: {error:?}", options.client_id))
 }
 
-/// The code that CONNECT is refused with; `None`: closed without an answer.
+/// Returns the reason code that rejects the CONNECT, or `None` if the connection closes without a
+/// response.
 pub(crate) async fn refused(
     cluster: &Cluster,
     node: NodeId,
@@ -115,7 +116,8 @@ pub(crate) async fn refused(
     refused.expect_err("it is refused").reason_code()
 }
 
-/// The end of a connection: 5.0 with DISCONNECT and this reason, 3.1.1 without a word.
+/// Expects the connection to close: after a DISCONNECT with this reason in 5.0, and silently in
+/// 3.1.1.
 pub(crate) async fn expect_ended(
     client: &mut Client,
     version: ProtocolVersion,
@@ -131,7 +133,7 @@ pub(crate) async fn expect_ended(
     }
 }
 
-/// SIGHUP, and waits until it has taken effect; `line` is what the log says then.
+/// Sends SIGHUP and waits until the node logs `line` again.
 pub(crate) async fn reload(cluster: &mut Cluster, node: NodeId, line: &str) {
     let count = |cluster: &Cluster| {
         let log = std::fs::read_to_string(cluster.log_file(node)).unwrap();

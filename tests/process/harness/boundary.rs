@@ -1,5 +1,5 @@
-//! A client that stands at one packet boundary when its node dies, and what it must find when it
-//! goes on through another node.
+//! A client that pauses at one packet boundary while its node is killed, and the checks after it
+//! resumes on another node.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -160,7 +160,7 @@ impl Actor {
         self.message.as_ref().expect("it was received").id
     }
 
-    /// Goes up to the boundary, without the last packet if it is we who send it.
+    /// Advances to the boundary, except for the last packet if the client sends it.
     pub(crate) async fn prepare(&mut self, source: &mut Client) {
         let topic = self.topic();
         match self.boundary {
@@ -193,7 +193,7 @@ impl Actor {
         }
     }
 
-    /// The last packet, if it is we who send it.
+    /// Sends the last packet, if the client sends it.
     pub(crate) async fn strike(&mut self) {
         let topic = self.topic();
         match self.boundary {
@@ -215,7 +215,7 @@ impl Actor {
         }
     }
 
-    /// Connects to a survivor.
+    /// Connects to a surviving node.
     pub(crate) async fn resume(&mut self, address: SocketAddr) {
         self.client = Client::connect_any(&[address], &self.options, &self.history).await;
         // Whether the last CONNECT took effect is the only open question.
@@ -226,12 +226,12 @@ impl Actor {
         );
     }
 
-    /// When it was connected again.
+    /// The time of the reconnection.
     pub(crate) fn connected_at(&self) -> Instant {
         self.client.connected_at()
     }
 
-    /// Completes the exchange on the new connection, and shows that nothing of it is left.
+    /// Completes the exchange on the new connection, and checks that no state remains.
     pub(crate) async fn finish(&mut self, source: &mut Client) {
         let topic = self.topic();
         match self.boundary {
@@ -373,7 +373,8 @@ pub(crate) async fn witnesses(cluster: &Cluster, node: NodeId, round: usize) -> 
     witnesses
 }
 
-/// What a witness saw of an actor: each message once; a re-sent one of QoS 1 at least once.
+/// Checks that a witness received each of an actor's messages once, or at least once if
+/// retransmitted at QoS 1.
 pub(crate) async fn check_witness(witness: &Receiver, actor: &Actor) {
     if actor.boundary.role() != Role::Publisher {
         return;

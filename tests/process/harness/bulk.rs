@@ -1,4 +1,4 @@
-//! Clients for volume: nothing of them is recorded, and many packets go out with one call.
+//! High-volume clients that record no history and batch their writes.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ pub(crate) struct Bulk {
     pub(crate) version: ProtocolVersion,
 }
 
-/// What a publisher saw.
+/// The results of a publisher.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
     /// Acknowledged with success or "no matching subscribers".
@@ -66,13 +66,13 @@ impl Bulk {
         self.write(&bytes).await;
     }
 
-    /// Whether all was written: not when the connection is closed.
+    /// Writes all bytes. Returns `false` if the connection is closed.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> bool {
         let written = timeout(IN_TIME, self.writer.write_all(bytes)).await;
         written.expect("the broker reads").is_ok()
     }
 
-    /// Writes as much as goes through without waiting longer than `limit`. Returns how much.
+    /// Writes until a write blocks for longer than `limit`. Returns the number of bytes written.
     pub(crate) async fn write_within(&mut self, bytes: &[u8], limit: Duration) -> usize {
         let mut written = 0;
         while written < bytes.len() {
@@ -172,8 +172,8 @@ impl Bulk {
         published
     }
 
-    /// Publishes `count` messages at QoS 1 to a topic that it is subscribed to, and takes them all.
-    /// It acknowledges none before `first` of its own are acknowledged and as many more are sent.
+    /// Publishes `count` QoS 1 messages to a topic that it subscribes to, and receives them all. It
+    /// acknowledges none until `first` of its own are acknowledged and as many more are sent.
     pub(crate) async fn publish_to_itself(&mut self, topic: &str, first: u64, count: u64) {
         const WINDOW: u64 = 100;
         let (mut sent, mut acknowledged, mut taken) = (0_u64, 0_u64, 0_u64);
@@ -202,7 +202,7 @@ impl Bulk {
         }
     }
 
-    /// Writes `count` messages at QoS 0 as fast as they go through.
+    /// Writes `count` QoS 0 messages as fast as possible.
     pub(crate) async fn flood(&mut self, topic: &str, size: usize, count: usize) -> bool {
         let payload = Bytes::from(vec![b'x'; size]);
         let packet = Packet::Publish(message(topic, Qos::AtMostOnce, 0, payload));

@@ -1,8 +1,8 @@
-//! Runs a table of scenarios, each on a cluster of its own.
+//! Runs a table of scenarios, each on its own cluster.
 //!
-//! By default a test runs a sample that `HOLDFAST_TEST_SEED` repeats. With `HOLDFAST_TEST_SCALE`
-//! above 1 it runs every case, and with `HOLDFAST_TEST_CASE` those whose name contains every word of
-//! that variable.
+//! By default a test runs a sample that `HOLDFAST_TEST_SEED` reproduces. With `HOLDFAST_TEST_SCALE`
+//! above 1 it runs every case, and with `HOLDFAST_TEST_CASE` those whose name contains every word
+//! of that variable.
 
 use std::fmt::Display;
 use std::sync::Mutex;
@@ -13,7 +13,7 @@ use testkit::{Random, report, scale};
 /// Cases that run concurrently.
 const WORKERS: usize = 2;
 
-/// Runs the selected cases, also after one has failed, and fails with the names of all that did.
+/// Runs all selected cases, even after a failure, and then fails with the names of the failed ones.
 pub(crate) fn run<C: Display + Send>(cases: Vec<C>, sample: usize, play: impl AsyncFn(C) + Sync) {
     let mut random = Random::from_environment();
     let pending = Mutex::new(select(cases, sample, &mut random));

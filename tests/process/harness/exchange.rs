@@ -1,4 +1,4 @@
-//! Whole PUBLISH packets as clients exchange them here: with RETAIN, properties and identifiers.
+//! Sending and receiving complete PUBLISH packets, with RETAIN, properties and identifiers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl Sent {
         })
     }
 
-    /// The same as a will.
+    /// Converts the message to a will.
     pub(crate) fn will(self, delay_interval_s: u32) -> Will {
         Will {
             message: Message {
@@ -98,7 +98,7 @@ pub(crate) fn texts(publishes: &[Publish]) -> Vec<String> {
     publishes.iter().map(text).collect()
 }
 
-/// The PUBLISHes among what was received.
+/// The PUBLISH packets among the received packets.
 pub(crate) fn publishes(packets: &[Packet]) -> Vec<Publish> {
     let found = packets.iter().filter_map(|packet| match packet {
         Packet::Publish(publish) => Some(publish.clone()),
@@ -107,17 +107,17 @@ pub(crate) fn publishes(packets: &[Packet]) -> Vec<Publish> {
     found.collect()
 }
 
-/// Takes messages and completes their handshakes.
+/// Receives messages and completes their handshakes.
 #[derive(Debug, Default)]
 pub(crate) struct Taker {
-    /// Handed on to the application, in order.
+    /// Messages delivered to the application, in order.
     pub(crate) messages: Vec<Publish>,
     /// QoS 2 ids between PUBLISH and PUBREL.
     received: BTreeSet<u16>,
 }
 
 impl Taker {
-    /// Takes until `done` says so of the messages, and no handshake is open.
+    /// Receives until the messages satisfy `done` and no handshake is in progress.
     pub(crate) async fn take_until(
         &mut self,
         client: &mut Client,
@@ -135,7 +135,7 @@ impl Taker {
         }
     }
 
-    /// Takes whatever comes until nothing came for `silence`, or the connection is closed.
+    /// Receives until nothing arrives for `silence`, or the connection is closed.
     pub(crate) async fn take_rest(&mut self, client: &mut Client, silence: Duration) {
         loop {
             match client.recv_within(silence).await {
@@ -146,7 +146,7 @@ impl Taker {
         }
     }
 
-    /// One packet that was received.
+    /// Handles one received packet.
     pub(crate) async fn on_packet(&mut self, client: &mut Client, packet: Packet) {
         match packet {
             Packet::Publish(publish) => {
@@ -176,7 +176,7 @@ impl Taker {
     }
 }
 
-/// Takes messages up to the one with this payload.
+/// Receives messages up to the one with this payload.
 pub(crate) async fn take_up_to(client: &mut Client, last: &str) -> Vec<Publish> {
     let mut taker = Taker::default();
     let is_there = |messages: &[Publish]| messages.iter().any(|message| text(message) == last);
@@ -184,7 +184,7 @@ pub(crate) async fn take_up_to(client: &mut Client, last: &str) -> Vec<Publish> 
     taker.messages
 }
 
-/// Takes so many messages, and those that are there already.
+/// Receives the given number of messages, and any that have already arrived.
 pub(crate) async fn take(client: &mut Client, count: usize) -> Vec<Publish> {
     let mut taker = Taker::default();
     let what = format!("{count} messages");

@@ -1,5 +1,5 @@
-//! Traffic that goes on while nodes die, and the check that nothing acknowledged was lost, nothing
-//! of QoS 2 repeated, and each publisher's order kept (G1, G3, G4).
+//! Background traffic during node failures. Checks that no acknowledged message is lost, no QoS 2
+//! message is duplicated, and each publisher's order is preserved (G1, G3, G4).
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ const SENDERS: [(ProtocolVersion, Qos); 4] = [
     (ProtocolVersion::V311, Qos::ExactlyOnce),
 ];
 
-/// Publishers, subscribers that are connected, and sessions that are offline.
+/// Publishers, connected subscribers and offline sessions.
 pub(crate) struct Load {
     name: &'static str,
     senders: Vec<Sender>,
@@ -113,7 +113,7 @@ impl Load {
                 .any(|receiver| receiver.connected_to() == port)
     }
 
-    /// Deliveries that came more than once to an application, at QoS 1 and 2.
+    /// Duplicate deliveries to an application, at QoS 1 and 2.
     pub(crate) fn repeated(&self) -> Vec<String> {
         let mut repeated = Vec::new();
         for receiver in &self.receivers {
@@ -153,7 +153,8 @@ impl Load {
         took.into_iter().map(|at| at - killed_at).collect()
     }
 
-    /// Ends the publishers, wakes the sleepers, and checks all that every subscriber saw.
+    /// Stops the publishers, connects the offline sessions, and checks what every subscriber
+    /// received.
     pub(crate) async fn finish(self, cluster: &Cluster) {
         let mut logs: Vec<(String, Qos, SenderLog)> = Vec::new();
         for (shard, sender) in self.senders.into_iter().enumerate() {
@@ -228,7 +229,7 @@ fn rotated(cluster: &Cluster, by: u16) -> Vec<SocketAddr> {
     cluster.mqtt_from(ids[usize::from(by) % ids.len()])
 }
 
-/// A note for the history.
+/// Records the number of acknowledged messages in the history.
 pub(crate) fn note_acknowledged(history: &History, load: &Load) {
     let counts: Vec<usize> = load
         .senders

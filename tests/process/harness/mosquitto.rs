@@ -1,4 +1,4 @@
-//! A real mosquitto on a free port: the other end of bridges and imports.
+//! A real Mosquitto broker on a free port, for bridge and import tests.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,33 +8,34 @@ use testkit::process::{Process, ProcessOptions};
 
 const IN_TIME: Duration = Duration::from_secs(60);
 
-/// mosquitto, which keeps its sessions on disk.
+/// A Mosquitto process with persistence enabled.
 pub(crate) struct Mosquitto {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     binary: PathBuf,
     pub(crate) port: Port,
     process: Option<Process>,
 }
 
 impl Mosquitto {
-    /// `lines`: more of its configuration. `None`: it is not installed.
+    /// Starts Mosquitto with the additional configuration `lines`. Returns `None` if it is not
+    /// installed.
     pub(crate) fn start(lines: &str) -> Option<Self> {
         // Debian puts it where only root's search path looks.
         let binary = PathBuf::from("/usr/sbin/mosquitto");
         if !binary.exists() {
             return None;
         }
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let port = Port::reserve();
         let user = std::env::var("USER").unwrap_or_else(|_| "root".to_owned());
         let configuration = format!(
             "listener {} 127.0.0.1\nallow_anonymous true\nuser {user}\npersistence true\npersistence_location {}/\nmax_queued_messages 0\nmax_inflight_messages 100\nlog_type all\n{lines}\n",
             port.address().port(),
-            folder.path().display()
+            directory.path().display()
         );
-        std::fs::write(folder.path().join("mosquitto.conf"), configuration).unwrap();
+        std::fs::write(directory.path().join("mosquitto.conf"), configuration).unwrap();
         let mut mosquitto = Self {
-            folder,
+            directory,
             binary,
             port,
             process: None,
@@ -48,19 +49,19 @@ impl Mosquitto {
             binary: self.binary.clone(),
             arguments: vec![
                 "-c".into(),
-                self.folder.path().join("mosquitto.conf").into(),
+                self.directory.path().join("mosquitto.conf").into(),
             ],
             environment: Vec::new(),
-            log: self.folder.path().join("mosquitto.log"),
+            log: self.directory.path().join("mosquitto.log"),
         }));
     }
 
-    /// It saves its sessions when it is asked to end, and only then. Returns the file.
+    /// Stops Mosquitto, which saves its sessions only on shutdown, and returns its database file.
     pub(crate) async fn stop(&mut self) -> PathBuf {
         let mut process = self.process.take().unwrap();
         process.signal(rustix::process::Signal::TERM);
         process.wait_exit(IN_TIME).await.expect("it ends");
-        self.folder.path().join("mosquitto.db")
+        self.directory.path().join("mosquitto.db")
     }
 
     pub(crate) async fn restart(&mut self) {

@@ -1,4 +1,4 @@
-//! What an operator runs and reads while nodes join, leave or stay out.
+//! Operator commands and queries for nodes that join, leave or remain idle.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::cli::commands::{Ran, run};
 /// Each attempt starts a process.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs a command against a node, and notes the result in the test's history.
+/// Runs a command against a node, and records the result in the test's history.
 pub(crate) async fn command(cluster: &Cluster, node: NodeId, line: &str) -> Ran {
     let url = format!("http://{}", cluster.admin(node));
     let arguments: Vec<&str> = line.split(' ').chain(["--url", &url]).collect();

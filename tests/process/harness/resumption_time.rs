@@ -1,5 +1,4 @@
-//! How long clients of a dead node are without a connection: half of them within 2 s, all within 5
-//! s.
+//! Reconnection times of a failed node's clients: p50 within 2 s, and all within 5 s.
 
 use std::time::Duration;
 
@@ -10,22 +9,21 @@ const WORST_MAX: Duration = Duration::from_secs(5);
 /// Kills that a verdict needs.
 const KILLS_MIN: usize = 20;
 
-/// From kill to CONNACK on a survivor, per kill.
+/// The times from a kill to the CONNACK from a surviving node, per kill.
 #[derive(Debug, Default)]
 pub(crate) struct ResumptionTimes {
     kills: Vec<Vec<Duration>>,
 }
 
 impl ResumptionTimes {
-    /// The times of all clients of one kill.
+    /// Records the times of all clients for one kill.
     pub(crate) fn record(&mut self, times: Vec<Duration>) {
         if !times.is_empty() {
             self.kills.push(times);
         }
     }
 
-    /// The verdict; prints the figures. Each kill counts once, with the client that waited longest,
-    /// however many clients it had.
+    /// Prints the figures and checks the limits. Each kill counts once, with its slowest client.
     pub(crate) fn check(&self) {
         let mut longest: Vec<Duration> = self
             .kills

@@ -1,4 +1,4 @@
-//! What all scenarios share: the binary, quick publishers, names, and tasks side by side.
+//! Helpers for all scenarios: the binary, simple publishers, names and concurrent tasks.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,8 @@ pub(crate) fn client_ids(prefix: &str, shards: u16) -> Vec<(ProtocolVersion, u16
         .collect()
 }
 
-/// The leader of each shard, once they are not all the same node: after a slow start one may lead
-/// all shards for some seconds.
+/// Waits until more than one node leads a shard, and returns each shard's leader. After a slow
+/// start, one node may lead all shards for several seconds.
 pub(crate) async fn spread_leaders(cluster: &Cluster) -> BTreeMap<u16, NodeId> {
     let mut leaders = BTreeMap::new();
     wait_until(
@@ -65,8 +65,8 @@ pub(crate) async fn spread_leaders(cluster: &Cluster) -> BTreeMap<u16, NodeId> {
     leaders
 }
 
-/// A node that leads at least one shard, and not all: killing it is a leader's death for some
-/// clients and not for others.
+/// A node that leads some but not all shards, so that killing it causes a leader failover for only
+/// some clients.
 pub(crate) fn leader_of_some(leaders: &BTreeMap<u16, NodeId>) -> NodeId {
     leaders[&0]
 }
@@ -124,7 +124,7 @@ pub(crate) fn payloads(prefix: &str, numbers: std::ops::Range<u64>) -> Vec<Strin
     numbers.map(|number| format!("{prefix}/{number}")).collect()
 }
 
-/// What a re-sent message must look like: the same, with DUP=1.
+/// The expected retransmission of a message: identical, with DUP=1.
 pub(crate) fn resent(delivery: &Delivery) -> Delivery {
     Delivery {
         dup: true,
@@ -132,7 +132,7 @@ pub(crate) fn resent(delivery: &Delivery) -> Delivery {
     }
 }
 
-/// Runs all tasks side by side; a panic in one is a panic of the test.
+/// Runs all tasks concurrently, and propagates their panics.
 pub(crate) async fn all_of<T: Send + 'static>(
     tasks: impl IntoIterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {

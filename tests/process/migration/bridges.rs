@@ -1,4 +1,5 @@
-//! `[[bridge]]`: topics go to another broker and come from there, whatever ends meanwhile.
+//! `[[bridge]]`: messages are forwarded to and from another broker, despite failures on either
+//! side.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! An installation of mosquitto comes along: its configuration, users, rules, retained messages and
-//! sessions.
+//! Migration from Mosquitto: configuration, users, ACL rules, retained messages and sessions.
 
 use std::path::Path;
 

@@ -1,8 +1,9 @@
-//! Devices that send all they have to say in one go and leave without an answer: what arrived whole
-//! is processed, in every state of a connection, and its acknowledgements are tried (section
-//! 3.1.4).
+//! Devices that send all their packets in one burst and disconnect without waiting for a response.
+//! Every complete packet is processed, in every connection state, and its acknowledgement is
+//! attempted (section 3.1.4).
 //!
-//! A CONNECT that a paused node reads late is another matter: its client is somewhere else by then.
+//! The exception is a CONNECT that a paused node reads late, because its client has connected
+//! elsewhere by then.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -118,14 +119,14 @@ struct Carriers {
 impl Carriers {
     const KINDS: [&str; 6] = ["tcp", "proxied", "mqtts", "ws", "wss", "unix"];
 
-    fn new(folder: &Path) -> (Self, String) {
-        let files = tls::Files::new(folder);
+    fn new(directory: &Path) -> (Self, String) {
+        let files = tls::Files::new(directory);
         let this = Self {
             proxied: Port::reserve(),
             tls: Port::reserve(),
             ws: Port::reserve(),
             wss: Port::reserve(),
-            unix: folder.join("mqtt.sock"),
+            unix: directory.join("mqtt.sock"),
             connector: tls::connector(&files.authority, None, &tls::BOTH),
         };
         let lines = [

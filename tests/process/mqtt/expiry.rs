@@ -1,6 +1,5 @@
-//! What has an end, and what is kept until then: message expiry and session expiry across the death
-//! of a leader and a restart of all nodes (failover.md sections 8 and 11), and what a copy knows of
-//! its subscriptions (sections 12, 13, 17).
+//! Message and session expiry across a leader failure and a full restart (failover.md sections 8
+//! and 11), and the subscription data stored with each copy of a message (sections 12, 13, 17).
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! What a client publishes comes after the will of its last connection (section 3.1.4), for every
-//! subscriber and in the retained message, whichever nodes die in between: a device whose will says
-//! `offline` and which says `online` as soon as it is back is online for everybody.
+//! A client's publishes follow the will of its previous connection (section 3.1.4), for every
+//! subscriber and in the retained message, whichever nodes fail in between. A device with the will
+//! `offline` that publishes `online` on reconnecting appears online to all subscribers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

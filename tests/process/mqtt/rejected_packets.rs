@@ -1,5 +1,5 @@
-//! What a client gets wrong costs it the packet where the standard has a word for that, and the
-//! connection where it has not.
+//! A client error rejects only the packet if the standard has a reason code for it, and otherwise
+//! closes the connection.
 
 use codec::{
     Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, Subscribe, Subscription,

@@ -1,5 +1,5 @@
-//! Retained messages: stored before they are acknowledged, read through any node right after that,
-//! and the last value that a new subscriber sees is the last one stored (DESIGN section 6).
+//! Retained messages are stored before they are acknowledged and are then readable through any
+//! node. The last value that a new subscriber receives is the last one stored (DESIGN section 6).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

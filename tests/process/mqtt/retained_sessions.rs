@@ -1,6 +1,6 @@
-//! A session gets every retained message of its subscription once, although its connection is lost
-//! before they have all come: on the same node, on another one, after `kill -9` of its node or of
-//! all [MQTT-3.3.1-9].
+//! A session receives every retained message of its subscription once, even if the connection is
+//! lost partway: on the same node, on another node, and after `kill -9` of its node or of all nodes
+//! [MQTT-3.3.1-9].
 
 use std::collections::BTreeSet;
 use std::time::Duration;

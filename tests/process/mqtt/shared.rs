@@ -1,6 +1,6 @@
-//! Shared subscriptions (5.0 section 4.8.2): each message to one member, on both planes and across
-//! nodes; what becomes of it when the member is gone. 3.1.1 clients may be members. Nodes die in
-//! `shared_failover`.
+//! Shared subscriptions (5.0 section 4.8.2): each message goes to one member, on both planes and
+//! across nodes, including when members leave. MQTT 3.1.1 clients may be members. Node failures are
+//! tested in `shared_failover`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `mqtt.shared_strategy`: a publisher or a topic stays with one member, through whichever node.
+//! `mqtt.shared_strategy`: a publisher or a topic sticks to one member, through any node.
 
 use std::collections::{BTreeMap, BTreeSet};
 

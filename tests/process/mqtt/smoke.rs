@@ -1,4 +1,4 @@
-//! Clients that people use: `mosquitto_pub`, `mosquitto_sub` and paho-mqtt.
+//! Common clients: `mosquitto_pub`, `mosquitto_sub` and paho-mqtt.
 
 use std::path::PathBuf;
 use std::process::Stdio;

@@ -1,5 +1,5 @@
-//! G5: after SUBACK, a PUBLISH that any node then starts to process matches the subscription: also
-//! with a node that sleeps, is dead, has just come back, or hears only one way.
+//! G5: a PUBLISH that any node starts to process after the SUBACK matches the subscription, even if
+//! a node is paused, dead, just restarted or partitioned in one direction.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Wills (G7; failover.md section 9): published once when a client or its node goes without a word,
-//! after their delay, whichever nodes die meanwhile; not after a normal end [MQTT-3.1.2-10].
+//! Wills (G7; failover.md section 9) are published once, after their delay, when a client or its
+//! node fails, whichever nodes fail meanwhile. They are not published after a normal disconnect
+//! [MQTT-3.1.2-10].
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! What an operator sets in `[mqtt]` and `[limits]` is what clients are told and held to, in both
-//! versions. The table of all of them: docs/limits.md.
+//! The settings in `[mqtt]` and `[limits]` are announced to clients and enforced, in both versions.
+//! docs/limits.md lists them all.
 
 use std::num::NonZeroU32;
 use std::time::Duration;

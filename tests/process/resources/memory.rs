@@ -1,5 +1,5 @@
-//! Memory of a node stays within what is configured, whatever clients and peers do (G9), and who
-//! keeps up does not suffer from who does not. What each bound is: docs/ARCHITECTURE.md, "Bounds".
+//! A node's memory stays within the configured limits whatever clients and peers do (G9), and slow
+//! consumers do not affect the others. See docs/ARCHITECTURE.md, "Bounds".
 
 use std::collections::BTreeMap;
 use std::time::Duration;

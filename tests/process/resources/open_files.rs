@@ -1,4 +1,4 @@
-//! Open files: a node takes as many as it may have, and says if its listeners may need more.
+//! A node raises its open file limit to the maximum, and warns if its listeners may need more.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -15,14 +15,14 @@ const IN_TIME: Duration = Duration::from_secs(60);
 /// What a node logs at its start until `last` is in a line, with a soft limit of 300 open files and
 /// a hard one of 2,000; and the soft limit that it has then.
 async fn started(max_connections: u32, last: &str) -> (Vec<String>, String) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let admin = Port::reserve();
     let lines = format!(
         "[node]\ndata_dir = \"{}/data\"\n[admin]\nbind = \"{}\"\n[log]\nformat = \"json\"\n[[listener]]\nbind = \"127.0.0.1:0\"\nmax_connections = {max_connections}\n",
-        folder.path().display(),
+        directory.path().display(),
         admin.address()
     );
-    let file = folder.path().join("holdfast.toml");
+    let file = directory.path().join("holdfast.toml");
     std::fs::write(&file, lines).unwrap();
     let mut node = Command::new("sh")
         .args(["-c", "ulimit -Sn 300; ulimit -Hn 2000; exec \"$0\" \"$@\""])

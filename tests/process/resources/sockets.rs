@@ -1,5 +1,5 @@
-//! The life of a client's socket: early clients wait for their node, slow ones are heard out, dead
-//! ones are found, and who is thrown out can read why.
+//! The lifecycle of a client socket: early clients wait for the node, slow ones are read to the
+//! end, dead ones are detected, and disconnected ones can read the reason.
 
 use std::time::Duration;
 
@@ -68,8 +68,8 @@ async fn told(
 /// for a moment, so that no reset destroys what it has not read yet.
 #[tokio::test]
 async fn who_still_writes_can_read_why_its_connection_ends() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (tls::Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
     let lines = "\n[mqtt]\nreceive_maximum = 5\nmax_packet_size = \"100KiB\"\n";
     let options = ClusterOptions {
         nodes: 1,

@@ -1,4 +1,4 @@
-//! All that a cluster stores, in a file, and clusters made of it.
+//! Backups of a whole cluster, and clusters restored from them.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -66,22 +66,22 @@ pub(crate) async fn restored(name: &'static str, nodes: u16, file: &Path) -> Clu
     Cluster::restored(name, ClusterOptions { nodes, ..options() }, file).await
 }
 
-/// A backup that a command has made, beside the cluster's folders.
+/// A backup that a command has made, beside the cluster's directories.
 struct Saved {
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     file: PathBuf,
 }
 
 async fn save(cluster: &Cluster, node: NodeId) -> Saved {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("saved.tar.zst");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("saved.tar.zst");
     ask(
         cluster.admin(node),
         &["backup", "create", file.to_str().unwrap()],
     )
     .await;
     Saved {
-        _folder: folder,
+        _directory: directory,
         file,
     }
 }
@@ -230,12 +230,12 @@ async fn what_is_no_backup_or_no_empty_folder_is_refused() {
     let url = format!("http://{}", cluster.admin(1));
     let again = run(&["backup", "create", file, "--url", &url]).await;
     assert!(again.error.contains("already exists"), "{}", again.error);
-    let folder = cluster.data_dir(1).to_owned();
-    let folder = folder.to_str().unwrap();
-    let used = run(&["backup", "restore", file, "--data-dir", folder]).await;
+    let directory = cluster.data_dir(1).to_owned();
+    let directory = directory.to_str().unwrap();
+    let used = run(&["backup", "restore", file, "--data-dir", directory]).await;
     assert!(used.error.contains("in use"), "{}", used.error);
     cluster.kill(1);
-    let used = run(&["backup", "restore", file, "--data-dir", folder]).await;
+    let used = run(&["backup", "restore", file, "--data-dir", directory]).await;
     assert!(
         used.error.contains("already contains a node's data"),
         "{}",
@@ -249,10 +249,10 @@ async fn what_is_no_backup_or_no_empty_folder_is_refused() {
     flipped[whole.len() / 4] ^= 1;
     for wrong in [&whole[..whole.len() - 3], &flipped, b"not a backup"] {
         std::fs::write(&damaged, wrong).unwrap();
-        let empty = damaged.with_extension("folder");
-        let folder = empty.to_str().unwrap();
+        let empty = damaged.with_extension("directory");
+        let directory = empty.to_str().unwrap();
         let file = damaged.to_str().unwrap();
-        let refused = run(&["backup", "restore", file, "--data-dir", folder]).await;
+        let refused = run(&["backup", "restore", file, "--data-dir", directory]).await;
         assert_eq!(refused.code, 1, "{}", refused.error);
         assert!(!empty.exists(), "nothing is made of it");
     }

@@ -1,4 +1,4 @@
-//! A disk without room: clients publish nothing that would have to be stored, and are told so.
+//! When disk space is low, publishes that require storage are rejected with a reason.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! (i) With fsync held on two of three nodes no acknowledgement of the durable plane leaves while
-//! live traffic goes on; released, all complete. And with everything unsynced discarded on all
-//! three nodes, every acknowledged message is there (G1).
+//! While fsync is blocked on two of three nodes, the durable plane acknowledges nothing and live
+//! traffic continues; once it is released, all publishes complete. Every acknowledged message
+//! survives the loss of all unsynced data on all three nodes (G1).
 
 use std::time::{Duration, Instant};
 

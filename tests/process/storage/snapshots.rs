@@ -1,6 +1,5 @@
-//! The life of what is stored: a node that was away longer than the log lasts comes back by
-//! snapshot while the cluster works, and is as good as the others; logs are cut off, disk space
-//! comes back (decision 0021).
+//! A node that has fallen behind the log recovers fully from a snapshot while the cluster serves.
+//! Logs are compacted and disk space is reclaimed (decision 0021).
 
 use std::time::{Duration, Instant};
 

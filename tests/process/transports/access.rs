@@ -1,5 +1,5 @@
-//! Who may do what, by every way of authentication and every kind of rule, each good and bad, over
-//! TCP, TLS, WebSocket and both: the answers are the same over all of them, and in both versions.
+//! Every authentication method and kind of ACL rule gives the same results over TCP, TLS, WebSocket
+//! and secure WebSocket, in both versions, for allowed and denied requests.
 
 use std::net::Ipv4Addr;
 
@@ -65,8 +65,8 @@ impl Over {
 
 impl Place {
     async fn new(name: &'static str, files: &Files) -> Self {
-        let folder = files.path(".");
-        let certificates = tls::Files::new(&folder);
+        let directory = files.path(".");
+        let certificates = tls::Files::new(&directory);
         let mut lines = String::new();
         let mut listeners = Vec::new();
         for (place, (kind, wants_certificate)) in (1..).zip([

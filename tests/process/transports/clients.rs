@@ -1,4 +1,4 @@
-//! Clients that people use, over TLS and WebSocket.
+//! Common clients over TLS and WebSocket.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -38,14 +38,14 @@ async fn mosquitto_clients_work_over_tls() {
     if !is_installed("mosquitto_sub") {
         return skip(name, "mosquitto-clients is not installed");
     }
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     let lines = files.mutual("required", "cert_cn");
     let _cluster = node_with(name, listener("mqtts", &port, &lines), "anonymous = false").await;
     let subject = Subject::new("sensor-1");
     let identity = files
         .authority
-        .issue_files(folder.path(), "client", &subject);
+        .issue_files(directory.path(), "client", &subject);
     let with = |program| mosquitto(program, &port, &files.ca, Some(&identity));
     let mut subscriber = with("mosquitto_sub")
         .args(["-d", "-C", "1"])
@@ -75,9 +75,9 @@ async fn paho_mqtt_works_over_websockets() {
     let Some(python) = python().await else {
         return skip(name, "no Python with paho-mqtt 2: set HOLDFAST_PYTHON");
     };
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (files, ports) = (
-        Files::new(folder.path()),
+        Files::new(directory.path()),
         [Port::reserve(), Port::reserve()],
     );
     let [ws, wss] = &ports;

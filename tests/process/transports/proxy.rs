@@ -1,4 +1,5 @@
-//! PROXY headers: the address counts that they tell, and nobody gets in without one.
+//! PROXY protocol: the address in the header is used, and connections without a header are
+//! rejected.
 
 use codec::ReasonCode;
 use testkit::certificates::Authority;
@@ -126,8 +127,8 @@ async fn a_certificate_that_the_proxy_has_verified_says_who_it_is() {
 
 #[tokio::test]
 async fn the_header_comes_before_tls() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (tls::Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
     let lines = format!("{}proxy_protocol = \"v1v2\"\n", files.server());
     let name = "the_header_comes_before_tls";
     let cluster = node(name, listener("mqtts", &port, &lines)).await;

@@ -1,4 +1,4 @@
-//! TLS: who is let in and as whom, and certificates that change.
+//! TLS: client authentication and identity, and certificate rotation.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use super::{IN_TIME, exchange, expect_rejected, listener, node, node_with, trans
 
 /// An authority, and a certificate of the server that it has signed.
 pub(crate) struct Files {
-    folder: PathBuf,
+    directory: PathBuf,
     pub(crate) authority: Authority,
     pub(crate) ca: PathBuf,
     server: CertificateFiles,
 }
 
 impl Files {
-    pub(crate) fn new(folder: &Path) -> Self {
+    pub(crate) fn new(directory: &Path) -> Self {
         let authority = Authority::new("test authority");
         Self {
-            ca: authority.write(folder, "ca"),
-            server: authority.issue_files(folder, "server", &Subject::new("server")),
-            folder: folder.to_owned(),
+            ca: authority.write(directory, "ca"),
+            server: authority.issue_files(directory, "server", &Subject::new("server")),
+            directory: directory.to_owned(),
             authority,
         }
     }
@@ -112,8 +112,8 @@ async fn connect(
 
 #[tokio::test]
 async fn a_client_over_tls_is_a_client_like_any_other() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     let name = "a_client_over_tls_is_a_client_like_any_other";
     let cluster = node(name, listener("mqtts", &port, &files.server())).await;
     for versions in [&BOTH[..1], &BOTH[1..]] {
@@ -131,8 +131,8 @@ async fn a_client_over_tls_is_a_client_like_any_other() {
 /// What the server shows is what a client checks: its authority, its name.
 #[tokio::test]
 async fn a_client_finds_out_that_a_server_is_not_the_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     let name = "a_client_finds_out_that_a_server_is_not_the_one";
     let cluster = node(name, listener("mqtts", &port, &files.server())).await;
     let stranger = connector(&Authority::new("stranger"), None, &BOTH);
@@ -156,8 +156,8 @@ async fn a_client_finds_out_that_a_server_is_not_the_one() {
 
 #[tokio::test]
 async fn who_is_not_let_in_by_certificate_is_refused_and_counted() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     let name = "who_is_not_let_in_by_certificate_is_refused_and_counted";
     let lines = files.mutual("required", "cert_cn");
     let cluster = node_with(name, listener("mqtts", &port, &lines), "anonymous = false").await;
@@ -191,8 +191,8 @@ async fn who_is_not_let_in_by_certificate_is_refused_and_counted() {
 /// Without a certificate a client of such a listener has no name, and is nobody.
 #[tokio::test]
 async fn a_certificate_that_may_be_left_out_must_be_good_if_it_is_there() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     let name = "a_certificate_that_may_be_left_out_must_be_good_if_it_is_there";
     let lines = files.mutual("optional", "cert_san");
     let cluster = node_with(name, listener("mqtts", &port, &lines), "anonymous = false").await;
@@ -229,8 +229,8 @@ async fn sample(cluster: &Cluster, name: &str, label: (&str, &str)) -> f64 {
 
 #[tokio::test]
 async fn a_new_certificate_is_shown_to_new_connections_and_open_ones_stay() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     let name = "a_new_certificate_is_shown_to_new_connections_and_open_ones_stay";
     let cluster = node(name, listener("mqtts", &port, &files.server())).await;
     let connector = connector(&files.authority, None, &BOTH);
@@ -265,7 +265,7 @@ async fn a_new_certificate_is_shown_to_new_connections_and_open_ones_stay() {
     let subject = Subject::new("the second one");
     files
         .authority
-        .issue_files(&files.folder, "server", &subject);
+        .issue_files(&files.directory, "server", &subject);
     wait_until("the new certificate is shown", IN_TIME, async || {
         shown(&port, &connector).await != first
     })
@@ -279,14 +279,14 @@ async fn a_new_certificate_is_shown_to_new_connections_and_open_ones_stay() {
 
 #[tokio::test]
 async fn a_node_does_not_start_with_a_certificate_that_is_of_no_use() {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, port) = (Files::new(folder.path()), Port::reserve());
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (Files::new(directory.path()), Port::reserve());
     std::fs::copy(&files.ca, &files.server.cert).unwrap();
     let CertificateFiles { cert, key } = &files.server;
     let run = |settings: [String; 4]| {
         let mut command =
             std::process::Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")));
-        command.current_dir(folder.path());
+        command.current_dir(directory.path());
         command.args(["run", "--set", "admin.bind=127.0.0.1:0"]);
         for setting in settings {
             command.arg("--set").arg(setting);

@@ -26,8 +26,8 @@ pub(crate) fn listener(path: &Path) -> String {
 /// A client on it counts as one on this host; its file is not for everybody.
 #[tokio::test]
 async fn a_client_on_a_unix_socket_is_a_client_like_any_other() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("mqtt.sock");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("mqtt.sock");
     let name = "a_client_on_a_unix_socket_is_a_client_like_any_other";
     let mut cluster = node(name, listener(&path)).await;
     let mode = std::fs::metadata(&path).unwrap().permissions().mode();
@@ -50,11 +50,11 @@ async fn a_client_on_a_unix_socket_is_a_client_like_any_other() {
 
 #[tokio::test]
 async fn a_socket_in_use_and_another_file_are_left_alone() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("mqtt.sock");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("mqtt.sock");
     let name = "a_socket_in_use_and_another_file_are_left_alone";
     let cluster = node(name, listener(&path)).await;
-    let file = folder.path().join("file");
+    let file = directory.path().join("file");
     std::fs::write(&file, "precious").unwrap();
     for (path, why) in [
         (&path, "another process is listening on this socket"),
@@ -62,7 +62,7 @@ async fn a_socket_in_use_and_another_file_are_left_alone() {
     ] {
         let output =
             std::process::Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")))
-                .current_dir(folder.path())
+                .current_dir(directory.path())
                 .args(["run", "--set", "listener.0.kind=unix", "--set"])
                 .arg(format!("listener.0.bind={}", path.display()))
                 .args(["--set", "admin.bind=127.0.0.1:0"])

@@ -366,9 +366,9 @@ async fn who_still_sends_can_read_why_its_websocket_is_closed() {
 /// A message larger than every buffer passes, in both directions, over TLS as well.
 #[tokio::test]
 async fn large_messages_pass_over_websockets() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (files, ports) = (
-        tls::Files::new(folder.path()),
+        tls::Files::new(directory.path()),
         [Port::reserve(), Port::reserve()],
     );
     let [ws, wss] = &ports;

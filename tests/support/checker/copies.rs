@@ -1,4 +1,4 @@
-//! How often and in which order a session gets messages.
+//! Duplication and ordering of the messages that a session receives.
 
 use std::collections::{BTreeMap, BTreeSet};
 

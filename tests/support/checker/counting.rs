@@ -1,4 +1,4 @@
-//! How much a history holds.
+//! Statistics of a history.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Liveness: when the faults are over and a client stays connected, every handshake is finished.
+//! Liveness: after the faults end, every handshake of a connected client completes.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
-//! The checker is tested with histories: a correct one passes, and each way of breaking it is
-//! reported under the rule that it breaks.
+//! Tests of the checker: a correct history passes, and each violation is reported under the right
+//! rule.
 //!
-//! A history is a text in the style of the scenarios of `session`: `a>` sends, `a<` receives, `a!`
-//! something happens to the client's connection. CONNECT opens a connection. Each line takes a
-//! millisecond; `time! wait 30s` more.
+//! A history is written like the scripts of `session`: `a>` sends, `a<` receives, and `a!` is an
+//! event on the client's connection. CONNECT opens a connection. Each line takes one millisecond,
+//! and `time! wait 30s` adds time.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;

@@ -1,8 +1,8 @@
-//! What was acknowledged to its publisher reaches every session that had subscribed to it.
+//! An acknowledged message reaches every subscribed session.
 //!
-//! A session that is there at the end must have got everything. One that ended, or whose client did
-//! not come back, must have got all that precedes what it did get: of one publisher, topic and QoS
-//! nothing can come later.
+//! A session that exists at the end must have received every message. A session that ended, or
+//! whose client did not return, must have received every message that precedes one it received with
+//! the same publisher, topic and QoS.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Each delivery by itself: somebody published it, the subscriber wanted it, and nothing was
-//! altered on the way. What was forgotten with an older session must not come to a newer one.
+//! Checks each delivery individually: it was published, matches a subscription, and is unaltered.
+//! Messages discarded with an earlier session must not reach a later one.
 
 use std::time::Duration;
 

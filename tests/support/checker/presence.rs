@@ -1,4 +1,4 @@
-//! Session Present says whether the server kept the session [MQTT-3.2.2-2, MQTT-3.2.2-3].
+//! Session Present indicates whether the server kept the session [MQTT-3.2.2-2, MQTT-3.2.2-3].
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The handshakes as the receiving client sees them, packet by packet: which packet ids are in use,
-//! what is sent again and how, and what the client hands on to its application.
+//! The handshakes of a receiving client, packet by packet: packet ids in use, retransmissions, and
+//! deliveries to the application.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;

@@ -1,6 +1,6 @@
-//! Retained messages: who subscribes gets the last one stored, and never ends on an older one
-//! [MQTT-3.3.1-5, MQTT-3.3.1-6, MQTT-3.3.1-9]. Judged for topics with one publisher: only there the
-//! order of storage is known.
+//! Retained messages: a subscriber receives the last one stored, and never ends with an older one
+//! [MQTT-3.3.1-5, MQTT-3.3.1-6, MQTT-3.3.1-9]. Only topics with one publisher are checked, because
+//! only their storage order is known.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Acknowledgements to a publisher: each of something that it sent on this connection, and of its
-//! kind [MQTT-4.3.2-4, MQTT-4.3.3-8, MQTT-4.3.3-11]. Also packets that no server may send.
+//! Each acknowledgement to a publisher matches, in id and type, a packet sent on this connection
+//! [MQTT-4.3.2-4, MQTT-4.3.3-8, MQTT-4.3.3-11]. Also detects packets that no server may send.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Connections, sessions and messages, made of the records.
+//! Builds connections, sessions and messages from the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! The subscriptions of a session over time. A packet that may or may not have been processed
-//! leaves several possibilities open, so the questions are: what may have been, and what must have
-//! been.
+//! The subscriptions of a session over time. Because a packet may or may not have been processed,
+//! this tracks both the possible and the certain subscriptions.
 
 use codec::{Qos, SubscriptionIdentifier, SubscriptionOptions};
 

@@ -1,5 +1,5 @@
-//! One connection per client id: the older one is closed [MQTT-3.1.4-3], with DISCONNECT 0x8E in
-//! 5.0 if with any.
+//! One connection per client id: the older one is closed [MQTT-3.1.4-3]. In 5.0, any DISCONNECT
+//! that it receives has the reason code 0x8E.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a check finds: violations with the records that show them, and how much there was to find.
+//! The result of a check: violations with their evidence, and statistics.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,7 @@ const VIOLATIONS_MAX: usize = 20;
 /// Records of the same client shown around each one that a violation names.
 const AROUND: usize = 3;
 
-/// What can be broken.
+/// A rule that a history can violate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// An acknowledged message was never received by a session that had to get it.
@@ -54,19 +54,19 @@ pub enum Rule {
     Malformed,
 }
 
-/// One breach of a rule.
+/// One violation of a rule.
 #[derive(Debug, Clone)]
 pub struct Violation {
-    /// Which.
+    /// The violated rule.
     pub rule: Rule,
-    /// What is wrong, in words.
+    /// A description of the violation.
     pub text: String,
     /// The records that show it.
     pub records: Vec<usize>,
 }
 
 impl Violation {
-    /// The violation with the records that it names and what was around them.
+    /// Formats the violation with its records and their context.
     #[must_use]
     pub fn render(&self, records: &[Record]) -> String {
         let mut shown = BTreeSet::new();
@@ -115,7 +115,7 @@ fn around(records: &[Record], index: usize) -> Vec<usize> {
     before.chain(after).chain([index]).collect()
 }
 
-/// How much a history holds: a check of nothing proves nothing.
+/// Statistics of a history, used to detect vacuous checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Length of the history.
@@ -124,17 +124,17 @@ pub struct Counts {
     pub kills: u32,
     /// SIGSTOP.
     pub stops: u32,
-    /// Cuts between nodes.
+    /// Partitions between nodes.
     pub cuts: u32,
     /// PUBACKs and PUBRECs with success.
     pub acknowledgements: u32,
-    /// Resumed sessions whose broker sent at least one packet again.
+    /// Resumed sessions with at least one retransmission.
     pub resumptions: u32,
     /// Messages published, wills not counted.
     pub messages: u32,
     /// Messages received.
     pub deliveries: u32,
-    /// Packets that were sent again: PUBLISH with DUP.
+    /// Retransmitted packets: PUBLISH with DUP.
     pub resent: u32,
     /// Messages received with RETAIN.
     pub retained: u32,
@@ -148,7 +148,7 @@ pub struct Counts {
     pub wills: u32,
     /// Wills that were received.
     pub wills_published: u32,
-    /// Sessions judged for loss to the end of the history.
+    /// Sessions checked for loss up to the end of the history.
     pub sessions: u32,
 }
 
@@ -159,7 +159,7 @@ const ACKNOWLEDGEMENTS_MIN: u32 = 3_000;
 const RESUMPTIONS_MIN: u32 = 20;
 
 impl Counts {
-    /// Why a run of `length` proves too little; empty if it does not.
+    /// The reasons why a run of `length` covers too little; empty if it is sufficient.
     #[must_use]
     pub fn vacuous(&self, length: Duration) -> Vec<String> {
         let required = |count: u32| {
@@ -189,11 +189,11 @@ impl Counts {
 /// The result of a check.
 #[derive(Debug, Clone)]
 pub struct Verdict {
-    /// All breaches, at most 20 per rule.
+    /// The violations, at most 20 per rule.
     pub violations: Vec<Violation>,
-    /// Breaches beyond these.
+    /// The number of further violations.
     pub left_out: usize,
-    /// What there was to judge.
+    /// Statistics of the history.
     pub counts: Counts,
 }
 
@@ -221,7 +221,8 @@ impl Verdict {
         });
     }
 
-    /// Whether the only complaints are that something has not come yet: more patience may help.
+    /// Whether all violations are packets that have not arrived yet, so that waiting may resolve
+    /// them.
     #[must_use]
     pub fn is_only_late(&self) -> bool {
         let late = [

@@ -1,7 +1,7 @@
-//! Wills: published once when a connection ends without DISCONNECT, unless the session is resumed
-//! in time; never after a normal end [MQTT-3.1.2-8, MQTT-3.1.2-10, MQTT-3.1.3-9]. That it is not
-//! published twice is [`Rule::Repetition`]. A will comes before whatever the client publishes on a
-//! later connection (section 3.1.4).
+//! A will is published once when a connection ends without DISCONNECT, unless the session is
+//! resumed in time, and never after a normal disconnect [MQTT-3.1.2-8, MQTT-3.1.2-10,
+//! MQTT-3.1.3-9]. Duplicates are covered by [`Rule::Repetition`]. A will precedes the client's
+//! publishes on later connections (section 3.1.4).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The steps of the handshakes, one packet each, and what a test expects next.
+//! Handshake steps of one packet each, and expectations for the next packet.
 
 use codec::{
     Ack, MessageProperties, Packet, PacketId, Publish, Qos, ReasonCode, Suback, Subscribe,
@@ -157,7 +157,7 @@ impl Client {
         self.expect_puback(id).await
     }
 
-    /// Sends a PUBLISH of QoS 2 and carries out the handshake.
+    /// Sends a QoS 2 PUBLISH and completes the handshake.
     ///
     /// # Panics
     /// When something else comes.
@@ -236,7 +236,8 @@ impl Client {
         self.send_subscribe_with(filter, options, None).await
     }
 
-    /// The same with options, and with a Subscription Identifier that is not 0 (v5).
+    /// Sends SUBSCRIBE for one filter with options, and with the Subscription Identifier unless it
+    /// is 0 (v5).
     ///
     /// # Panics
     /// When the filter or the identifier is not legal.
@@ -311,7 +312,8 @@ impl Client {
         self.subscribe("commit-barrier", Qos::AtMostOnce).await
     }
 
-    /// Sends PINGREQ; returns what was received before PINGRESP, so what had been sent by then.
+    /// Sends PINGREQ and returns the packets received before PINGRESP, which are all that had been
+    /// sent by then.
     ///
     /// # Panics
     /// When the connection is closed.
@@ -350,7 +352,7 @@ pub fn delivery(packet: &Packet) -> Option<Delivery> {
     })
 }
 
-/// Whether a packet acknowledges anything: none may leave a node without a lease.
+/// Whether a packet is an acknowledgement, which a node without a lease must not send.
 #[must_use]
 pub fn is_acknowledgement(packet: &Packet) -> bool {
     match packet {

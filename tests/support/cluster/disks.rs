@@ -11,7 +11,7 @@ use super::{Cluster, NodeId};
 pub struct Disk(PathBuf);
 
 impl Cluster {
-    /// Takes the data directory away from a stopped node, whose next start finds an empty one.
+    /// Detaches the data directory from a stopped node, which then starts with an empty one.
     ///
     /// # Panics
     /// When the node runs or has no directory.

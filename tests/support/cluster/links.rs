@@ -1,8 +1,8 @@
-//! Links between nodes that can be cut: every node is reached through a proxy of its own, which
-//! finds out from which node a connection comes.
+//! Links between nodes that can be partitioned. Each node is reached through its own proxy, which
+//! identifies the node that opened a connection.
 //!
-//! Nodes learn each other's addresses from each other, so that all must be told the same one. What
-//! tells two connections apart is their source address: a node's are in 127.ID.0.0/16.
+//! Nodes learn addresses from each other, so all peers must use the same address for a node.
+//! Connections are therefore distinguished by source address: a node's are in 127.ID.0.0/16.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

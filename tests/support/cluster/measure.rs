@@ -1,4 +1,4 @@
-//! What a node costs: resident memory, disk, and its own counters.
+//! Resource usage of a node: resident memory, disk and its own counters.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ impl Cluster {
         self.status_bytes(id, "VmRSS:")
     }
 
-    /// The most resident memory that a node's process has had since it started, in bytes.
+    /// The peak resident memory of a node's process, in bytes.
     ///
     /// # Panics
     /// When it does not run.
@@ -32,10 +32,10 @@ impl Cluster {
         kibibytes.expect("a line with this field") << 10
     }
 
-    /// Bytes of all files in a node's data folder.
+    /// Bytes of all files in a node's data directory.
     #[must_use]
     pub fn disk_bytes(&self, id: NodeId) -> u64 {
-        folder_bytes(&self.node(id).data_dir)
+        directory_bytes(&self.node(id).data_dir)
     }
 
     /// The sum of all samples of one metric that have this label; 0 when there is none.
@@ -69,12 +69,12 @@ impl Cluster {
 }
 
 /// Files come and go while a node works: those that are gone count nothing.
-fn folder_bytes(folder: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(folder) else {
+fn directory_bytes(directory: &Path) -> u64 {
+    let Ok(entries) = std::fs::read_dir(directory) else {
         return 0;
     };
     let sizes = entries.flatten().map(|entry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => folder_bytes(&entry.path()),
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
         Ok(metadata) => metadata.len(),
         Err(_) => 0,
     });

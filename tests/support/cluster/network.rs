@@ -96,9 +96,9 @@ impl Cluster {
         self.links_mut().update_dns(id);
     }
 
-    /// Puts a new machine with an empty disk in the place of a suspended node, and returns the old
+    /// Replaces a suspended node with a new machine that has an empty disk, and returns the old
     /// one. The new one is not started. With host names it has the same name and another IP
-    /// address; without, another cluster port, which needs `holdfast members add`.
+    /// address; otherwise it has another cluster port, which requires `holdfast members add`.
     ///
     /// # Panics
     /// When the node is not suspended.

@@ -1,4 +1,4 @@
-//! A cluster that begins with the data of a backup.
+//! A cluster that starts from a backup.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use tokio::process::Command;
 use super::{Cluster, ClusterOptions};
 
 impl Cluster {
-    /// Makes node 1's folder with `holdfast backup restore`, and starts all nodes.
+    /// Creates node 1's data directory with `holdfast backup restore`, and starts all nodes.
     ///
     /// # Panics
     /// When the command fails, or the nodes do not become ready.

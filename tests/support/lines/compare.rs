@@ -1,4 +1,4 @@
-//! Whether what was received is what a script says.
+//! Compares received packets with the expectations of a script.
 
 use crate::script::{PacketLine, Step};
 use codec::ProtocolVersion;
@@ -8,19 +8,19 @@ use crate::lines::encode::raw;
 use crate::lines::wire::Property;
 use crate::lines::words::{Pair, Words, number};
 
-/// What an actor received: the packet, or that the connection was closed.
+/// What an actor received: a packet, or the closing of the connection.
 #[derive(Clone, Debug)]
 pub struct Received {
     /// As a line.
     pub line: PacketLine,
     /// As it was on the wire; empty for `CLOSED`.
     pub bytes: Vec<u8>,
-    /// The topic that its alias stands for, if it names none itself.
+    /// The topic that the packet's alias resolves to, if it has no topic name.
     pub topic: Option<Vec<u8>>,
 }
 
-/// What an actor is to receive in a turn, as it is in `version`: in 3.1.1 a server closes without
-/// DISCONNECT, and in 5.0 it closes after DISCONNECT.
+/// An actor's expected packets in a turn, adjusted to `version`: a server closes without DISCONNECT
+/// in 3.1.1, and after DISCONNECT in 5.0.
 pub fn expected_in(version: ProtocolVersion, steps: &[&Step]) -> Vec<Step> {
     let mut expected: Vec<Step> = Vec::new();
     for step in steps {

@@ -1,4 +1,4 @@
-//! The bytes that a broker sends as a packet line, or what is wrong with them.
+//! Decodes the bytes from a broker into packet lines or errors.
 
 use crate::script::PacketLine;
 use codec::ProtocolVersion;
@@ -11,7 +11,7 @@ use crate::lines::words::{escaped, word};
 pub struct Decoder<'a> {
     /// The actor's protocol version.
     pub version: ProtocolVersion,
-    /// What names begin with on the wire.
+    /// The prefix of names on the wire.
     pub prefix: &'a Prefix,
 }
 
@@ -36,10 +36,10 @@ const NAMES: [&str; 16] = [
 ];
 
 impl Decoder<'_> {
-    /// A whole packet; `header` is the length of its fixed header.
+    /// Decodes a complete packet; `header` is the length of its fixed header.
     ///
     /// # Errors
-    /// What is wrong with the bytes, in words.
+    /// A description of the invalid bytes.
     pub fn decode(&self, bytes: &[u8], header: usize) -> Result<PacketLine, String> {
         let first = *bytes.first().ok_or("no bytes")?;
         let name = NAMES.get(usize::from(first >> 4)).copied().unwrap_or("");

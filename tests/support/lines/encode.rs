@@ -1,4 +1,4 @@
-//! A packet line as the bytes that a client sends: what it says, legal or not.
+//! Encodes a packet line as the bytes that a client sends, even if the packet is invalid.
 
 use crate::script::PacketLine;
 use codec::ProtocolVersion;
@@ -11,15 +11,15 @@ use crate::lines::words::{Words, number, pair, text};
 pub struct Encoder<'a> {
     /// The actor's protocol version.
     pub version: ProtocolVersion,
-    /// What names begin with on the wire.
+    /// The prefix of names on the wire.
     pub prefix: &'a Prefix,
 }
 
 impl Encoder<'_> {
-    /// The bytes of a packet. `client_id` is CONNECT's unless it names one.
+    /// Encodes a packet. `client_id` is the default client id of a CONNECT.
     ///
     /// # Errors
-    /// The word that makes no sense.
+    /// The invalid word.
     pub fn encode(&self, packet: &PacketLine, client_id: &str) -> Result<Vec<u8>, String> {
         let name = packet.name.as_str();
         match name {

@@ -1,16 +1,17 @@
-//! Scripts that run at the same time on one broker do not meet: client ids, first topic levels and
-//! the names of groups begin with something that no other run has.
+//! Isolates scripts that run concurrently on one broker: client ids, first topic levels and group
+//! names get a unique prefix.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// What is put before names when sent, and taken off when received.
+/// A prefix that is added to names when sending and removed when receiving.
 #[derive(Clone, Debug)]
 pub struct Prefix(String);
 
 static COUNT: AtomicU32 = AtomicU32::new(0);
 
 impl Prefix {
-    /// One that no other run of this process has. Short: a client id may have 23 bytes in 3.1.
+    /// A prefix that is unique in this process. It is short, because 3.1 limits client ids to 23
+    /// bytes.
     pub fn next() -> Self {
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         Self(format!("{number:x}."))
@@ -21,12 +22,12 @@ impl Prefix {
         Self(String::new())
     }
 
-    /// As it stands before names.
+    /// The prefix as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// A client id. The empty one stays: the broker assigns one.
+    /// Prefixes a client id, unless it is empty and the broker assigns one.
     pub fn id(&self, id: &[u8]) -> Vec<u8> {
         if id.is_empty() {
             return Vec::new();
@@ -34,7 +35,7 @@ impl Prefix {
         self.before(id)
     }
 
-    /// A topic. What begins with `$` stays, and the empty one.
+    /// Prefixes a topic, unless it is empty or starts with `$`.
     pub fn topic(&self, topic: &[u8]) -> Vec<u8> {
         match topic.first() {
             None | Some(b'$') => topic.to_vec(),
@@ -42,10 +43,10 @@ impl Prefix {
         }
     }
 
-    /// A filter, also a shared one.
+    /// Prefixes a filter, which may be shared.
     ///
     /// # Errors
-    /// It begins with a wildcard, which no prefix can be put before.
+    /// The filter starts with a wildcard and cannot be prefixed.
     pub fn filter(&self, filter: &[u8]) -> Result<Vec<u8>, String> {
         if let Some(share) = filter.strip_prefix(b"$share/") {
             let slash = share.iter().position(|byte| *byte == b'/');
@@ -65,7 +66,7 @@ impl Prefix {
         Ok(self.topic(filter))
     }
 
-    /// A topic as the script says it.
+    /// Removes the prefix from a topic.
     pub fn off<'a>(&self, topic: &'a [u8]) -> &'a [u8] {
         topic.strip_prefix(self.0.as_bytes()).unwrap_or(topic)
     }

@@ -1,5 +1,5 @@
-//! MQTT's primitives and properties, written for these tests alone: a codec shared with the broker
-//! would agree with its mistakes.
+//! MQTT primitives and properties, implemented independently: a codec shared with the broker would
+//! share its bugs.
 
 /// How a property's value is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Kind {
 
 /// A property.
 pub struct Property {
-    /// Its word in scripts.
+    /// Its name in scripts.
     pub name: &'static str,
     /// Its identifier.
     pub id: u8,
@@ -126,7 +126,7 @@ impl Property {
         self.from_server.contains(&packet)
     }
 
-    /// Whether it may be there more than once: user properties, and identifiers in PUBLISH.
+    /// Whether it may appear more than once: user properties, and identifiers in PUBLISH.
     pub fn may_repeat(&self) -> bool {
         matches!(self.name, "up" | "sub_id")
     }
@@ -156,8 +156,8 @@ pub fn put_text(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// Where the first packet of `bytes` ends: length of its fixed header, and of all of it. `None`:
-/// not all is there yet.
+/// The fixed header length and total length of the first packet in `bytes`; `None` if it is
+/// incomplete.
 ///
 /// # Errors
 /// When Remaining Length is longer than needed.
@@ -192,7 +192,7 @@ impl<'a> Reader<'a> {
     /// The next bytes.
     ///
     /// # Errors
-    /// When there are not so many.
+    /// When too few bytes remain.
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
         let (taken, rest) = self
             .0
@@ -223,7 +223,7 @@ impl<'a> Reader<'a> {
     /// A UTF-8 string.
     ///
     /// # Errors
-    /// When it is none, holds U+0000, or the packet ends before.
+    /// When it is invalid, contains U+0000, or is truncated.
     pub fn text(&mut self) -> Result<&'a [u8], String> {
         let bytes = self.binary()?;
         match std::str::from_utf8(bytes) {

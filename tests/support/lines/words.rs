@@ -1,11 +1,12 @@
-//! The words of a packet line as keys and values, so that lines can be encoded and compared.
+//! Parses the words of a packet line into keys and values, so that lines can be encoded and
+//! compared.
 //!
 //! ```text
 //! PUBLISH t q1 "one" id=1 dup      topic=t  q1  payload=one  id=1  dup
 //! ```
 //!
-//! Odd bytes are written `\x00`, odd characters `\u{FEFF}`; `payload_bytes=300` is 300 times `x`,
-//! and the topic or filter `@65` has 65 levels, `@65x` 65 times `x`.
+//! Special bytes are written `\x00` and special characters `\u{FEFF}`. `payload_bytes=300` is 300
+//! times `x`. The topic or filter `@65` has 65 levels, and `@65x` is 65 times `x`.
 
 use crate::script::PacketLine;
 
@@ -17,10 +18,10 @@ pub type Pair = (String, Vec<u8>);
 pub struct Words(pub Vec<Pair>);
 
 impl Words {
-    /// The words of a packet, other than SUBSCRIBE and UNSUBSCRIBE.
+    /// The words of a packet other than SUBSCRIBE and UNSUBSCRIBE.
     ///
     /// # Errors
-    /// The word that makes no sense.
+    /// The invalid word.
     pub fn of(packet: &PacketLine) -> Result<Self, String> {
         let mut words = packet.words().iter();
         let mut pairs = Vec::new();
@@ -53,10 +54,10 @@ impl Words {
         self.get(key).is_some()
     }
 
-    /// The number of such a key.
+    /// The numeric value of a key.
     ///
     /// # Errors
-    /// It is no number.
+    /// The value is not a number.
     pub fn number(&self, key: &str) -> Result<Option<u32>, String> {
         self.get(key).map(number).transpose()
     }
@@ -66,7 +67,7 @@ impl Words {
         (0_u8..=3).find(|qos| self.has(&format!("q{qos}")))
     }
 
-    /// What satisfies `keep`.
+    /// The pairs that satisfy `keep`.
     pub fn filtered(mut self, keep: impl Fn(&Pair) -> bool) -> Self {
         self.0.retain(keep);
         self
@@ -110,10 +111,10 @@ pub fn number(value: &[u8]) -> Result<u32, String> {
     number.ok_or_else(|| format!("{text:?} is no number"))
 }
 
-/// The bytes that a word stands for.
+/// The bytes that a word represents.
 ///
 /// # Errors
-/// It is not text in quotes, or has an escape that does not exist.
+/// The word is not quoted text, or has an unknown escape.
 pub fn text(word: &str) -> Result<Vec<u8>, String> {
     let quoted = word
         .strip_prefix('"')
@@ -154,7 +155,7 @@ fn unescaped(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// How bytes are written in a line.
+/// Escapes bytes for a line.
 pub fn escaped(bytes: &[u8]) -> String {
     let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -175,7 +176,7 @@ pub fn escaped(bytes: &[u8]) -> String {
     out
 }
 
-/// The same, in quotes if it would not be one plain word.
+/// Escapes bytes, and quotes them unless they form one plain word.
 pub fn word(bytes: &[u8]) -> String {
     let text = escaped(bytes);
     let is_plain = !text.is_empty() && !text.contains([' ', '=', '@']) && text != "-";

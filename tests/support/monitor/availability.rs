@@ -50,12 +50,12 @@ impl Topology {
     }
 }
 
-/// What must hold during one fault.
+/// The requirement during one fault.
 #[derive(Debug, Clone)]
 pub struct Requirement {
-    /// When the fault began.
+    /// The start of the fault.
     pub from: Duration,
-    /// Until when it was observed.
+    /// The end of the observation.
     pub until: Duration,
     /// How long after `from` acknowledgements may pause.
     pub failover: Duration,
@@ -63,7 +63,8 @@ pub struct Requirement {
     pub allowance: Duration,
     /// One of these must serve. If there is none, nothing is required.
     pub majorities: Vec<Nodes>,
-    /// Nodes that count for a majority but may send their clients away, because they are leaving.
+    /// Nodes that count toward a majority but may disconnect their clients, because they are
+    /// leaving.
     pub exempt: Nodes,
 }
 
@@ -76,7 +77,7 @@ pub enum Lapse {
     Paused(Duration, Duration),
 }
 
-/// A breach of the guarantee.
+/// A violation of the guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
     /// Each healthy majority contains one of these nodes.

@@ -31,7 +31,7 @@ pub enum Defect {
     OtherHistory(NodeId),
 }
 
-/// A "healthy" that was not true.
+/// An incorrect "healthy" report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Violation {
     /// When it was reported.

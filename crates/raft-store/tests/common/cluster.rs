@@ -1,4 +1,4 @@
-//! Nodes of one cluster in this process, talking over loopback.
+//! An in-process cluster whose nodes communicate over loopback.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -160,7 +160,7 @@ impl Cluster {
         self.nodes.insert(node, running);
     }
 
-    /// Starts a stopped node again, on its old address and folder.
+    /// Starts a stopped node again, on its old address and directory.
     pub(crate) async fn restart(&mut self, node: NodeId) {
         let listener = listen(self.addresses[&node]).await;
         self.start_node(node, listener).await;

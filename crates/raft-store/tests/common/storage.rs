@@ -1,4 +1,4 @@
-//! The storage of one node in a temporary folder, and what is left of it after a crash.
+//! The storage of one node in a temporary directory, and crash copies of it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -53,16 +53,16 @@ pub(crate) fn small() -> Budget {
 }
 
 impl Storage {
-    pub(crate) fn open(folder: &Path) -> Result<Self, StoreError> {
-        Self::open_with(folder, Budget::new(1 << 20), &owner())
+    pub(crate) fn open(directory: &Path) -> Result<Self, StoreError> {
+        Self::open_with(directory, Budget::new(1 << 20), &owner())
     }
 
     pub(crate) fn open_with(
-        folder: &Path,
+        directory: &Path,
         budget: Budget,
         owner: &Owner,
     ) -> Result<Self, StoreError> {
-        let (log, _) = db::open(folder, budget, owner)?;
+        let (log, _) = db::open(directory, budget, owner)?;
         let db = Arc::new(log);
         let (writer, thread) = LogWriter::start(Arc::clone(&db))?;
         Ok(Self {
@@ -116,8 +116,8 @@ pub(crate) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
 
 /// What a kill -9 at this moment leaves: the files as the kernel has them, nothing flushed or
 /// closed.
-pub(crate) fn crash_copy(folder: &Path) -> tempfile::TempDir {
+pub(crate) fn crash_copy(directory: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
-    testkit::crash_copy(folder, copy.path());
+    testkit::crash_copy(directory, copy.path());
     copy
 }

@@ -1,4 +1,4 @@
-//! Commands that fill a shard: sessions of clients that are away, and messages for them.
+//! Commands that fill a shard with offline sessions and their queued messages.
 
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, RetainHandling, SubscriptionOptions};

@@ -1,4 +1,4 @@
-//! What may happen, and how often.
+//! The random actions and their weights.
 
 use codec::{
     PacketId, Qos, ReasonCode, RetainHandling, SubscriptionIdentifier, SubscriptionOptions,

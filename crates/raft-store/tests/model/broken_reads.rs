@@ -1,9 +1,9 @@
-//! Whatever the point at which a subscriber's connection is lost, alone or with its node, each
-//! retained message reaches its session once, also through another node whose replica lags behind,
-//! and never behind a newer one [MQTT-3.3.1-9].
+//! Each retained message reaches a subscriber's session once, and never after a newer one, at
+//! whichever point the connection or its node is lost, even if the client resumes on a node whose
+//! replica lags [MQTT-3.3.1-9].
 //!
-//! One shard has the topics, another one the session. The reader does what a node does: a barrier,
-//! then pages, each with what is left behind it.
+//! One shard holds the topics and another holds the session. The reader behaves like a node: it
+//! issues a barrier, then reads pages, each with the remainder of the read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Effects, compared whatever a replica has in memory, and without the ids that it gives.
+//! Compares effects, ignoring what a replica caches in memory and the ids that it assigns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! A new subscriber never ends on a stale value, however its read of retained messages and their
-//! live copies mix (DESIGN section 6).
+//! A new subscriber never ends with a stale value, however its read of retained messages
+//! interleaves with their live copies (DESIGN section 6).
 //!
-//! One shard has the topics, another one the subscriber's session. A publisher of its own serves
-//! each topic: its message is stored, then matched, then sent; the next one waits until it is
-//! matched.
+//! One shard holds the topics and another holds the subscriber's session. Each topic has its own
+//! publisher, whose message is stored, matched and then sent. The next message waits until the
+//! previous one is matched.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! One client's session, naively: one list of deliveries that is searched from the front each time.
+//! A naive model of one session: a single list of deliveries that is searched linearly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

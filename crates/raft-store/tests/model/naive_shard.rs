@@ -1,8 +1,9 @@
-//! One shard, naively: no index, no shared body, no list of changes; filters are tried one by one.
+//! A naive model of one shard, without indexes, shared bodies or change lists. Filters are matched
+//! one by one.
 //!
-//! It says what a batch is answered, what follows, and what is to be stored afterwards. Bodies have
-//! no ids here: [`World`](super::world::World) compares without them. Routes are not events but
-//! what `routes` counts.
+//! The model predicts the responses to a batch, its effects and the resulting storage. Bodies have
+//! no ids, so [`World`](super::world::World) compares without them. Routes are computed by `routes`
+//! instead of being reported as events.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! What a node makes of the effects of its replica: its route table, the packets of its
-//! connections, its lanes of outbox items.
+//! The state that a node derives from the effects of its replica: the route table, the packets of
+//! its connections, and the outbox lanes.
 //!
-//! One such node sees every entry, another one misses some and gets a snapshot instead: both must
-//! have told every connection the same.
+//! One node sees every entry, while another misses some and installs a snapshot. Both must send the
+//! same packets to every connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! What holds from outside, whatever the model says: each message once, in order; a shared one to
-//! one member; each will once; no outbox item lost.
+//! External guarantees, checked independently of the model: each message is delivered once and in
+//! order, each shared message to one member, each will once, and no outbox item is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! State tables as a node writes them, and what must hold of them at any time.
+//! State tables as a node writes them, and their invariants.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Replicas that do not simply apply entry after entry: one is restarted, one misses entries and is
-//! sent a snapshot. Both must go on as if nothing had happened.
+//! Replicas that do not apply every entry in sequence: one restarts, and one misses entries and
+//! installs a snapshot. Both must behave like an uninterrupted replica.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;

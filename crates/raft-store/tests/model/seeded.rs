@@ -1,5 +1,6 @@
-//! Runs random cases. `HOLDFAST_TEST_SEED` repeats a failure, `HOLDFAST_TEST_SCALE` multiplies the
-//! cases, `HOLDFAST_TEST_SHRINK` says how often to try for a smaller failure (0: not at all).
+//! Runs random cases. `HOLDFAST_TEST_SEED` reproduces a failure, `HOLDFAST_TEST_SCALE` multiplies
+//! the number of cases, and `HOLDFAST_TEST_SHRINK` sets the number of shrinking attempts (0
+//! disables shrinking).
 
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};

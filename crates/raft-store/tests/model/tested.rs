@@ -1,4 +1,4 @@
-//! A machine under test: its model beside it, its storage, and replicas that are not as lucky.
+//! A state machine under test, with its model, its storage, and replicas that suffer faults.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
-//! Some nodes, their clients and all shards: turns actions into batches, as nodes do, and watches
-//! what clients get.
+//! Simulates nodes, their clients and all shards: converts actions into batches, as nodes do, and
+//! records what clients receive.
 //!
-//! What a connection sends to a shard waits in its node's stream until that is flushed, so that
-//! commands of former connections and of ended incarnations come late. The nodes keep to the
-//! protocol: a `Fence` before the first publish to another shard while an earlier connection may
-//! have something under way, a `Disconnect` only when all that the connection sent was answered, a
-//! `Taken` only for what was taken.
+//! A connection's commands wait in its node's stream until the stream is flushed, so commands of
+//! earlier connections and ended incarnations arrive late. The nodes follow the protocol: a `Fence`
+//! precedes the first publish to another shard while an earlier connection may have commands in
+//! flight, a `Disconnect` is sent only after all of the connection's commands have responses, and a
+//! `Taken` only for items that were taken.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! A shard's outbox on its way to its target: as whoever leads knows it, cut as it likes.
+//! Transfer of a shard's outbox to its target, from the current leader's state and with arbitrary
+//! batch boundaries.
 
 use std::sync::Arc;
 

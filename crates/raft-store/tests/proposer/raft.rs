@@ -1,4 +1,4 @@
-//! What becomes of batches on their way into a shard's log.
+//! Simulates the path of batches into a shard's log.
 
 use bytes::Bytes;
 use codec::{ClientId, Timestamp};

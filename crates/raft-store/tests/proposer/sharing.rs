@@ -1,6 +1,6 @@
-//! Shared messages and wills among three shards and two nodes, over networks that lose and repeat,
-//! under leaders that come and go and know old states: each message begins its way to exactly one
-//! member, though places vanish, and each will is published once.
+//! Shared messages and wills across three shards and two nodes, over networks that lose and
+//! duplicate, with changing leaders that have stale state. Each message is dispatched to exactly
+//! one member, even when destinations disappear, and each will is published once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

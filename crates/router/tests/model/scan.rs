@@ -1,4 +1,4 @@
-//! What the tests compare with: one filter against one topic; and where both come from.
+//! The reference matcher for one filter and one topic, and generators for both.
 
 use codec::{TopicFilter, TopicName};
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! The session as one would write it on a napkin: one list of everything, scanned from the front.
+//! A naive model of a session: a single list that is scanned linearly.
 
 use codec::{PacketId, Qos, ReasonCode, Timestamp, TopicFilter};
 use session::{

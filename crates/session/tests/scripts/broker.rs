@@ -1,7 +1,9 @@
-//! A broker of a page around `Session`, for scripts: one thread, no wire, time by hand.
+//! A minimal broker around `Session` for scripts: single-threaded, without a network, and with a
+//! manual clock.
 //!
-//! It does what the owner of sessions does: match, choose members of shared subscriptions,
-//! effective QoS, acknowledge publishers, re-send on resumption within the new window.
+//! It performs the duties of a session owner: it matches, chooses members of shared subscriptions,
+//! computes the effective QoS, acknowledges publishers, and retransmits within the new window on
+//! resumption.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Bytes → batches of every kind of command, about few clients, topics, shards and nodes, so that
-//! they meet; with a number out of every range now and then.
+//! Builds batches of every kind of command from bytes. Few clients, topics, shards and nodes are
+//! used, so that commands interact, and numbers are occasionally out of range.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

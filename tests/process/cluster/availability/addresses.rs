@@ -1,4 +1,4 @@
-//! Nodes that come back at another address.
+//! Nodes that restart at another address.
 
 use testkit::monitor::Nodes;
 use testkit::monitor::availability::Topology;

@@ -1,4 +1,4 @@
-//! A node that was taken for dead and replaced, and then wakes up.
+//! A node that is presumed dead and replaced, and then resumes.
 
 use codec::{ProtocolVersion, Qos};
 use testkit::client::{PATIENCE, is_acknowledgement};

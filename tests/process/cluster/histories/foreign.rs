@@ -1,5 +1,5 @@
-//! One node of three has a directory of another history: every origin of that directory, in every
-//! start order.
+//! One of three nodes has a data directory with a different history, for every origin of that
+//! directory and every start order.
 
 use std::fmt;
 use std::path::Path;

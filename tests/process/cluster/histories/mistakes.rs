@@ -1,4 +1,4 @@
-//! Plausible mistakes of an operator, step by step.
+//! Plausible operator errors, step by step.
 
 use std::time::Duration;
 

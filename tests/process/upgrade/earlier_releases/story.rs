@@ -1,7 +1,7 @@
-//! What clients leave behind in the old folders, and what they must find again. Each kind of client
-//! is there in both versions and in every shard.
+//! The state that clients leave in the old data directories, and must find after the upgrade. Each
+//! kind of client exists in both versions and in every shard.
 //!
-//! What [`begin`] does can't change any more: the folders of earlier releases hold it.
+//! The fixtures of earlier releases contain what [`begin`] writes, so it must not change.
 
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode, Will};
 use testkit::{Client, Cluster, ConnectOptions, NodeId, Outgoing, VERSIONS};
@@ -19,7 +19,7 @@ pub(super) const STRANGER: (&str, &str) = ("bob", "pencil");
 const HALF_SENT: u16 = 7;
 /// Until a will is due whose client does not come back.
 const WILL_DELAY_S: u32 = 3_600;
-/// What waits for an offline client when the folders are written.
+/// What waits for an offline client when the directories are written.
 const QUEUED: [(&str, Qos); 5] = [
     ("one/0", Qos::AtLeastOnce),
     ("one/1", Qos::AtLeastOnce),

@@ -1,4 +1,4 @@
-//! Packet ids, DUP, what is sent again, the order of PUBREL, the window, acknowledgements.
+//! Packet ids, DUP, retransmission, PUBREL order, the window and acknowledgements.
 
 use super::{Rule, broken, correct, without};
 

@@ -1,4 +1,4 @@
-//! Messages: into the sessions of this shard, and through the outbox.
+//! Delivery of messages to the sessions of this shard and through the outbox.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The outbox: lanes to shards and nodes, what is refused, and what has no place.
+//! The outbox: lanes to shards and nodes, refused items, and items without a destination.
 
 use codec::{ClientId, Qos, TopicFilter};
 use raft_store::{

@@ -1,4 +1,4 @@
-//! What there is to see of a shard.
+//! The observable state of a shard.
 
 use codec::{ClientId, Qos, Timestamp};
 use raft_store::{Epoch, OutboxTarget, RouteTarget, ShardId, StateKey, StateRecord, WaitingItem};

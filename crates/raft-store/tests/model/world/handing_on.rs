@@ -1,4 +1,4 @@
-//! What leaders and nodes do with outboxes and wills.
+//! Forwarding of outbox items and wills by leaders and nodes.
 
 use proptest::prelude::*;
 use proptest::sample::Index;

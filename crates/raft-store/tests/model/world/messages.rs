@@ -1,4 +1,4 @@
-//! What connections publish and acknowledge.
+//! Publishes and acknowledgements of connections.
 
 use codec::{Message, PacketId, Qos, TopicFilter};
 use raft_store::{Acknowledgement, Command, OutboxTarget, ShardId, model::command};
