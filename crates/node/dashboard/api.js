@@ -1,9 +1,9 @@
-// Asks the node that this page comes from.
+// Client for the admin API of the node that serves the dashboard.
 
-const TOKEN = "holdfast-token";
+const TOKEN_KEY = "holdfast-token";
 
-/** What a node refused, or that it does not answer (status 0). */
-export class Refused extends Error {
+/** An error response, or a network failure (status 0). */
+export class ApiError extends Error {
   constructor(status, detail) {
     super(detail);
     this.status = status;
@@ -12,20 +12,20 @@ export class Refused extends Error {
 
 export function setToken(token) {
   if (token) {
-    sessionStorage.setItem(TOKEN, token);
+    sessionStorage.setItem(TOKEN_KEY, token);
   } else {
-    sessionStorage.removeItem(TOKEN);
+    sessionStorage.removeItem(TOKEN_KEY);
   }
 }
 
 export function hasToken() {
-  return sessionStorage.getItem(TOKEN) !== null;
+  return sessionStorage.getItem(TOKEN_KEY) !== null;
 }
 
-/** The answer to a request, whatever its body is. */
+/** Sends an authenticated request and returns the response, or throws an `ApiError`. */
 export async function send(method, path, { body, signal } = {}) {
   const headers = {};
-  const token = sessionStorage.getItem(TOKEN);
+  const token = sessionStorage.getItem(TOKEN_KEY);
   if (token) {
     headers.authorization = `Bearer ${token}`;
   }
@@ -40,33 +40,35 @@ export async function send(method, path, { body, signal } = {}) {
     if (error.name === "AbortError") {
       throw error;
     }
-    throw new Refused(0, "This node does not answer.");
+    throw new ApiError(0, "Cannot reach this node.");
   }
   if (response.ok) {
     return response;
   }
   const text = await response.text();
-  let detail = `status ${response.status}`;
+  let detail = `Request failed with HTTP status ${response.status}.`;
   try {
     detail = JSON.parse(text).detail ?? detail;
   } catch {
-    // Something between us and the node has answered.
+    // Not JSON: the response came from a proxy.
   }
-  const refused = new Refused(response.status, detail);
+  const error = new ApiError(response.status, detail);
   if (response.status === 401) {
-    dispatchEvent(new CustomEvent("token-needed", { detail: refused }));
+    dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
   }
-  throw refused;
+  throw error;
 }
 
-/** The JSON that a route of the API answers with. */
-export async function ask(method, path, options) {
+/** Calls a route below `api/v1/` and returns the parsed JSON response. */
+export async function request(method, path, options) {
   const response = await send(method, `api/v1/${path}`, options);
   return response.json();
 }
 
-/** `a=b&c=d` of the parameters that have a value. */
+/** Builds a query string, omitting empty parameters. */
 export function query(parameters) {
-  const given = Object.entries(parameters).filter(([, value]) => value !== undefined && value !== "");
+  const given = Object.entries(parameters).filter(
+    ([, value]) => value !== undefined && value !== "",
+  );
   return new URLSearchParams(given).toString();
 }

@@ -1,25 +1,25 @@
-// What the cluster did in the last quarter of an hour: sums that the nodes count, as rates.
+// Polls the cluster state, and derives the chart samples of the last 15 minutes from the counters.
 
-import { ask, send } from "./api.js";
-import { useRef, useState, usePeriod } from "./parts.js";
+import { request, send } from "./api.js";
+import { useInterval, useRef, useState } from "./parts.js";
 
-const EVERY = 2000;
-const SHOWN_MS = 15 * 60 * 1000;
-const RATES = ["messages_received", "messages_sent", "messages_dropped"];
-const ACKNOWLEDGED = "holdfast_publish_ack_duration_seconds_bucket";
-const DROPPED = "holdfast_messages_dropped_total";
+const POLL_INTERVAL_MS = 2000;
+const WINDOW_MS = 15 * 60 * 1000;
+const COUNTERS = ["messages_received", "messages_sent", "messages_dropped"];
+const ACK_LATENCY_METRIC = "holdfast_publish_ack_duration_seconds_bucket";
+const DROPPED_METRIC = "holdfast_messages_dropped_total";
 
-/** Reads `name{labels} value` lines of two metrics: buckets by bound, drops by reason. */
-function readMetrics(text) {
+/** Parses Prometheus text into latency buckets by upper bound, and dropped messages by reason. */
+function parseMetrics(text) {
   const buckets = new Map();
   const dropped = new Map();
   for (const line of text.split("\n")) {
-    if (!line.startsWith(ACKNOWLEDGED) && !line.startsWith(DROPPED)) {
+    if (!line.startsWith(ACK_LATENCY_METRIC) && !line.startsWith(DROPPED_METRIC)) {
       continue;
     }
     const value = Number(line.slice(line.lastIndexOf(" ")));
     const label = (name) => line.match(`[{,]${name}="([^"]*)"`)?.[1];
-    const [sums, key] = line.startsWith(DROPPED)
+    const [sums, key] = line.startsWith(DROPPED_METRIC)
       ? [dropped, label("reason")]
       : [buckets, label("le") === "+Inf" ? Infinity : Number(label("le"))];
     sums.set(key, (sums.get(key) ?? 0) + value);
@@ -27,39 +27,49 @@ function readMetrics(text) {
   return { buckets, dropped };
 }
 
-/** Milliseconds within which so much of what was counted since `before` was acknowledged. */
-function quantile(part, buckets, before) {
+/**
+ * Returns the upper bound, in milliseconds, of the bucket that holds a quantile of the observations
+ * since `previous`. Returns `null` if there are none, or if the quantile exceeds every bound.
+ */
+function quantile(fraction, buckets, previous) {
   const bounds = [...buckets.keys()].sort((a, b) => a - b);
-  const since = (bound) => buckets.get(bound) - (before?.get(bound) ?? 0);
-  const all = since(Infinity) || 0;
-  const bound = bounds.find((bound) => all > 0 && since(bound) >= part * all);
+  const increase = (bound) => buckets.get(bound) - (previous?.get(bound) ?? 0);
+  const total = increase(Infinity) || 0;
+  const bound = bounds.find((bound) => total > 0 && increase(bound) >= fraction * total);
   return bound === undefined || bound === Infinity ? null : bound * 1000;
 }
 
-/** How much each node counted since the last look; one that has restarted begins at 0. */
-function rate(name, nodes, before, seconds) {
+/** Returns the per-second rate of a counter, summed over the nodes that have not restarted. */
+function rate(counter, nodes, previous, seconds) {
   let sum = 0;
   for (const [id, node] of nodes) {
-    const known = before?.get(id);
-    if (known && node.uptime_s >= known.uptime_s) {
-      // A node of an older version may not count it.
-      sum += Math.max(0, (node[name] ?? 0) - (known[name] ?? 0));
+    const old = previous?.get(id);
+    if (old && node.uptime_s >= old.uptime_s) {
+      // A node that runs an older version may lack the counter.
+      sum += Math.max(0, (node[counter] ?? 0) - (old[counter] ?? 0));
     }
   }
   return sum / seconds;
 }
 
-/** What the nodes have counted before anybody looked, added up by how long ago it was. */
-async function earlier(ids, now, signal) {
-  const askFor = (id) => ask("GET", `nodes/${id}/history`, { signal }).catch(() => ({ samples: [] }));
+/** Fetches the samples from before the dashboard was opened, and sums those of the same age. */
+async function backfill(ids, now, signal) {
+  const fetchHistory = (id) =>
+    request("GET", `nodes/${id}/history`, { signal }).catch(() => ({ samples: [] }));
   const sums = new Map();
-  for (const { every_s: every, samples } of await Promise.all(ids.map(askFor))) {
-    samples.slice(1).forEach((sample, place) => {
-      const at = now - (samples.length - 2 - place) * every * 1000;
-      const sum = sums.get(at) ?? { at, connections: 0, messages_received: 0, messages_sent: 0, messages_dropped: 0 };
+  for (const { every_s: interval, samples } of await Promise.all(ids.map(fetchHistory))) {
+    samples.slice(1).forEach((sample, index) => {
+      const at = now - (samples.length - 2 - index) * interval * 1000;
+      const sum = sums.get(at) ?? {
+        at,
+        connections: 0,
+        messages_received: 0,
+        messages_sent: 0,
+        messages_dropped: 0,
+      };
       sum.connections += sample.connections;
-      for (const name of RATES) {
-        sum[name] += (sample[name] - samples[place][name]) / every;
+      for (const counter of COUNTERS) {
+        sum[counter] += (sample[counter] - samples[index][counter]) / interval;
       }
       sums.set(at, sum);
     });
@@ -67,58 +77,60 @@ async function earlier(ids, now, signal) {
   return [...sums.values()].sort((a, b) => a.at - b.at);
 }
 
-/** The cluster, its nodes and alerts, and samples of the last minutes. */
-export function useCluster(isWanted) {
+/** Polls the cluster, its nodes and its alerts while `enabled`, and collects chart samples. */
+export function useCluster(enabled) {
   const [state, setState] = useState({ samples: [] });
   const last = useRef({});
-  const look = async (signal) => {
-    if (!isWanted) {
+  const poll = async (signal) => {
+    if (!enabled) {
       return;
     }
     try {
       const [cluster, { alerts }] = await Promise.all([
-        ask("GET", "cluster", { signal }),
-        ask("GET", "alerts", { signal }),
+        request("GET", "cluster", { signal }),
+        request("GET", "alerts", { signal }),
       ]);
-      const answering = cluster.nodes.filter((node) => node.answers && node.state !== "idle");
-      const documents = answering.map((node) => ask("GET", `nodes/${node.id}`, { signal }).catch(() => null));
+      const active = cluster.nodes.filter((node) => node.answers && node.state !== "idle");
+      const details = active.map((node) =>
+        request("GET", `nodes/${node.id}`, { signal }).catch(() => null),
+      );
       const nodes = new Map();
-      for (const node of await Promise.all(documents)) {
+      for (const node of await Promise.all(details)) {
         if (node) {
           nodes.set(node.id, node);
         }
       }
       const metrics = await send("GET", "metrics", { signal }).then(
-        async (response) => readMetrics(await response.text()),
+        async (response) => parseMetrics(await response.text()),
         () => null,
       );
-      const [at, before] = [performance.now(), last.current];
+      const [at, previous] = [performance.now(), last.current];
       last.current = { at, nodes, metrics };
-      const first = before.at ? [] : await earlier([...nodes.keys()], at, signal);
+      const older = previous.at ? [] : await backfill([...nodes.keys()], at, signal);
       const sample = { at };
-      if (before.at) {
-        for (const name of RATES) {
-          sample[name] = rate(name, nodes, before.nodes, (at - before.at) / 1000);
+      if (previous.at) {
+        for (const counter of COUNTERS) {
+          sample[counter] = rate(counter, nodes, previous.nodes, (at - previous.at) / 1000);
         }
       }
       sample.connections = [...nodes.values()].reduce((sum, node) => sum + node.connections, 0);
-      if (metrics && before.metrics) {
-        sample.p50 = quantile(0.5, metrics.buckets, before.metrics.buckets);
-        sample.p99 = quantile(0.99, metrics.buckets, before.metrics.buckets);
+      if (metrics && previous.metrics) {
+        sample.p50 = quantile(0.5, metrics.buckets, previous.metrics.buckets);
+        sample.p99 = quantile(0.99, metrics.buckets, previous.metrics.buckets);
       }
       setState(({ samples }) => ({
         cluster,
         alerts,
         nodes,
         dropped: metrics?.dropped,
-        samples: [...samples, ...first, sample].filter((sample) => sample.at > at - SHOWN_MS),
+        samples: [...samples, ...older, sample].filter((sample) => sample.at > at - WINDOW_MS),
       }));
     } catch (error) {
       if (error.name !== "AbortError") {
-        setState((known) => ({ ...known, error }));
+        setState((old) => ({ ...old, error }));
       }
     }
   };
-  usePeriod(look, EVERY, [isWanted]);
+  useInterval(poll, POLL_INTERVAL_MS, [enabled]);
   return state;
 }

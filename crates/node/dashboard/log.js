@@ -1,54 +1,58 @@
-// What happens, as it happens.
+// The Events view: a live log of cluster events.
 
 import { send } from "./api.js";
-import { Problem, Table, html, usePeriod, useState } from "./parts.js";
+import { displayName, ErrorMessage, html, Table, useInterval, useState } from "./parts.js";
 
-const KEPT = 200;
-const TRY_AGAIN = 3000;
+const EVENTS_MAX = 200;
+const RECONNECT_DELAY_MS = 3000;
 
-/** Calls `each(kind, data)` for every server-sent event; ends with the stream. */
-async function follow(signal, each) {
+/** Calls `onEvent(kind, data)` for each server-sent event, and returns when the stream ends. */
+async function streamEvents(signal, onEvent) {
   const response = await send("GET", "api/v1/events", { signal });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
+  let partial = "";
   for (;;) {
     const { done, value } = await reader.read();
     if (done) {
       return;
     }
-    const events = (rest + value).split("\n\n");
-    rest = events.pop();
+    const events = (partial + value).split("\n\n");
+    partial = events.pop();
     for (const event of events) {
       const lines = event.split("\n").map((line) => line.split(/: ?(.*)/s));
       const { event: kind, data } = Object.fromEntries(lines);
       if (data) {
-        each(kind, JSON.parse(data));
+        onEvent(kind, JSON.parse(data));
       }
     }
   }
 }
 
-export function Log() {
+export function Events() {
   const [events, setEvents] = useState([]);
   const [error, setError] = useState();
-  usePeriod(async (signal) => {
+  const add = (kind, data) => setEvents((old) => [{ kind, data }, ...old].slice(0, EVENTS_MAX));
+  useInterval(async (signal) => {
     try {
       setError(undefined);
-      await follow(signal, (kind, data) => setEvents((known) => [{ kind, data }, ...known].slice(0, KEPT)));
+      await streamEvents(signal, add);
     } catch (error) {
       if (error.name !== "AbortError") {
         setError(error);
       }
     }
-  }, TRY_AGAIN);
-  const rows = events.map(({ kind, data: { at, ...facts } }) => [
+  }, RECONNECT_DELAY_MS);
+  const head = ["Time", "Event", "Details"];
+  const rows = events.map(({ kind, data: { at, ...fields } }) => [
     at && new Date(at).toLocaleTimeString(),
-    kind.replaceAll("_", " "),
-    Object.entries(facts)
-      .map(([name, value]) => `${name.replaceAll("_", " ")}: ${value}`)
+    displayName(kind),
+    Object.entries(fields)
+      .map(([name, value]) => `${displayName(name)}: ${value}`)
       .join(", "),
   ]);
-  return html`<p>Elections, nodes, take-overs and failed checks, from now on.</p>
-    <${Problem} error=${error} />
-    <${Table} label="Events" head=${["At", "What", ""]} rows=${rows} empty="Nothing has happened yet." />`;
+  const empty = "No events since this view was opened.";
+  return html`<h2>Live events</h2>
+    <p>Leader elections, node status changes, session takeovers and failed health checks.</p>
+    <${ErrorMessage} error=${error} />
+    <${Table} label="Events" head=${head} rows=${rows} empty=${empty} />`;
 }

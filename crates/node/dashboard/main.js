@@ -1,16 +1,17 @@
-// The page of a node: who looks at it, and which view.
+// Entry point of the dashboard: sign-in, navigation and routing.
 
 import { Access } from "./access.js";
-import { ask, hasToken, setToken } from "./api.js";
+import { hasToken, request, setToken } from "./api.js";
 import { Client, Clients } from "./clients.js";
 import { useCluster } from "./history.js";
-import { Log } from "./log.js";
+import { Events } from "./log.js";
 import { Members } from "./members.js";
 import { Overview } from "./overview.js";
-import { Problem, html, render, useEffect, useState } from "./parts.js";
+import { ErrorMessage, html, render, useEffect, useForm, useState } from "./parts.js";
 import { Topics } from "./topics.js";
 import { Trace } from "./trace.js";
 
+const RETRY_DELAY_MS = 2000;
 const VIEWS = [
   ["", "Overview"],
   ["clients", "Clients"],
@@ -21,68 +22,73 @@ const VIEWS = [
   ["events", "Events"],
 ];
 
-/** The parts of `#/clients/NAME`. */
-function place() {
+/** Parses a URL fragment such as `#/clients/NAME` into `[view, name]`. */
+function currentRoute() {
   const [view = "", name] = location.hash.replace(/^#\/?/, "").split("/");
   return [view, name === undefined ? undefined : decodeURIComponent(name)];
 }
 
-function usePlace() {
-  const [now, setNow] = useState(place);
+function useRoute() {
+  const [route, setRoute] = useState(currentRoute);
   useEffect(() => {
-    const follow = () => setNow(place());
-    addEventListener("hashchange", follow);
-    return () => removeEventListener("hashchange", follow);
+    const update = () => setRoute(currentRoute());
+    addEventListener("hashchange", update);
+    return () => removeEventListener("hashchange", update);
   }, []);
-  return now;
+  return route;
 }
 
-/** Who looks: `undefined` while that is asked, `null` if a token is needed. */
-function useMe() {
-  const [me, setMe] = useState();
+/** Returns the current `user`: `undefined` while loading, and `null` if sign-in is required. */
+function useUser() {
+  const [user, setUser] = useState();
   const [error, setError] = useState();
-  const look = async () => {
+  const reload = async () => {
     try {
-      setMe(await ask("GET", "me"));
+      setUser(await request("GET", "me"));
       setError(undefined);
     } catch (error) {
       setError(error);
       if (error.status === 401) {
-        setMe(null);
-      } else if (me === undefined) {
-        setTimeout(look, 2000);
+        setUser(null);
+      } else if (user === undefined) {
+        setTimeout(reload, RETRY_DELAY_MS);
       }
     }
   };
   useEffect(() => {
-    const forget = (event) => {
+    const requireSignIn = (event) => {
       setError(event.detail);
-      setMe(null);
+      setUser(null);
     };
-    addEventListener("token-needed", forget);
-    look();
-    return () => removeEventListener("token-needed", forget);
+    addEventListener("unauthorized", requireSignIn);
+    reload();
+    return () => removeEventListener("unauthorized", requireSignIn);
   }, []);
-  return { me, error, look };
+  return { user, error, reload };
 }
 
-function SignIn({ error, look }) {
-  const [token, type] = useState("");
-  const begin = (event) => {
-    event.preventDefault();
+function SignIn({ error, reload }) {
+  const { values, set, submit } = useForm({ token: "" }, ({ token }) => {
     setToken(token.trim());
-    look();
-  };
+    return reload();
+  });
   return html`<main class="narrow">
     <h1>Holdfast</h1>
-    <form class="card" onSubmit=${begin}>
-      <label
-        >Token
-        <input type="password" autocomplete="current-password" required autofocus value=${token} onInput=${(event) => type(event.target.value)} />
+    <form class="card" onSubmit=${submit}>
+      <label>
+        Token
+        <input
+          type="password"
+          autocomplete="current-password"
+          required
+          autofocus
+          value=${values.token}
+          onInput=${set("token")}
+        />
       </label>
-      <p class="quiet">A line of <code>admin.token_file</code> has it.</p>
-      ${hasToken() && html`<${Problem} error=${error} />`}
-      <button class="main">Sign in</button>
+      <p class="muted">Enter a token from <code>admin.token_file</code>.</p>
+      ${hasToken() && html`<${ErrorMessage} error=${error} />`}
+      <button class="primary">Sign in</button>
     </form>
   </main>`;
 }
@@ -102,45 +108,47 @@ function View({ view, name, state, role }) {
     case "members":
       return html`<${Members} state=${state} role=${role} />`;
     case "events":
-      return html`<${Log} />`;
+      return html`<${Events} />`;
     default:
       return html`<${Overview} state=${state} role=${role} />`;
   }
 }
 
-function Page() {
-  const { me, error, look } = useMe();
-  const [view, name] = usePlace();
-  const state = useCluster(Boolean(me));
-  if (me === null) {
-    return html`<${SignIn} error=${error} look=${look} />`;
+function App() {
+  const { user, error, reload } = useUser();
+  const [view, name] = useRoute();
+  const state = useCluster(Boolean(user));
+  if (user === null) {
+    return html`<${SignIn} error=${error} reload=${reload} />`;
   }
-  if (!me || !state.cluster) {
-    return html`<main class="narrow"><p role="status">Asking the node …</p><${Problem} error=${error ?? state.error} /></main>`;
+  if (!user || !state.cluster) {
+    return html`<main class="narrow">
+      <p role="status">Loading…</p>
+      <${ErrorMessage} error=${error ?? state.error} />
+    </main>`;
   }
-  const leave = () => {
+  const signOut = () => {
     setToken();
-    look();
+    reload();
+  };
+  const link = ([path, title]) =>
+    html`<a href=${`#/${path}`} aria-current=${path === view ? "page" : undefined}>${title}</a>`;
+  const stale = state.error && {
+    message:
+      `${state.error.message.replace(/\.$/, "")}. Showing the last known state. ` +
+      "If the problem persists, open the dashboard on another node.",
   };
   return html`<header>
       <strong>${state.cluster.name}</strong>
-      <span class="quiet">node ${state.cluster.asked}</span>
-      <nav aria-label="Views">
-        ${VIEWS.map(
-          ([path, title]) =>
-            html`<a href=${`#/${path}`} aria-current=${path === view ? "page" : undefined}>${title}</a>`,
-        )}
-      </nav>
-      <span class="quiet">${me.name} (${me.role})</span>
-      ${hasToken() && html`<button type="button" onClick=${leave}>Sign out</button>`}
+      <span class="muted">node ${state.cluster.asked}</span>
+      <nav aria-label="Main">${VIEWS.map(link)}</nav>
+      <span class="muted">${user.name} (${user.role})</span>
+      ${hasToken() && html`<button type="button" onClick=${signOut}>Sign out</button>`}
     </header>
     <main>
-      ${state.error &&
-      html`<p class="problem" role="alert">
-        ${state.error.message} What you see is from before. If it stays away, open the page of another node.
-      </p>`}
-      <${View} view=${view} name=${name} state=${state} role=${me.role} />
+      <${ErrorMessage} error=${stale} />
+      <${View} view=${view} name=${name} state=${state} role=${user.role} />
     </main>`;
 }
 
-render(html`<${Page} />`, document.getElementById("page"));
+render(html`<${App} />`, document.getElementById("app"));

@@ -1,42 +1,42 @@
-// Nodes that come and go, backups, and whether the copies are the same.
+// The Members view: cluster membership, backups and replica consistency.
 
-import { ask, send } from "./api.js";
-import { Action, Problem, Table, html, usePolled, useState } from "./parts.js";
+import { request, send } from "./api.js";
+import {
+  Action,
+  displayName,
+  ErrorMessage,
+  FormStatus,
+  html,
+  plural,
+  Table,
+  useForm,
+  usePolled,
+} from "./parts.js";
 
-const STANDING = { member: "member", joins: "joins", leaves: "leaves", removed: "leaves" };
-
-function Add({ done }) {
-  const [member, setMember] = useState("");
-  const [state, setState] = useState({});
-  const add = async (event) => {
-    event.preventDefault();
-    try {
-      await ask("POST", "cluster/members", { body: { members: [member.trim()] } });
-      setState({ text: `Start node ${member.split("@")[0]} now, with an empty data folder.` });
-      done();
-    } catch (error) {
-      setState({ error });
-    }
-  };
-  return html`<form class="search" onSubmit=${add}>
-    <label
-      >Add a node
+function AddMember({ done }) {
+  const form = useForm({ member: "" }, async ({ member }) => {
+    await request("POST", "cluster/members", { body: { members: [member.trim()] } });
+    done();
+    return `Node ${member.split("@")[0]} added. Start it with an empty data directory.`;
+  });
+  return html`<form class="search" onSubmit=${form.submit}>
+    <label>
+      Add a node
       <input
         required
         pattern="[0-9]+@.+:[0-9]+"
-        title="ID@HOST:PORT, as in cluster.peers"
+        title="ID@HOST:PORT, the format of cluster.peers"
         placeholder="4@node-4:7400"
-        value=${member}
-        onInput=${(event) => setMember(event.target.value)}
+        value=${form.values.member}
+        onInput=${form.set("member")}
       />
     </label>
     <button>Add</button>
-    <p role="status">${state.text}</p>
-    <${Problem} error=${state.error} />
+    <${FormStatus} form=${form} />
   </form>`;
 }
 
-async function download() {
+async function downloadBackup() {
   const response = await send("POST", "api/v1/backup", { body: {} });
   const link = document.createElement("a");
   link.href = URL.createObjectURL(await response.blob());
@@ -45,50 +45,62 @@ async function download() {
   URL.revokeObjectURL(link.href);
 }
 
-function Copies({ shards, role, refresh }) {
+function Backup() {
+  const command = html`<code>holdfast backup create FILE</code>`;
+  return html`<h2>Backup</h2>
+    <p>
+      A backup is a single file with all of the cluster's data.${" "}
+      For scheduled backups, or more than a few gigabytes, use ${command}.
+    </p>
+    <${Action} name="Download backup" run=${downloadBackup} />`;
+}
+
+function Replicas({ shards, role, refresh }) {
+  const head = ["Shard", "Node", "Applied index", "Last comparison"];
   const rows = shards.flatMap((shard) =>
-    shard.replicas.map((replica) => [
+    shard.replicas.map(({ node, applied_index: index, checked }) => [
       shard.shard,
-      replica.node,
-      replica.applied_index,
-      replica.checked
-        ? html`<span class=${replica.checked.result === "different" ? "bad" : ""}>${replica.checked.result}</span>`
+      node,
+      index,
+      checked
+        ? html`<span class=${checked.result === "different" ? "bad" : ""}>${checked.result}</span>`
         : "not compared yet",
     ]),
   );
-  const compare = () => ask("POST", "shards/compare", { body: {} });
-  return html`<h2>Copies of the data</h2>
-    <p>The nodes compare their copies once a day.</p>
-    ${role !== "viewer" &&
-    html`<div class="buttons"><${Action} name="Compare now" run=${compare} done=${refresh} /></div>`}
-    <${Table} label="Copies" head=${["Shard", "Node", "Up to entry", "When last compared"]} rows=${rows} />`;
+  const run = () => request("POST", "shards/compare", { body: {} });
+  const compare = html`<div class="buttons">
+    <${Action} name="Compare now" run=${run} done=${refresh} />
+  </div>`;
+  return html`<h2>Replica consistency</h2>
+    <p>The replicas of each shard are compared once a day.</p>
+    ${role !== "viewer" && compare}
+    <${Table} label="Replicas" head=${head} rows=${rows} />`;
 }
 
 export function Members({ state, role }) {
   const { data, error, refresh } = usePolled("shards");
   const { nodes, shards } = state.cluster;
-  const remove = (node) => () => ask("DELETE", `cluster/members/${node.id}`);
-  const question = (node) =>
-    `Node ${node.id} sends its clients to the others, and the cluster forgets it. Its data folder is of no use afterwards.`;
+  const confirmation = (node) =>
+    `Remove node ${node.id} from the cluster? Its clients will move to the other nodes, ` +
+    "and its data directory cannot be reused.";
+  const remove = (node) => html`<${Action}
+    name="Remove"
+    danger
+    confirmation=${confirmation(node)}
+    run=${() => request("DELETE", `cluster/members/${node.id}`)}
+  />`;
+  const head = ["Node", "Address", "Status", "Voter in", ""];
   const rows = nodes.map((node) => [
     node.id,
     node.address,
-    STANDING[node.membership],
-    `${node.shards_voted_in} of ${shards.length}`,
-    role === "admin" &&
-      nodes.length > 1 &&
-      html`<${Action} name="Remove" danger question=${question(node)} run=${remove(node)} />`,
+    // `removed` is the last stage of leaving: the node no longer counts toward the quorum.
+    node.membership === "removed" ? "leaving" : displayName(node.membership ?? ""),
+    `${node.shards_voted_in} of ${plural(shards.length, "shard")}`,
+    role === "admin" && nodes.length > 1 && remove(node),
   ]);
   return html`<h2>Members</h2>
-    <${Table} label="Members" head=${["Node", "Address", "Is", "Votes in shards", ""]} rows=${rows} />
-    ${role === "admin" && html`<${Add} done=${refresh} />`}
-    ${role === "admin" &&
-    html`<h2>Backup</h2>
-      <p>
-        All that the cluster stores, in one file.
-        For a timer, and for more than a few gigabytes:${" "}<code>holdfast backup create FILE</code>.
-      </p>
-      <${Action} name="Download a backup" run=${download} />`}
-    <${Problem} error=${error} />
-    ${data && html`<${Copies} shards=${data.shards} role=${role} refresh=${refresh} />`}`;
+    <${Table} label="Members" head=${head} rows=${rows} />
+    ${role === "admin" && html`<${AddMember} done=${refresh} /><${Backup} />`}
+    <${ErrorMessage} error=${error} />
+    ${data && html`<${Replicas} shards=${data.shards} role=${role} refresh=${refresh} />`}`;
 }

@@ -1,45 +1,60 @@
-// Is the cluster well, and may I stop a node?
+// The Overview view: cluster health, traffic, alerts, nodes and shards.
 
-import { ask } from "./api.js";
+import { request } from "./api.js";
 import { Chart } from "./chart.js";
-import { Action, Table, bytes, count, duration, html } from "./parts.js";
+import { Action, bytes, count, displayName, duration, html, plural, Table } from "./parts.js";
+
+/** A follower is highlighted if it lags by more than this number of log entries. */
+const LAG_WARNING_ENTRIES = 1000;
 
 const perSecond = (value) => `${count(Math.round(value))}/s`;
 const milliseconds = (value) => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
+const severityClass = (alert) => (alert.severity === "critical" ? "bad" : "warn");
 
-/** One sentence, and whether it is good news. */
-function verdict({ cluster, alerts }) {
+/** Returns the CSS class and the text of the health banner. */
+function health({ cluster, alerts }) {
   if (!cluster.has_quorum) {
-    return ["bad", "No quorum: this node acknowledges nothing. Start the nodes that are missing."];
+    return ["bad", "No quorum: this node cannot acknowledge messages. Start the missing nodes."];
   }
   const worst = alerts.find((alert) => alert.severity === "critical") ?? alerts[0];
   if (worst) {
-    const more = alerts.length > 1 ? ` (and ${alerts.length - 1} more below)` : "";
-    return [worst.severity === "critical" ? "bad" : "warn", `${worst.detail}${more}`];
+    const more = alerts.length > 1 ? ` (and ${plural(alerts.length - 1, "more alert")})` : "";
+    return [severityClass(worst), `${worst.detail}${more}`];
   }
-  return ["good", "Everything is well."];
+  return ["good", "The cluster is healthy."];
 }
 
-function Figure({ name, value }) {
-  return html`<div class="figure"><span class="quiet">${name}</span><strong>${value}</strong></div>`;
+function Stat({ name, value }) {
+  return html`<div class="stat"><span class="muted">${name}</span><strong>${value}</strong></div>`;
 }
 
-function mayStop(node, { cluster, nodes }) {
-  if (!node.answers) {
-    return "is down";
-  }
+/** Returns why stopping a running node is unsafe: `null` if it is safe, `undefined` if unknown. */
+function stopRisk(node, { cluster, nodes }) {
   if (cluster.nodes.length === 1) {
-    return "it is the only one";
+    return "this is the only node";
   }
-  const known = nodes.get(node.id);
-  return known ? (known.quorum_critical ?? "yes") : "";
+  const details = nodes.get(node.id);
+  return details && (details.quorum_critical ?? null);
 }
 
-/** What a drain does, before it is done. */
-function drainQuestion(node, state) {
-  const stop = mayStop(node, state);
-  const clients = `Its ${count(node.connections ?? 0)} clients are sent to the other nodes, and it takes no new ones.`;
-  return stop === "yes" ? `${clients} You can stop it afterwards.` : `${clients} Do not stop it yet: ${stop}.`;
+function safeToStop(node, state) {
+  if (!node.answers) {
+    return "already down";
+  }
+  const risk = stopRisk(node, state);
+  if (risk === undefined) {
+    return "unknown";
+  }
+  return risk === null ? "yes" : `no: ${risk}`;
+}
+
+function drainConfirmation(node, risk) {
+  const effect =
+    `Drain node ${node.id}? It will stop accepting connections and move ` +
+    `${plural(node.connections ?? 0, "client")} to the other nodes.`;
+  return risk === null
+    ? `${effect} It is then safe to stop.`
+    : `${effect} Do not stop it yet: ${risk ?? "its quorum status is unknown"}.`;
 }
 
 function Drain({ node, state, role }) {
@@ -47,20 +62,34 @@ function Drain({ node, state, role }) {
     return null;
   }
   if (node.drain && node.drain !== "serving") {
-    const run = () => ask("POST", `nodes/${node.id}/undrain`, { body: {} });
-    return html`<${Action} name="Take clients again" run=${run} />`;
+    const run = () => request("POST", `nodes/${node.id}/undrain`, { body: {} });
+    return html`<${Action} name="Undrain" run=${run} />`;
   }
-  const force = mayStop(node, state) !== "yes";
-  const run = () => ask("POST", `nodes/${node.id}/drain`, { body: { force } });
-  return html`<${Action} name="Drain" question=${drainQuestion(node, state)} danger=${force} run=${run} />`;
+  const risk = stopRisk(node, state);
+  const force = risk !== null;
+  const run = () => request("POST", `nodes/${node.id}/drain`, { body: { force } });
+  const confirmation = drainConfirmation(node, risk);
+  return html`<${Action} name="Drain" confirmation=${confirmation} danger=${force} run=${run} />`;
 }
 
 function Nodes({ state, role }) {
-  const head = ["Node", "State", "May it stop?", "Clients", "Leads", "Memory", "Disk free", "Up for", "Version", ""];
+  const head = [
+    "Node",
+    "State",
+    "Safe to stop",
+    "Clients",
+    "Shards led",
+    "Memory",
+    "Disk free",
+    "Uptime",
+    "Version",
+    "",
+  ];
   const rows = state.cluster.nodes.map((node) => [
-    html`<strong>${node.id}</strong> <span class="quiet">${node.name ?? node.address}</span>`,
-    html`<span class=${node.ready ? "good" : "bad"}>${node.state.replace("_", " ")}</span> ${node.reason}`,
-    mayStop(node, state),
+    html`<strong>${node.id}</strong> <span class="muted">${node.name ?? node.address}</span>`,
+    html`<span class=${node.ready ? "good" : "bad"}>${displayName(node.state)}</span>
+      ${" "}${node.reason}`,
+    safeToStop(node, state),
     count(node.connections),
     node.shards_led,
     bytes(node.memory?.used_bytes),
@@ -72,75 +101,95 @@ function Nodes({ state, role }) {
   return html`<${Table} label="Nodes" head=${head} rows=${rows} />`;
 }
 
-/** Shards by nodes. */
+/** The Raft role of each node in each shard. */
 function Shards({ cluster, nodes }) {
-  const place = (shard, node) => {
+  const raftRole = (shard, node) => {
     if (!node.answers) {
       return html`<span class="bad">down</span>`;
     }
     if (shard.leader === node.id) {
-      return html`<strong>leads</strong>`;
+      return html`<strong>leader</strong>`;
     }
-    const leader = nodes.get(shard.leader)?.shards.find((known) => known.shard === shard.shard);
+    const leader = nodes.get(shard.leader)?.shards.find((replica) => replica.shard === shard.shard);
     const lag = leader?.lag_entries?.[node.id] ?? 0;
-    return lag > 1000 ? html`<span class="warn">${count(lag)} behind</span>` : "follows";
+    return lag > LAG_WARNING_ENTRIES
+      ? html`<span class="warn">${count(lag)} entries behind</span>`
+      : "follower";
   };
   const rows = cluster.shards.map((shard) => [
     shard.shard,
-    ...cluster.nodes.map((node) => place(shard, node)),
+    ...cluster.nodes.map((node) => raftRole(shard, node)),
   ]);
   const head = ["Shard", ...cluster.nodes.map((node) => `Node ${node.id}`)];
   return html`<${Table} label="Shards" head=${head} rows=${rows} />`;
 }
 
+function Alerts({ alerts }) {
+  const rows = alerts.map((alert) => [
+    html`<span class=${severityClass(alert)}>${alert.severity}</span>`,
+    alert.node ?? "",
+    alert.detail,
+  ]);
+  return html`<h2>Alerts</h2>
+    <${Table} label="Alerts" head=${["Severity", "Node", "Description"]} rows=${rows} />`;
+}
+
 function Charts({ samples }) {
   const rates = [
-    ["in", "messages_received"],
-    ["out", "messages_sent"],
+    ["received", "messages_received"],
+    ["sent", "messages_sent"],
     ["dropped", "messages_dropped"],
   ];
-  const times = [
-    ["half within", "p50"],
-    ["99 % within", "p99"],
+  const latencies = [
+    ["p50", "p50"],
+    ["p99", "p99"],
   ];
+  const connections = [["current", "connections"]];
   return html`<div class="charts">
     <${Chart} title="Messages" samples=${samples} lines=${rates} format=${perSecond} />
-    <${Chart} title="Acknowledged, on this node" samples=${samples} lines=${times} format=${milliseconds} />
-    <${Chart} title="Connections" samples=${samples} lines=${[["now", "connections"]]} format=${count} />
+    <${Chart}
+      title="Ack latency (this node)"
+      samples=${samples}
+      lines=${latencies}
+      format=${milliseconds}
+    />
+    <${Chart} title="Connections" samples=${samples} lines=${connections} format=${count} />
   </div>`;
+}
+
+function Dropped({ dropped }) {
+  const reasons = [...(dropped ?? [])]
+    .filter(([, total]) => total > 0)
+    .map(([reason, total]) => `${count(total)} (${displayName(reason)})`);
+  return (
+    reasons.length > 0 &&
+    html`<p class="legend">Messages dropped on this node since startup: ${reasons.join(", ")}</p>`
+  );
+}
+
+function GettingStarted() {
+  const subscribe = html`<code>holdfast subscribe 'demo/#'</code>`;
+  const publish = html`<code>holdfast publish demo/x -m hello</code>`;
+  return html`<p>No clients yet. To get started, run ${subscribe} and ${publish}.</p>`;
 }
 
 export function Overview({ state, role }) {
   const { cluster, alerts, dropped, samples } = state;
-  const [mood, sentence] = verdict(state);
-  const lost = [...(dropped ?? [])].filter(([, number]) => number > 0);
-  const disconnected = html`${count(cluster.sessions)} <small class="quiet">${count(cluster.sessions_disconnected)} away</small>`;
-  return html`<p class=${`verdict ${mood}`} role="status">${sentence}</p>
-    <div class="figures">
-      <${Figure} name="Clients connected" value=${count(samples.at(-1)?.connections)} />
-      <${Figure} name="Sessions" value=${disconnected} />
-      <${Figure} name="Stored subscriptions" value=${count(cluster.stored_subscriptions)} />
-      <${Figure} name="Retained messages" value=${count(cluster.retained_messages)} />
+  const [healthClass, healthText] = health(state);
+  const offline = html`<small class="muted">
+    ${count(cluster.sessions_disconnected)} offline
+  </small>`;
+  return html`<p class=${`health ${healthClass}`} role="status">${healthText}</p>
+    <div class="stats">
+      <${Stat} name="Connected clients" value=${count(samples.at(-1)?.connections)} />
+      <${Stat} name="Sessions" value=${html`${count(cluster.sessions)} ${offline}`} />
+      <${Stat} name="Stored subscriptions" value=${count(cluster.stored_subscriptions)} />
+      <${Stat} name="Retained messages" value=${count(cluster.retained_messages)} />
     </div>
     <${Charts} samples=${samples} />
-    ${lost.length > 0 &&
-    html`<p>
-      Dropped by this node since it started:
-      ${lost.map(([reason, number]) => html` <span class="key">${reason.replaceAll("_", " ")} ${count(number)}</span>`)}
-    </p>`}
-    ${cluster.sessions === 0 &&
-    html`<p>No client yet. Try <code>holdfast subscribe 'demo/#'</code> and <code>holdfast publish demo/x -m hello</code>.</p>`}
-    ${alerts.length > 0 &&
-    html`<h2>Alerts</h2>
-      <${Table}
-        label="Alerts"
-        head=${["", "Node", "What"]}
-        rows=${alerts.map((alert) => [
-          html`<span class=${alert.severity === "critical" ? "bad" : "warn"}>${alert.severity}</span>`,
-          alert.node ?? "",
-          alert.detail,
-        ])}
-      />`}
+    <${Dropped} dropped=${dropped} />
+    ${cluster.sessions === 0 && html`<${GettingStarted} />`}
+    ${alerts.length > 0 && html`<${Alerts} alerts=${alerts} />`}
     <h2>Nodes</h2>
     <${Nodes} state=${state} role=${role} />
     <h2>Shards</h2>

@@ -1,57 +1,131 @@
-// What all views are made of.
+// Hooks, formatters and components that the views share.
 
+import { query, request } from "./api.js";
 import { html, useEffect, useRef, useState } from "./preact-htm.js";
-import { ask } from "./api.js";
 
 export { html, render, useEffect, useRef, useState } from "./preact-htm.js";
 
-/** Nobody looks at a hidden page: it asks less often. */
+export const PAGE_SIZE = 50;
+/** Multiplies polling intervals while the browser tab is hidden. */
 const HIDDEN_FACTOR = 15;
 
-/** Calls `work(signal)` now and again after each pause, until the view is gone. */
-export function usePeriod(work, every, again = []) {
+/**
+ * Calls `work(signal)` immediately, then `intervalMs` after each call completes, until the
+ * component is unmounted. An interval of 0 calls it once. Restarts when `dependencies` change.
+ */
+export function useInterval(work, intervalMs, dependencies = []) {
   useEffect(() => {
     const controller = new AbortController();
     let timer;
-    const look = async () => {
+    const tick = async () => {
       await work(controller.signal);
-      if (!controller.signal.aborted && every) {
-        timer = setTimeout(look, document.hidden ? every * HIDDEN_FACTOR : every);
+      if (!controller.signal.aborted && intervalMs) {
+        timer = setTimeout(tick, document.hidden ? intervalMs * HIDDEN_FACTOR : intervalMs);
       }
     };
-    look();
+    tick();
     return () => {
       controller.abort();
       clearTimeout(timer);
     };
-  }, again);
+  }, dependencies);
 }
 
 /**
- * The newest answer to `GET path`; `error` says why there is no newer one. `refresh` asks at once.
- * Until a new path is answered, `previous` is the answer for the one before.
+ * Polls `GET path`. Returns the latest response as `data`, the `error` if the latest request
+ * failed, and `refresh`, which polls immediately. While a new path loads, `previous` holds the
+ * response for the previous path.
  */
-export function usePolled(path, every = 3000) {
+export function usePolled(path, intervalMs = 3000) {
   const [state, setState] = useState({});
-  const [turn, setTurn] = useState(0);
-  usePeriod(
+  const [refreshes, setRefreshes] = useState(0);
+  useInterval(
     async (signal) => {
       try {
-        const data = await ask("GET", path, { signal });
+        const data = await request("GET", path, { signal });
         setState({ path, data });
       } catch (error) {
         if (error.name !== "AbortError") {
-          // What is gone is not shown any more; what cannot be asked for now is.
-          const keeps = (known) => known.path === path && error.status !== 404;
-          setState((known) => ({ path, data: keeps(known) ? known.data : undefined, error }));
+          // Keep showing stale data, unless the resource no longer exists.
+          const keepsData = (old) => old.path === path && error.status !== 404;
+          setState((old) => ({ path, data: keepsData(old) ? old.data : undefined, error }));
         }
       }
     },
-    every,
-    [path, turn],
+    intervalMs,
+    [path, refreshes],
   );
-  const known = state.path === path ? state : { previous: state.data };
-  return { ...known, refresh: () => setTurn((turn) => turn + 1) };
+  const current = state.path === path ? state : { previous: state.data };
+  return { ...current, refresh: () => setRefreshes((refreshes) => refreshes + 1) };
+}
+
+/**
+ * Polls one page of a list. Returns the result of `usePolled` and the state for a `Pager`. Call
+ * `rewind` when `parameters` change, because a cursor is valid only for its own query.
+ */
+export function usePaged(path, parameters = {}) {
+  const [cursors, setCursors] = useState([]);
+  const page = { limit: PAGE_SIZE, ...parameters, cursor: cursors.at(-1) };
+  const polled = usePolled(`${path}?${query(page)}`);
+  return { ...polled, cursors, setCursors, rewind: () => setCursors([]) };
+}
+
+/** The Previous and Next buttons for a `list` from `usePaged`. */
+export function Pager({ list: { data, previous, cursors, setCursors } }) {
+  // Next stays enabled while a page loads, because a disabled button loses the keyboard focus.
+  const hasNext = Boolean((data ?? previous)?.next_cursor);
+  const back = () => setCursors(cursors.slice(0, -1));
+  const forward = () => data && setCursors([...cursors, data.next_cursor]);
+  return html`<div class="buttons">
+    <button type="button" disabled=${!cursors.length} onClick=${back}>Previous</button>
+    <button type="button" disabled=${!hasNext} onClick=${forward}>Next</button>
+  </div>`;
+}
+
+/**
+ * Holds the state of a form. `set(name)` returns the input handler for a field, whose value keeps
+ * the type that it has in `defaults`. `submit` calls `run(values)`, and stores its return value as
+ * `result` or its exception as `error`.
+ */
+export function useForm(defaults, run) {
+  const [values, setValues] = useState(defaults);
+  const [outcome, setOutcome] = useState({});
+  const set = (name) => (event) => {
+    const { type, checked, value } = event.target;
+    const parsed = typeof defaults[name] === "number" ? Number(value) : value;
+    setValues({ ...values, [name]: type === "checkbox" ? checked : parsed });
+  };
+  const submit = async (event) => {
+    event.preventDefault();
+    try {
+      setOutcome({ result: await run(values) });
+    } catch (error) {
+      setOutcome({ error });
+    }
+  };
+  const resetValues = () => setValues(defaults);
+  const resetOutcome = () => setOutcome({});
+  return { ...outcome, values, set, submit, resetValues, resetOutcome };
+}
+
+/** Shows the outcome of a `form` from `useForm` whose result is a message. */
+export function FormStatus({ form }) {
+  return html`<p role="status">${form.result}</p>
+    <${ErrorMessage} error=${form.error} />`;
+}
+
+/** Display names for API values that are not self-explanatory. */
+const DISPLAY_NAMES = new Map([
+  ["joins", "joining"],
+  ["leaves", "leaving"],
+  ["life", "incarnation"],
+  ["no_answer", "unreachable"],
+  ["taken", "delivered"],
+]);
+
+/** Returns the display name of an enum value or field name of the API. */
+export function displayName(value) {
+  return DISPLAY_NAMES.get(value) ?? value.replaceAll("_", " ");
 }
 
 export function bytes(count) {
@@ -71,23 +145,28 @@ export function count(number) {
   return number === null || number === undefined ? "" : number.toLocaleString("en");
 }
 
+/** Formats a count with a regular noun, such as "1 client" or "2 clients". */
+export function plural(number, noun) {
+  return `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+}
+
 export function duration(seconds) {
   if (seconds === null || seconds === undefined) {
     return "";
   }
-  const steps = [
+  const units = [
     [86400, "d"],
     [3600, "h"],
     [60, "min"],
   ];
-  const step = steps.find(([length]) => seconds >= length);
-  return step ? `${Math.floor(seconds / step[0])} ${step[1]}` : `${Math.floor(seconds)} s`;
+  const unit = units.find(([length]) => seconds >= length);
+  return unit ? `${Math.floor(seconds / unit[0])} ${unit[1]}` : `${Math.floor(seconds)} s`;
 }
 
-/** A table that scrolls by itself where the window is narrow. `rows`: arrays of cells. */
-export function Table({ label, head, rows, empty = "None" }) {
+/** A table that scrolls horizontally in a narrow window. Each row is an array of cells. */
+export function Table({ label, head, rows, empty = "None." }) {
   if (!rows.length) {
-    return html`<p class="quiet">${empty}</p>`;
+    return html`<p class="muted">${empty}</p>`;
   }
   return html`<div class="scroll" tabindex="0" role="region" aria-label=${label}>
     <table>
@@ -103,15 +182,18 @@ export function Table({ label, head, rows, empty = "None" }) {
   </div>`;
 }
 
-export function Problem({ error }) {
-  return error ? html`<p class="problem" role="alert">${error.message}</p>` : null;
+export function ErrorMessage({ error }) {
+  return error ? html`<p class="error" role="alert">${error.message}</p>` : null;
 }
 
-/** A button that asks first, if `question` says what will happen, and shows why it was refused. */
-export function Action({ name, question, danger, run, done }) {
+/**
+ * A button that calls `run` and then `done`, or shows the error. With a `confirmation` text, it
+ * opens a confirmation dialog first.
+ */
+export function Action({ name, confirmation, danger, run, done }) {
   const dialog = useRef();
   const [state, setState] = useState({});
-  const carryOut = async () => {
+  const execute = async () => {
     setState({ busy: true });
     try {
       await run();
@@ -122,27 +204,33 @@ export function Action({ name, question, danger, run, done }) {
       setState({ error });
     }
   };
-  const begin = () => {
+  const click = () => {
     setState({});
-    if (question) {
+    if (confirmation) {
       dialog.current.showModal();
     } else {
-      carryOut();
+      execute();
     }
   };
-  return html`<button type="button" class=${danger ? "danger" : ""} disabled=${state.busy} onClick=${begin}>
+  const error = html`<${ErrorMessage} error=${state.error} />`;
+  const modal = html`<dialog ref=${dialog} aria-label=${name}>
+    <p>${confirmation}</p>
+    ${error}
+    <div class="buttons">
+      <button type="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
+      <button
+        type="button"
+        class=${danger ? "danger" : "primary"}
+        disabled=${state.busy}
+        onClick=${execute}
+      >
+        ${state.busy ? "…" : name}
+      </button>
+    </div>
+  </dialog>`;
+  return html`
+    <button type="button" class=${danger ? "danger" : ""} disabled=${state.busy} onClick=${click}>
       ${name}
     </button>
-    ${!question && html`<${Problem} error=${state.error} />`}
-    ${question &&
-    html`<dialog ref=${dialog} aria-label=${name}>
-      <p>${question}</p>
-      <${Problem} error=${state.error} />
-      <div class="buttons">
-        <button type="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
-        <button type="button" class=${danger ? "danger" : "main"} disabled=${state.busy} onClick=${carryOut}>
-          ${state.busy ? "…" : name}
-        </button>
-      </div>
-    </dialog>`}`;
+    ${confirmation ? modal : error}`;
 }

@@ -1,116 +1,124 @@
-// Retained messages, a message to publish, and who would get it.
+// The Topics view: publish a message, find the subscribers of a topic, browse retained messages.
 
-import { ask, query } from "./api.js";
-import { Action, Problem, Table, bytes, duration, html, usePolled, useState } from "./parts.js";
+import { query, request } from "./api.js";
+import {
+  Action,
+  bytes,
+  duration,
+  ErrorMessage,
+  FormStatus,
+  html,
+  PAGE_SIZE,
+  Pager,
+  Table,
+  useForm,
+  usePaged,
+  usePolled,
+  useState,
+} from "./parts.js";
 
-const PAGE = 50;
-
-function Message({ topic, role, done }) {
-  const { data, error } = usePolled(`retained/${encodeURIComponent(topic)}`, 0);
-  const clear = () => ask("DELETE", `retained/${encodeURIComponent(topic)}`);
+function RetainedMessage({ topic, role, done }) {
+  const path = `retained/${encodeURIComponent(topic)}`;
+  const { data, error } = usePolled(path, 0);
+  const remove = html`<${Action}
+    name="Delete"
+    danger
+    confirmation="Delete this retained message? New subscribers will no longer receive it."
+    run=${() => request("DELETE", path)}
+    done=${done}
+  />`;
   return html`<section class="card" aria-label="Retained message">
     <h2><code>${topic}</code></h2>
-    <${Problem} error=${error} />
+    <${ErrorMessage} error=${error} />
     ${data && html`<pre>${data.payload ?? `${data.payload_base64} (base64)`}</pre>`}
-    ${role !== "viewer" &&
-    html`<${Action} name="Delete" danger question="New subscribers will not get it any more." run=${clear} done=${done} />`}
+    ${role !== "viewer" && remove}
   </section>`;
 }
 
 function Retained({ role }) {
   const [filter, setFilter] = useState("");
-  const [cursors, setCursors] = useState([]);
   const [topic, setTopic] = useState();
-  const path = `retained?${query({ limit: PAGE, filter, cursor: cursors.at(-1) })}`;
-  const { data, error, refresh } = usePolled(path);
-  const rows = (data?.retained ?? []).map((message) => [
-    html`<button type="button" class="link" onClick=${() => setTopic(message.topic)}>${message.topic}</button>`,
+  const list = usePaged("retained", { filter });
+  const head = ["Topic", "QoS", "Size", "Expires"];
+  const rows = (list.data?.retained ?? []).map((message) => [
+    html`<button type="button" class="link" onClick=${() => setTopic(message.topic)}>
+      ${message.topic}
+    </button>`,
     message.qos,
     bytes(message.payload_bytes),
     message.expires_in_s === null ? "never" : `in ${duration(message.expires_in_s)}`,
   ]);
   const search = (event) => {
     setFilter(event.target.value);
-    setCursors([]);
+    list.rewind();
   };
   const deleted = () => {
     setTopic(undefined);
-    refresh();
+    list.refresh();
   };
-  const empty = data?.next_cursor && "None so far. Next searches on.";
+  const empty = list.data?.next_cursor
+    ? "No matches so far. Select Next to continue the search."
+    : "No matching retained messages.";
+  const selected =
+    topic !== undefined &&
+    html`<${RetainedMessage} key=${topic} topic=${topic} role=${role} done=${deleted} />`;
+  const table = html`
+    <${Table} label="Retained messages" head=${head} rows=${rows} empty=${empty} />
+    <${Pager} list=${list} />`;
   return html`<h2>Retained messages</h2>
     <form class="search" onSubmit=${(event) => event.preventDefault()}>
-      <label>Topic filter <input type="search" value=${filter} onInput=${search} placeholder="plant/+/temperature" /></label>
+      <label>
+        Topic filter
+        <input type="search" value=${filter} onInput=${search} placeholder="plant/+/temperature" />
+      </label>
     </form>
-    <${Problem} error=${error} />
-    ${topic !== undefined && html`<${Message} key=${topic} topic=${topic} role=${role} done=${deleted} />`}
-    ${data &&
-    html`<${Table} label="Retained messages" head=${["Topic", "QoS", "Size", "Ends"]} rows=${rows} empty=${empty} />
-      <div class="buttons">
-        <button type="button" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>
-          Previous
-        </button>
-        <button type="button" disabled=${!data.next_cursor} onClick=${() => setCursors([...cursors, data.next_cursor])}>
-          Next
-        </button>
-      </div>`}`;
+    <${ErrorMessage} error=${list.error} />
+    ${selected}
+    ${list.data && table}`;
 }
 
-function Matching({ topic }) {
-  const { data, error } = usePolled(`topics/match?${query({ topic, limit: PAGE })}`);
-  const rows = (data?.subscriptions ?? []).map((one) => [
-    html`<a href=${`#/clients/${encodeURIComponent(one.client_id)}`}>${one.client_id}</a>`,
-    html`<code>${one.filter}</code>`,
-    one.qos,
+function Subscribers({ topic }) {
+  const { data, error } = usePolled(`topics/match?${query({ topic, limit: PAGE_SIZE })}`);
+  const head = ["Client ID", "Topic filter", "QoS"];
+  const rows = (data?.subscriptions ?? []).map(({ client_id: id, filter, qos }) => [
+    html`<a href=${`#/clients/${encodeURIComponent(id)}`}>${id}</a>`,
+    html`<code>${filter}</code>`,
+    qos,
   ]);
-  return html`<${Problem} error=${error} />
-    <${Table} label="Who gets it" head=${["Client", "By its filter", "QoS"]} rows=${rows} empty="Nobody gets it." />`;
+  return html`<h3>Subscribers of <code>${topic}</code></h3>
+    <${ErrorMessage} error=${error} />
+    <${Table} label="Subscribers" head=${head} rows=${rows} empty="No matching subscriptions." />`;
 }
 
 function Publish({ role }) {
-  const [message, setMessage] = useState({ topic: "", payload: "", qos: 1, retain: false });
-  const [answer, setAnswer] = useState({});
-  const set = (member, value) => setMessage({ ...message, [member]: value });
-  const publish = async (event) => {
-    event.preventDefault();
-    try {
-      const { matched } = await ask("POST", "publish", { body: message });
-      setAnswer({ text: matched ? "Published." : "Published: nobody subscribes to it." });
-    } catch (error) {
-      setAnswer({ error });
-    }
-  };
-  return html`<h2>${role === "viewer" ? "Who would get it?" : "Publish"}</h2>
-    <form class="card" onSubmit=${publish}>
-      <label>Topic <input required value=${message.topic} onInput=${(event) => set("topic", event.target.value)} /></label>
-      ${role !== "viewer" &&
-      html`<label
-          >Message
-          <textarea rows="3" value=${message.payload} onInput=${(event) => set("payload", event.target.value)}></textarea>
-        </label>
-        <div class="buttons">
-          <label
-            >QoS
-            <select value=${message.qos} onChange=${(event) => set("qos", Number(event.target.value))}>
-              ${[0, 1, 2].map((qos) => html`<option value=${qos}>${qos}</option>`)}
-            </select>
-          </label>
-          <label
-            ><input
-              type="checkbox"
-              checked=${message.retain}
-              onChange=${(event) => set("retain", event.target.checked)}
-            />
-            retained</label
-          >
-          <button class="main">Publish</button>
-        </div>`}
-      <p role="status">${answer.text}</p>
-      <${Problem} error=${answer.error} />
+  const form = useForm({ topic: "", payload: "", qos: 1, retain: false }, async (body) => {
+    const { matched } = await request("POST", "publish", { body });
+    return matched ? "Message published." : "Message published, but it has no subscribers.";
+  });
+  const { values, set } = form;
+  const messageFields = html`<label>
+      Payload
+      <textarea rows="3" value=${values.payload} onInput=${set("payload")}></textarea>
+    </label>
+    <div class="buttons">
+      <label>
+        QoS
+        <select value=${values.qos} onChange=${set("qos")}>
+          ${[0, 1, 2].map((qos) => html`<option value=${qos}>${qos}</option>`)}
+        </select>
+      </label>
+      <label>
+        <input type="checkbox" checked=${values.retain} onChange=${set("retain")} /> Retain
+      </label>
+      <button class="primary">Publish</button>
+    </div>`;
+  return html`<h2>${role === "viewer" ? "Find subscribers" : "Publish a message"}</h2>
+    <form class="card" onSubmit=${form.submit}>
+      <label>Topic <input required value=${values.topic} onInput=${set("topic")} /></label>
+      ${role !== "viewer" && messageFields}
+      <${FormStatus} form=${form} />
     </form>
-    ${message.topic &&
-    html`<h3>Who gets <code>${message.topic}</code></h3>
-      <${Matching} topic=${message.topic} />`}`;
+    ${values.topic && html`<${Subscribers} topic=${values.topic} />`}`;
 }
 
 export function Topics({ role }) {

@@ -1,68 +1,76 @@
-// Where a message is: its steps on all nodes.
+// The Trace view: follows messages through all nodes.
 
-import { ask } from "./api.js";
-import { Action, Problem, Table, html, usePolled, useState } from "./parts.js";
+import { request } from "./api.js";
+import { Action, displayName, ErrorMessage, html, Table, useForm, usePolled } from "./parts.js";
 
-const MINUTES = [1, 5, 30];
+const DURATIONS_MINUTES = [1, 5, 30];
+const FAILED_STEPS = ["refused", "dropped"];
 
 function Steps({ id }) {
   const { data, error } = usePolled(`trace/${id}`, 1000);
+  const head = ["Time", "Node", "Step", "Client ID", "Topic", "Packet ID", "Details"];
   const rows = (data?.steps ?? []).map((step) => [
     step.at.slice(11, 23),
     step.node,
-    html`<span class=${["refused", "dropped"].includes(step.step) ? "bad" : ""}>${step.step}</span>`,
+    html`<span class=${FAILED_STEPS.includes(step.step) ? "bad" : ""}>
+      ${displayName(step.step)}
+    </span>`,
     html`<a href=${`#/clients/${encodeURIComponent(step.client_id)}`}>${step.client_id}</a>`,
     html`<code>${step.topic}</code>`,
     step.packet_id ?? "",
     step.detail,
   ]);
-  const head = ["At", "Node", "Step", "Client", "Topic", "Packet", ""];
-  return html`<${Problem} error=${error} />
-    ${data && html`<${Table} label="Steps" head=${head} rows=${rows} empty="No message has come by yet." />`}`;
+  const empty = "No messages traced yet.";
+  return html`<${ErrorMessage} error=${error} />
+    ${data && html`<${Table} label="Trace steps" head=${head} rows=${rows} empty=${empty} />`}`;
+}
+
+function TraceForm({ form: { values, set, submit } }) {
+  const option = (minutes) => html`<option value=${minutes}>${minutes} min</option>`;
+  return html`<form class="search" onSubmit=${submit}>
+    <label>
+      Trace by
+      <select value=${values.by} onChange=${set("by")}>
+        <option value="topic">Topic</option>
+        <option value="client">Client</option>
+      </select>
+    </label>
+    <label>
+      ${values.by === "topic" ? "Topic filter" : "Client ID"}
+      <input required value=${values.target} onInput=${set("target")} />
+    </label>
+    <label>
+      Duration
+      <select value=${values.minutes} onChange=${set("minutes")}>
+        ${DURATIONS_MINUTES.map(option)}
+      </select>
+    </label>
+    <button class="primary">Start</button>
+  </form>`;
 }
 
 export function Trace({ role }) {
-  const [by, setBy] = useState("topic");
-  const [text, setText] = useState("");
-  const [minutes, setMinutes] = useState(5);
-  const [state, setState] = useState({});
-  const start = async (event) => {
-    event.preventDefault();
-    try {
-      const { id } = await ask("POST", "trace", { body: { [by]: text, for_s: minutes * 60 } });
-      setState({ id });
-    } catch (error) {
-      setState({ error });
-    }
-  };
-  const stop = () => ask("DELETE", `trace/${state.id}`);
-  return html`<h2>Where is my message?</h2>
-    <p>From now on all nodes note each step of these messages: received, stored, sent, acknowledged, or why not.</p>
-    ${role === "viewer"
-      ? html`<p class="quiet">This needs the role operator.</p>`
-      : html`<form class="search" onSubmit=${start}>
-          <label
-            >Look for
-            <select value=${by} onChange=${(event) => setBy(event.target.value)}>
-              <option value="topic">messages on topics</option>
-              <option value="client">messages of a client</option>
-            </select>
-          </label>
-          <label
-            >${by === "topic" ? "Topic filter" : "Client"}
-            <input required value=${text} onInput=${(event) => setText(event.target.value)} />
-          </label>
-          <label
-            >For
-            <select value=${minutes} onChange=${(event) => setMinutes(Number(event.target.value))}>
-              ${MINUTES.map((minutes) => html`<option value=${minutes}>${minutes} min</option>`)}
-            </select>
-          </label>
-          <button class="main">Start</button>
-        </form>`}
-    <${Problem} error=${state.error} />
-    ${!state.id && html`<p class="quiet">Nothing is looked for.</p>`}
-    ${state.id &&
-    html`<div class="buttons"><${Action} name="Stop" run=${stop} done=${() => setState({})} /></div>
-      <${Steps} id=${state.id} />`}`;
+  const form = useForm({ by: "topic", target: "", minutes: 5 }, ({ by, target, minutes }) =>
+    request("POST", "trace", { body: { [by]: target, for_s: minutes * 60 } }),
+  );
+  const id = form.result?.id;
+  const stop = () => request("DELETE", `trace/${id}`);
+  const description =
+    "While a trace runs, every node records when a matching message is received, stored, sent " +
+    "or acknowledged, or why it is refused or dropped.";
+  const controls =
+    role === "viewer"
+      ? html`<p class="muted">Tracing requires the operator role.</p>`
+      : html`<${TraceForm} form=${form} />`;
+  const output = id
+    ? html`<div class="buttons">
+          <${Action} name="Stop" run=${stop} done=${form.resetOutcome} />
+        </div>
+        <${Steps} id=${id} />`
+    : html`<p class="muted">No active trace.</p>`;
+  return html`<h2>Message trace</h2>
+    <p>${description}</p>
+    ${controls}
+    <${ErrorMessage} error=${form.error} />
+    ${output}`;
 }

@@ -1,4 +1,4 @@
-//! The page of a node, in a real browser.
+//! Tests the dashboard in a real browser, which `dashboard.js` drives.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -13,22 +13,22 @@ use tokio::time::timeout;
 
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 
-const IN_TIME: Duration = Duration::from_secs(180);
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 const VIEWER: &str = "viewer-token-0123456789";
 const ADMIN: &str = "admin-token-0123456789";
-/// A client that would be a headline if the page believed it.
+/// A client ID that the dashboard must escape.
 const MARKUP: &str = "<i>sensor</i>";
 
-/// Debian's, or whatever the system calls it.
+/// Finds Chromium or Chrome in `PATH`.
 fn chromium() -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     let names = ["chromium", "chromium-browser", "google-chrome"];
-    let folders = std::env::split_paths(&path);
-    let mut places = folders.flat_map(|folder| names.map(|name| folder.join(name)));
-    places.find(|place| place.is_file())
+    let directories = std::env::split_paths(&path);
+    let mut candidates = directories.flat_map(|directory| names.map(|name| directory.join(name)));
+    candidates.find(|candidate| candidate.is_file())
 }
 
-/// More sessions than the page shows at once, with messages. The last one has the most.
+/// Creates more than one page of sessions with queued messages. The last has the longest queue.
 async fn fill(cluster: &Cluster) {
     for number in 0..60 {
         let name = format!("press-{number:02}");
@@ -48,7 +48,7 @@ async fn fill(cluster: &Cluster) {
     source.disconnect().await;
 }
 
-/// Something to see in the charts, until the pictures are taken.
+/// Generates traffic for the charts in the screenshots.
 async fn keep_busy(cluster: &Cluster, tasks: &mut JoinSet<()>) {
     for number in 1..9 {
         let topic = format!("line/{number}/pressure");
@@ -77,11 +77,11 @@ async fn people_find_and_do_what_they_need_on_the_page() {
     let (Some(chromium), false) = (chromium(), modules.is_empty()) else {
         return skip(
             name,
-            "no Chromium, or no playwright-core: set HOLDFAST_NODE_MODULES",
+            "requires Chromium, and playwright-core in HOLDFAST_NODE_MODULES",
         );
     };
-    let folder = tempfile::tempdir().unwrap();
-    let tokens = folder.path().join("tokens");
+    let directory = tempfile::tempdir().unwrap();
+    let tokens = directory.path().join("tokens");
     let text = format!("viewer {VIEWER} vera\nadmin {ADMIN} alice\n");
     std::fs::write(&tokens, text).unwrap();
     let options = ClusterOptions {
@@ -91,42 +91,42 @@ async fn people_find_and_do_what_they_need_on_the_page() {
     let mut cluster = Cluster::start(name, options).await;
     fill(&cluster).await;
 
-    let pictures = std::env::var("HOLDFAST_TEST_PICTURES").unwrap_or_default();
+    let screenshots = std::env::var("HOLDFAST_TEST_PICTURES").unwrap_or_default();
     let mut busy = JoinSet::new();
-    if !pictures.is_empty() {
+    if !screenshots.is_empty() {
         keep_busy(&cluster, &mut busy).await;
     }
-    let about = serde_json::json!({
+    let parameters = serde_json::json!({
         "url": format!("http://{}", cluster.admin(1)),
         "viewer": VIEWER,
         "admin": ADMIN,
         "markup": MARKUP,
-        "pictures": pictures,
+        "screenshots": screenshots,
     });
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../tests/process/admin/dashboard.js"
     );
-    let mut looking = Command::new("node")
+    let mut browser = Command::new("node")
         .arg(script)
         .env("NODE_PATH", modules)
         .env("CHROMIUM", chromium)
-        .env("PAGE", about.to_string())
+        .env("DASHBOARD_TEST", parameters.to_string())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
         .expect("node starts");
-    let mut lines = BufReader::new(looking.stdout.take().unwrap()).lines();
-    let mut says = async |word| {
-        let line = timeout(IN_TIME, lines.next_line()).await;
-        let line = line.expect("it comes so far in time").unwrap();
-        assert_eq!(line.as_deref(), Some(word));
+    let mut lines = BufReader::new(browser.stdout.take().unwrap()).lines();
+    let mut expect_line = async |expected| {
+        let line = timeout(STEP_TIMEOUT, lines.next_line()).await;
+        let line = line.expect("the script reaches the step in time").unwrap();
+        assert_eq!(line.as_deref(), Some(expected));
     };
-    says("pictured").await;
-    // The rule that is added next would refuse these messages, and raise an alert.
+    expect_line("stop-load").await;
+    // The ACL rule that the script adds next would deny these messages and raise an alert.
     busy.shutdown().await;
-    says("looking").await;
+    expect_line("kill-node").await;
     cluster.kill(1);
-    let ended = timeout(IN_TIME, looking.wait()).await;
-    assert!(ended.expect("it ends in time").unwrap().success());
+    let status = timeout(STEP_TIMEOUT, browser.wait()).await;
+    assert!(status.expect("the script exits in time").unwrap().success());
 }
