@@ -1,14 +1,17 @@
 #!/usr/bin/env bash
-# Format and lints of all Rust code, and what it depends on; a warning fails. One profile for
-# everything: see Cargo.toml.
+# Checks the format and lints of the Rust code and the dashboard, and audits the dependencies.
+# Warnings are errors. Clippy uses the release profile, like every other build (see Cargo.toml).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 if ! cargo fmt --version >/dev/null || ! cargo clippy --version >/dev/null; then
-    echo "lint: rustfmt or clippy is missing. With rustup: rustup component add rustfmt clippy" >&2
+    echo "lint: rustfmt or clippy is not installed: run 'rustup component add rustfmt clippy'" >&2
     exit 1
 fi
 cargo fmt --all --check
+# To apply Biome's fixes: "$(scripts/setup/biome.sh)" check --write
+biome="$(scripts/setup/biome.sh)"
+"$biome" ci --error-on-warnings
 scripts/cargo.sh clippy --release --locked --workspace --all-targets -- -D warnings
 scripts/deny.sh
