@@ -1,6 +1,6 @@
-# Scrapes three nodes and evaluates rules.yml. The names are those of deploy/compose; for other hosts
-# change `targets`, and keep `job_name`: rules and dashboard look for it. Each further cluster is a
-# further entry of `static_configs` with a `cluster` of its own: rules and dashboard keep them apart.
+# Scrapes three nodes and evaluates rules.yml. The host names are those of deploy/compose; change
+# `targets` for other hosts. Keep `job_name`, which the rules and the Grafana dashboard select on.
+# To monitor several clusters, add a `static_configs` entry with a distinct `cluster` label for each.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -8,7 +8,7 @@ global:
 rule_files:
   - rules.yml
 
-# To send alerts anywhere, name an Alertmanager:
+# To send notifications, configure an Alertmanager:
 #alerting:
 #  alertmanagers:
 #    - static_configs:
@@ -20,6 +20,6 @@ scrape_configs:
     static_configs:
       - targets: ["holdfast-1:8080", "holdfast-2:8080", "holdfast-3:8080"]
         labels: {cluster: holdfast}
-    # With admin.metrics_auth = true, also a token of the role viewer:
+    # If admin.metrics_auth is true, provide a token with the viewer role:
     #authorization:
     #  credentials_file: /etc/prometheus/holdfast-token

@@ -1,4 +1,5 @@
-# promtool test rules rules_test.yml: each alert fires when it should, not before its time, and not otherwise.
+# Checks that each alert fires on its condition, and neither early nor without it. To run:
+#   promtool test rules rules_test.yml
 rule_files: [rules.yml]
 evaluation_interval: 15s
 tests:
@@ -16,10 +17,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "critical"}
             exp_annotations:
-              summary: 'Node n1:8080 does not answer'
-              description: 'It was not scraped for a minute. Its clients are on the other nodes, if there is a majority of them.'
+              summary: 'Node n1:8080 is down'
+              description: 'Prometheus has been unable to scrape the node for 1 minute. Its clients can use the other nodes if those still form a majority.'
               runbook: docs/operations/alerts.md#holdfastnodedown
-  - name: HoldfastNodeDown (critical) is quiet
+  - name: HoldfastNodeDown (critical) does not fire
     interval: 15s
     input_series:
       - series: 'up{job="holdfast",instance="n1:8080"}'
@@ -45,9 +46,9 @@ tests:
           - exp_labels: {"job": "holdfast", "shard": "2", "severity": "critical"}
             exp_annotations:
               summary: 'Shard 2 has no leader'
-              description: 'No node knows a leader of it: sessions in this shard get no acknowledgement.'
+              description: 'No node reports a leader for the shard. Its sessions receive no acknowledgments until one is elected.'
               runbook: docs/operations/alerts.md#holdfastshardwithoutleader
-  - name: HoldfastShardWithoutLeader (critical) is quiet
+  - name: HoldfastShardWithoutLeader (critical) does not fire
     interval: 5s
     input_series:
       - series: 'holdfast_raft_has_leader{job="holdfast",instance="n1:8080",shard="2"}'
@@ -58,7 +59,7 @@ tests:
       - eval_time: 1m
         alertname: HoldfastShardWithoutLeader
         exp_alerts: []
-  - name: HoldfastShardWithoutLeader of one cluster is not hidden by another one
+  - name: HoldfastShardWithoutLeader is evaluated per cluster
     interval: 5s
     input_series:
       - series: 'holdfast_raft_has_leader{job="holdfast",cluster="east",instance="e1:8080",shard="2"}'
@@ -72,7 +73,7 @@ tests:
           - exp_labels: {"job": "holdfast", "cluster": "east", "shard": "2", "severity": "critical"}
             exp_annotations:
               summary: 'Shard 2 has no leader'
-              description: 'No node knows a leader of it: sessions in this shard get no acknowledgement.'
+              description: 'No node reports a leader for the shard. Its sessions receive no acknowledgments until one is elected.'
               runbook: docs/operations/alerts.md#holdfastshardwithoutleader
   - name: HoldfastQuorumCritical (warning) fires
     interval: 1m
@@ -88,10 +89,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "warning"}
             exp_annotations:
-              summary: 'One more failure stops the cluster'
-              description: 'At least one shard has no copy to spare. Bring the missing node back; restart none.'
+              summary: 'The cluster cannot tolerate another node failure'
+              description: 'At least one shard would lose its quorum with one more failure. Restore the missing node, and do not restart any other node.'
               runbook: docs/operations/alerts.md#holdfastquorumcritical
-  - name: HoldfastQuorumCritical (warning) is quiet
+  - name: HoldfastQuorumCritical (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_quorum_critical{job="holdfast",instance="n1:8080"}'
@@ -115,9 +116,9 @@ tests:
           - exp_labels: {"job": "holdfast", "shard": "0", "peer": "3", "severity": "warning"}
             exp_annotations:
               summary: 'Node 3 is 20000 entries behind in shard 0'
-              description: 'It does not catch up: while it lags, the others carry the majority alone.'
+              description: 'The follower is not catching up. Until it does, the quorum depends on the other replicas.'
               runbook: docs/operations/alerts.md#holdfastfollowerlag
-  - name: HoldfastFollowerLag (warning) is quiet
+  - name: HoldfastFollowerLag (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_raft_follower_lag_entries{job="holdfast",instance="n1:8080",shard="0",peer="3"}'
@@ -141,9 +142,9 @@ tests:
           - exp_labels: {"job": "holdfast", "shard": "1", "severity": "warning"}
             exp_annotations:
               summary: 'The leader of shard 1 changed 10 times in 10 minutes'
-              description: 'Each change is a pause. Slow disks, a busy CPU or a bad network make leaders change.'
+              description: 'Each leader change pauses the shard. Check for slow disks, CPU saturation and network problems.'
               runbook: docs/operations/alerts.md#holdfastleaderflapping
-  - name: HoldfastLeaderFlapping (warning) is quiet
+  - name: HoldfastLeaderFlapping (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_raft_leader_changes_total{job="holdfast",instance="n1:8080",shard="1"}'
@@ -168,10 +169,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
-              summary: 'The disk of n1:8080 will be full within a day'
-              description: 'At the pace of the last 6 hours it reaches storage.min_free_disk, from where on publishes are refused.'
+              summary: 'The disk on n1:8080 is predicted to fill within 24 hours'
+              description: 'At the rate of the last 6 hours, free space will fall below storage.min_free_disk, and the node will reject publishes.'
               runbook: docs/operations/alerts.md#holdfastdiskwillfill
-  - name: HoldfastDiskWillFill (warning) is quiet
+  - name: HoldfastDiskWillFill (warning) does not fire
     interval: 5m
     input_series:
       - series: 'holdfast_storage_free_bytes{job="holdfast",instance="n1:8080"}'
@@ -198,10 +199,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "critical"}
             exp_annotations:
-              summary: 'The disk of n1:8080 has 1.5GiB free'
-              description: 'Below storage.min_free_disk, which is half of the alert, publishes are refused and the node is not ready.'
+              summary: 'The disk on n1:8080 has only 1.5GiB free'
+              description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects publishes and is not ready.'
               runbook: docs/operations/alerts.md#holdfastdisklow
-  - name: HoldfastDiskLow (critical) is quiet
+  - name: HoldfastDiskLow (critical) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_storage_free_bytes{job="holdfast",instance="n1:8080"}'
@@ -228,10 +229,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
-              summary: 'RocksDB of n1:8080 slows writes down'
-              description: 'Compaction does not keep up with what is written.'
+              summary: 'RocksDB is stalling writes on n1:8080'
+              description: 'Compaction cannot keep up with the write rate.'
               runbook: docs/operations/alerts.md#holdfastwritestall
-  - name: HoldfastWriteStall (warning) is quiet
+  - name: HoldfastWriteStall (warning) does not fire
     interval: 15s
     input_series:
       - series: 'holdfast_rocksdb_write_stall{job="holdfast",instance="n1:8080",state="stopped"}'
@@ -258,10 +259,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
-              summary: 'fsync on n1:8080 takes 248.5ms (p99)'
-              description: 'Every acknowledgement of a persistent session waits for a majority of these.'
+              summary: 'The p99 fsync latency on n1:8080 is 248.5ms'
+              description: 'Every acknowledgment for a persistent session waits for an fsync on a majority of the nodes.'
               runbook: docs/operations/alerts.md#holdfastfsyncslow
-  - name: HoldfastFsyncSlow (warning) is quiet
+  - name: HoldfastFsyncSlow (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_storage_fsync_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="0.1"}'
@@ -288,10 +289,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "warning"}
             exp_annotations:
-              summary: '1 messages per second are dropped'
-              description: 'Queues of sessions are full (limits.queue_max_messages, queue_max_bytes): those subscribers lose messages.'
+              summary: 'Messages are being dropped (1 per second)'
+              description: 'Session queues have reached limits.queue_max_messages or limits.queue_max_bytes, so their subscribers are losing messages.'
               runbook: docs/operations/alerts.md#holdfastmessagesdropped
-  - name: HoldfastMessagesDropped (warning) is quiet
+  - name: HoldfastMessagesDropped (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_messages_dropped_total{job="holdfast",instance="n1:8080",reason="no_subscriber"}'
@@ -316,10 +317,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "warning"}
             exp_annotations:
-              summary: '2 logins per second fail'
-              description: 'A client with an old password that tries for ever, or somebody who guesses.'
+              summary: 'High rate of authentication failures (2 per second)'
+              description: 'A client may be retrying with an outdated password, or an attacker may be guessing credentials.'
               runbook: docs/operations/alerts.md#holdfastauthfailurerate
-  - name: HoldfastAuthFailureRate (warning) is quiet
+  - name: HoldfastAuthFailureRate (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_auth_attempts_total{job="holdfast",instance="n1:8080",result="accepted"}'
@@ -344,10 +345,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "listener": "tls", "severity": "warning"}
             exp_annotations:
-              summary: 'The certificate of listener tls on n1:8080 expires in 10d 0h 0m 0s'
-              description: 'After that no client that checks it can connect.'
+              summary: 'The TLS certificate of listener tls on n1:8080 expires in 10d 0h 0m 0s'
+              description: 'Clients that verify the certificate cannot connect after it expires.'
               runbook: docs/operations/alerts.md#holdfastcertexpiressoon
-  - name: HoldfastCertExpiresSoon (warning) is quiet
+  - name: HoldfastCertExpiresSoon (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_tls_certificate_expiry_timestamp_seconds{job="holdfast",instance="n1:8080",listener="tls"}'
@@ -370,10 +371,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "listener": "tls", "severity": "critical"}
             exp_annotations:
-              summary: 'The certificate of listener tls on n1:8080 expires in 1d 0h 0m 0s'
-              description: 'After that no client that checks it can connect.'
+              summary: 'The TLS certificate of listener tls on n1:8080 expires in 1d 0h 0m 0s'
+              description: 'Clients that verify the certificate cannot connect after it expires.'
               runbook: docs/operations/alerts.md#holdfastcertexpiressoon
-  - name: HoldfastCertExpiresSoon (critical) is quiet
+  - name: HoldfastCertExpiresSoon (critical) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_tls_certificate_expiry_timestamp_seconds{job="holdfast",instance="n1:8080",listener="tls"}'
@@ -398,10 +399,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
-              summary: 'n1:8080 uses 90% of its file descriptors'
-              description: 'At the limit it accepts no connection.'
+              summary: 'n1:8080 is using 90% of its file descriptor limit'
+              description: 'At the limit, the node cannot accept new connections.'
               runbook: docs/operations/alerts.md#holdfastfdsnearlimit
-  - name: HoldfastFdsNearLimit (warning) is quiet
+  - name: HoldfastFdsNearLimit (warning) does not fire
     interval: 1m
     input_series:
       - series: 'process_open_fds{job="holdfast",instance="n1:8080"}'
@@ -428,10 +429,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "warning"}
             exp_annotations:
-              summary: '300 connections per minute are opened, more than there are'
-              description: 'Clients connect, fail or are thrown out, and connect again.'
+              summary: 'High connection churn (300 new connections per minute)'
+              description: 'More connections are opened per minute than are currently open. Clients are repeatedly failing or being disconnected, and reconnecting.'
               runbook: docs/operations/alerts.md#holdfastconnectionchurn
-  - name: HoldfastConnectionChurn (warning) is quiet
+  - name: HoldfastConnectionChurn (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_connections_opened_total{job="holdfast",instance="n1:8080",listener="tcp"}'
@@ -456,10 +457,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "resource": "memory", "severity": "critical"}
             exp_annotations:
-              summary: 'n1:8080 is short of memory'
-              description: 'It refuses new connections.'
+              summary: 'n1:8080 is low on memory'
+              description: 'The node is overloaded and is rejecting new connections.'
               runbook: docs/operations/alerts.md#holdfastoverload
-  - name: HoldfastOverload (critical) is quiet
+  - name: HoldfastOverload (critical) does not fire
     interval: 15s
     input_series:
       - series: 'holdfast_overload_state{job="holdfast",instance="n1:8080",resource="memory"}'
@@ -483,9 +484,9 @@ tests:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "critical"}
             exp_annotations:
               summary: 'n1:8080 restarted 3 times in 15 minutes'
-              description: 'It starts and ends again: its log says why.'
+              description: 'The node exits repeatedly. Check its log for the cause.'
               runbook: docs/operations/alerts.md#holdfastrestartloop
-  - name: HoldfastRestartLoop (critical) is quiet
+  - name: HoldfastRestartLoop (critical) does not fire
     interval: 1m
     input_series:
       - series: 'process_start_time_seconds{job="holdfast",instance="n1:8080"}'
@@ -508,10 +509,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "reason": "stays_out", "severity": "critical"}
             exp_annotations:
-              summary: 'n1:8080 takes no part in its cluster'
-              description: 'It waits for its peers, or must not use its data folder: its log and /readyz?verbose say why.'
+              summary: 'n1:8080 is not participating in its cluster'
+              description: 'The node is waiting for its peers, or cannot use its data directory. Check its log and /readyz?verbose for the reason.'
               runbook: docs/operations/alerts.md#holdfastnodeidle
-  - name: HoldfastNodeIdle (critical) is quiet
+  - name: HoldfastNodeIdle (critical) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_node_idle{job="holdfast",instance="n1:8080",reason="waits"}'
@@ -534,10 +535,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "critical"}
             exp_annotations:
-              summary: 'n1:8080 has a peer with another history'
-              description: 'Either side may hold the only copy of acknowledged messages: delete nothing. holdfast status describes both.'
+              summary: 'n1:8080 has a peer with a different cluster history'
+              description: 'Do not delete any data: either side may hold the only copy of acknowledged messages. Run `holdfast status` to compare the two histories.'
               runbook: docs/operations/alerts.md#holdfasthistoryconflict
-  - name: HoldfastHistoryConflict (critical) is quiet
+  - name: HoldfastHistoryConflict (critical) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_history_conflicts{job="holdfast",instance="n1:8080"}'
@@ -561,9 +562,9 @@ tests:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
               summary: 'n1:8080 reports a broken link between two nodes'
-              description: 'One of the two is out of service. holdfast status names the direction.'
+              description: 'One of the two nodes is out of service. Run `holdfast status` to see which direction is broken.'
               runbook: docs/operations/alerts.md#holdfastlinkbroken
-  - name: HoldfastLinkBroken (warning) is quiet
+  - name: HoldfastLinkBroken (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_broken_links{job="holdfast",instance="n1:8080"}'
@@ -586,10 +587,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "warning"}
             exp_annotations:
-              summary: 'The last backup is 2d 1h 0m 0s old'
-              description: 'There were backups before: look why the job that makes them has stopped.'
+              summary: 'The last successful backup is 2d 1h 0m 0s old'
+              description: 'Backups succeeded earlier but have stopped. Check the backup job.'
               runbook: docs/operations/alerts.md#holdfastbackupold
-  - name: HoldfastBackupOld (warning) is quiet
+  - name: HoldfastBackupOld (warning) does not fire
     interval: 1h
     input_series:
       - series: 'holdfast_backup_last_success_timestamp_seconds{job="holdfast",instance="n1:8080"}'
@@ -612,10 +613,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "critical"}
             exp_annotations:
-              summary: 'The nodes do not have the same data'
-              description: 'A copy of a shard differs from the others: `holdfast alerts` names the shard and the node.'
+              summary: 'Shard replicas are inconsistent'
+              description: 'A replica differs from the other replicas of its shard. Run `holdfast alerts` to identify the shard and the node.'
               runbook: docs/operations/alerts.md#holdfastreplicasdiffer
-  - name: HoldfastReplicasDiffer (critical) is quiet
+  - name: HoldfastReplicasDiffer (critical) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_replica_checks_total{job="holdfast",instance="n1:8080",result="same"}'
@@ -638,10 +639,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "severity": "warning"}
             exp_annotations:
-              summary: 'Nodes came back with empty disks more than once in a day'
-              description: 'Each time the others have fewer copies to spare until the node is filled: look why its data folder does not stay.'
+              summary: 'Nodes rejoined with an empty data directory more than once in 24 hours'
+              description: 'Redundancy is reduced until each node has caught up. Check that the data directories are on persistent storage.'
               runbook: docs/operations/alerts.md#holdfastmemberreplaced
-  - name: HoldfastMemberReplaced (warning) is quiet
+  - name: HoldfastMemberReplaced (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_member_replacements_total{job="holdfast",instance="n1:8080"}'
@@ -664,10 +665,10 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "state": "learner", "severity": "warning"}
             exp_annotations:
-              summary: '1 members have not finished joining or leaving'
-              description: '`holdfast members list` says what each of them waits for.'
+              summary: 'A membership change is stuck (members joining or leaving: 1)'
+              description: 'Run `holdfast members list` to see what each member is waiting for.'
               runbook: docs/operations/alerts.md#holdfastmemberstuck
-  - name: HoldfastMemberStuck (warning) is quiet
+  - name: HoldfastMemberStuck (warning) does not fire
     interval: 1m
     input_series:
       - series: 'holdfast_cluster_members{job="holdfast",instance="n1:8080",state="learner"}'
