@@ -1,5 +1,5 @@
-# Alerts of Holdfast. Each has a section in docs/operations/alerts.md, and a test in rules_test.yml:
-#   promtool test rules rules_test.yml
+# Prometheus alerting rules for Holdfast. Each alert has a runbook in docs/operations/alerts.md
+# and a test in rules_test.yml.
 groups:
   - name: holdfast
     rules:
@@ -9,8 +9,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Node {{ $labels.instance }} does not answer'
-          description: 'It was not scraped for a minute. Its clients are on the other nodes, if there is a majority of them.'
+          summary: 'Node {{ $labels.instance }} is down'
+          description: 'Prometheus has been unable to scrape the node for 1 minute. Its clients can use the other nodes if those still form a majority.'
           runbook: docs/operations/alerts.md#holdfastnodedown
       - alert: HoldfastShardWithoutLeader
         expr: 'max by (job, cluster, shard) (holdfast_raft_has_leader{job="holdfast"}) == 0'
@@ -19,7 +19,7 @@ groups:
           severity: critical
         annotations:
           summary: 'Shard {{ $labels.shard }} has no leader'
-          description: 'No node knows a leader of it: sessions in this shard get no acknowledgement.'
+          description: 'No node reports a leader for the shard. Its sessions receive no acknowledgments until one is elected.'
           runbook: docs/operations/alerts.md#holdfastshardwithoutleader
       - alert: HoldfastQuorumCritical
         expr: 'max by (job, cluster) (holdfast_quorum_critical{job="holdfast"}) == 1'
@@ -27,8 +27,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'One more failure stops the cluster'
-          description: 'At least one shard has no copy to spare. Bring the missing node back; restart none.'
+          summary: 'The cluster cannot tolerate another node failure'
+          description: 'At least one shard would lose its quorum with one more failure. Restore the missing node, and do not restart any other node.'
           runbook: docs/operations/alerts.md#holdfastquorumcritical
       - alert: HoldfastFollowerLag
         expr: 'max by (job, cluster, shard, peer) (holdfast_raft_follower_lag_entries{job="holdfast"}) > 10000'
@@ -37,7 +37,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Node {{ $labels.peer }} is {{ $value }} entries behind in shard {{ $labels.shard }}'
-          description: 'It does not catch up: while it lags, the others carry the majority alone.'
+          description: 'The follower is not catching up. Until it does, the quorum depends on the other replicas.'
           runbook: docs/operations/alerts.md#holdfastfollowerlag
       - alert: HoldfastLeaderFlapping
         expr: 'max by (job, cluster, shard) (increase(holdfast_raft_leader_changes_total{job="holdfast"}[10m])) > 3'
@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The leader of shard {{ $labels.shard }} changed {{ $value | humanize }} times in 10 minutes'
-          description: 'Each change is a pause. Slow disks, a busy CPU or a bad network make leaders change.'
+          description: 'Each leader change pauses the shard. Check for slow disks, CPU saturation and network problems.'
           runbook: docs/operations/alerts.md#holdfastleaderflapping
       - alert: HoldfastDiskWillFill
         expr: 'predict_linear(holdfast_storage_free_bytes{job="holdfast"}[6h], 86400) < holdfast_storage_free_limit_bytes{job="holdfast"}'
@@ -53,8 +53,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The disk of {{ $labels.instance }} will be full within a day'
-          description: 'At the pace of the last 6 hours it reaches storage.min_free_disk, from where on publishes are refused.'
+          summary: 'The disk on {{ $labels.instance }} is predicted to fill within 24 hours'
+          description: 'At the rate of the last 6 hours, free space will fall below storage.min_free_disk, and the node will reject publishes.'
           runbook: docs/operations/alerts.md#holdfastdiskwillfill
       - alert: HoldfastDiskLow
         expr: 'holdfast_storage_free_bytes{job="holdfast"} < 2 * holdfast_storage_free_limit_bytes{job="holdfast"}'
@@ -62,8 +62,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free'
-          description: 'Below storage.min_free_disk, which is half of the alert, publishes are refused and the node is not ready.'
+          summary: 'The disk on {{ $labels.instance }} has only {{ $value | humanize1024 }}B free'
+          description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects publishes and is not ready.'
           runbook: docs/operations/alerts.md#holdfastdisklow
       - alert: HoldfastWriteStall
         expr: 'max by (job, cluster, instance) (holdfast_rocksdb_write_stall{job="holdfast"}) > 0'
@@ -71,8 +71,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'RocksDB of {{ $labels.instance }} slows writes down'
-          description: 'Compaction does not keep up with what is written.'
+          summary: 'RocksDB is stalling writes on {{ $labels.instance }}'
+          description: 'Compaction cannot keep up with the write rate.'
           runbook: docs/operations/alerts.md#holdfastwritestall
       - alert: HoldfastFsyncSlow
         expr: 'histogram_quantile(0.99, sum by (job, cluster, instance, le) (rate(holdfast_storage_fsync_duration_seconds_bucket{job="holdfast"}[5m]))) > 0.1'
@@ -80,8 +80,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (p99)'
-          description: 'Every acknowledgement of a persistent session waits for a majority of these.'
+          summary: 'The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}'
+          description: 'Every acknowledgment for a persistent session waits for an fsync on a majority of the nodes.'
           runbook: docs/operations/alerts.md#holdfastfsyncslow
       - alert: HoldfastMessagesDropped
         expr: 'sum by (job, cluster) (rate(holdfast_messages_dropped_total{job="holdfast",reason="queue_full"}[5m])) > 0'
@@ -89,8 +89,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value | humanize }} messages per second are dropped'
-          description: 'Queues of sessions are full (limits.queue_max_messages, queue_max_bytes): those subscribers lose messages.'
+          summary: 'Messages are being dropped ({{ $value | humanize }} per second)'
+          description: 'Session queues have reached limits.queue_max_messages or limits.queue_max_bytes, so their subscribers are losing messages.'
           runbook: docs/operations/alerts.md#holdfastmessagesdropped
       - alert: HoldfastAuthFailureRate
         expr: 'sum by (job, cluster) (rate(holdfast_auth_attempts_total{job="holdfast",result!="accepted"}[5m])) > 1'
@@ -98,8 +98,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value | humanize }} logins per second fail'
-          description: 'A client with an old password that tries for ever, or somebody who guesses.'
+          summary: 'High rate of authentication failures ({{ $value | humanize }} per second)'
+          description: 'A client may be retrying with an outdated password, or an attacker may be guessing credentials.'
           runbook: docs/operations/alerts.md#holdfastauthfailurerate
       - alert: HoldfastCertExpiresSoon
         expr: 'holdfast_tls_certificate_expiry_timestamp_seconds{job="holdfast"} - time() < 14 * 86400'
@@ -107,8 +107,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
-          description: 'After that no client that checks it can connect.'
+          summary: 'The TLS certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          description: 'Clients that verify the certificate cannot connect after it expires.'
           runbook: docs/operations/alerts.md#holdfastcertexpiressoon
       - alert: HoldfastCertExpiresSoon
         expr: 'holdfast_tls_certificate_expiry_timestamp_seconds{job="holdfast"} - time() < 2 * 86400'
@@ -116,8 +116,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
-          description: 'After that no client that checks it can connect.'
+          summary: 'The TLS certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          description: 'Clients that verify the certificate cannot connect after it expires.'
           runbook: docs/operations/alerts.md#holdfastcertexpiressoon
       - alert: HoldfastFdsNearLimit
         expr: 'process_open_fds{job="holdfast"} / process_max_fds{job="holdfast"} > 0.8'
@@ -125,8 +125,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors'
-          description: 'At the limit it accepts no connection.'
+          summary: '{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptor limit'
+          description: 'At the limit, the node cannot accept new connections.'
           runbook: docs/operations/alerts.md#holdfastfdsnearlimit
       - alert: HoldfastConnectionChurn
         expr: 'sum by (job, cluster) (rate(holdfast_connections_opened_total{job="holdfast"}[5m])) * 60 > clamp_min(sum by (job, cluster) (holdfast_connections{job="holdfast"}), 100)'
@@ -134,8 +134,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value | humanize }} connections per minute are opened, more than there are'
-          description: 'Clients connect, fail or are thrown out, and connect again.'
+          summary: 'High connection churn ({{ $value | humanize }} new connections per minute)'
+          description: 'More connections are opened per minute than are currently open. Clients are repeatedly failing or being disconnected, and reconnecting.'
           runbook: docs/operations/alerts.md#holdfastconnectionchurn
       - alert: HoldfastOverload
         expr: 'max by (job, cluster, instance, resource) (holdfast_overload_state{job="holdfast"}) == 1'
@@ -143,8 +143,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.instance }} is short of {{ $labels.resource }}'
-          description: 'It refuses new connections.'
+          summary: '{{ $labels.instance }} is low on {{ $labels.resource }}'
+          description: 'The node is overloaded and is rejecting new connections.'
           runbook: docs/operations/alerts.md#holdfastoverload
       - alert: HoldfastRestartLoop
         expr: 'changes(process_start_time_seconds{job="holdfast"}[15m]) > 2'
@@ -152,7 +152,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} restarted {{ $value }} times in 15 minutes'
-          description: 'It starts and ends again: its log says why.'
+          description: 'The node exits repeatedly. Check its log for the cause.'
           runbook: docs/operations/alerts.md#holdfastrestartloop
       - alert: HoldfastNodeIdle
         expr: 'holdfast_node_idle{job="holdfast"} == 1'
@@ -160,8 +160,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.instance }} takes no part in its cluster'
-          description: 'It waits for its peers, or must not use its data folder: its log and /readyz?verbose say why.'
+          summary: '{{ $labels.instance }} is not participating in its cluster'
+          description: 'The node is waiting for its peers, or cannot use its data directory. Check its log and /readyz?verbose for the reason.'
           runbook: docs/operations/alerts.md#holdfastnodeidle
       - alert: HoldfastHistoryConflict
         expr: 'holdfast_history_conflicts{job="holdfast"} > 0'
@@ -169,8 +169,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.instance }} has a peer with another history'
-          description: 'Either side may hold the only copy of acknowledged messages: delete nothing. holdfast status describes both.'
+          summary: '{{ $labels.instance }} has a peer with a different cluster history'
+          description: 'Do not delete any data: either side may hold the only copy of acknowledged messages. Run `holdfast status` to compare the two histories.'
           runbook: docs/operations/alerts.md#holdfasthistoryconflict
       - alert: HoldfastLinkBroken
         expr: 'holdfast_broken_links{job="holdfast"} > 0'
@@ -179,31 +179,31 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} reports a broken link between two nodes'
-          description: 'One of the two is out of service. holdfast status names the direction.'
+          description: 'One of the two nodes is out of service. Run `holdfast status` to see which direction is broken.'
           runbook: docs/operations/alerts.md#holdfastlinkbroken
       - alert: HoldfastBackupOld
         expr: 'time() - max by (job, cluster) (max_over_time(holdfast_backup_last_success_timestamp_seconds{job="holdfast"}[30d])) > 2 * 86400'
         labels:
           severity: warning
         annotations:
-          summary: 'The last backup is {{ $value | humanizeDuration }} old'
-          description: 'There were backups before: look why the job that makes them has stopped.'
+          summary: 'The last successful backup is {{ $value | humanizeDuration }} old'
+          description: 'Backups succeeded earlier but have stopped. Check the backup job.'
           runbook: docs/operations/alerts.md#holdfastbackupold
       - alert: HoldfastReplicasDiffer
         expr: 'sum by (job, cluster) (increase(holdfast_replica_checks_total{job="holdfast",result="different"}[1d])) > 0'
         labels:
           severity: critical
         annotations:
-          summary: 'The nodes do not have the same data'
-          description: 'A copy of a shard differs from the others: `holdfast alerts` names the shard and the node.'
+          summary: 'Shard replicas are inconsistent'
+          description: 'A replica differs from the other replicas of its shard. Run `holdfast alerts` to identify the shard and the node.'
           runbook: docs/operations/alerts.md#holdfastreplicasdiffer
       - alert: HoldfastMemberReplaced
         expr: 'sum by (job, cluster) (increase(holdfast_member_replacements_total{job="holdfast"}[1d])) > 1.5'
         labels:
           severity: warning
         annotations:
-          summary: 'Nodes came back with empty disks more than once in a day'
-          description: 'Each time the others have fewer copies to spare until the node is filled: look why its data folder does not stay.'
+          summary: 'Nodes rejoined with an empty data directory more than once in 24 hours'
+          description: 'Redundancy is reduced until each node has caught up. Check that the data directories are on persistent storage.'
           runbook: docs/operations/alerts.md#holdfastmemberreplaced
       - alert: HoldfastMemberStuck
         expr: 'max by (job, cluster, state) (holdfast_cluster_members{job="holdfast",state=~"learner|leaving"}) > 0'
@@ -211,6 +211,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} members have not finished joining or leaving'
-          description: '`holdfast members list` says what each of them waits for.'
+          summary: 'A membership change is stuck (members joining or leaving: {{ $value }})'
+          description: 'Run `holdfast members list` to see what each member is waiting for.'
           runbook: docs/operations/alerts.md#holdfastmemberstuck
