@@ -1,4 +1,4 @@
-"""aiomqtt plays the scenario of tests/interop (see main.rs).
+"""aiomqtt runs the scenario of tests/interop (see main.rs).
 
 Arguments: v31, v311 or v5; the ports of three nodes; a prefix for names.
 """
@@ -42,7 +42,7 @@ async def client(role, port, persistent=False, **options):
                 await stack.enter_async_context(peer)
                 break
             except aiomqtt.MqttError as error:
-                # A node that cannot reach the others for a moment says so.
+                # A node that briefly has no quorum refuses the connection; retry.
                 if "Server unavailable" not in str(error) or time.monotonic() > deadline:
                     raise
                 await asyncio.sleep(0.1)
@@ -89,7 +89,7 @@ async def shared(publisher):
             await member.subscribe(f"$share/group/{topic}", qos=1)
         for payload in expected:
             await publisher.publish(topic, payload, qos=1)
-        # What follows comes after all of the above to each of them.
+        # The end marker reaches each member after all of the messages above.
         for member in (one, two):
             await member.subscribe(f"{topic}/end", qos=1)
         await publisher.publish(f"{topic}/end", "end", qos=1)
@@ -108,7 +108,7 @@ async def will(subscriber):
     last = aiomqtt.Will(topic, "the will", qos=1)
     try:
         async with client("mortal", THIRD, will=last) as mortal:
-            # There is no public way to vanish.
+            # aiomqtt has no public API to close the socket without DISCONNECT.
             mortal._client.socket().shutdown(socket.SHUT_RDWR)
             await take(mortal)
     except aiomqtt.MqttError:

@@ -1,4 +1,4 @@
-//! Runs client programs beside each other against one cluster, and kills a node under them.
+//! Runs client programs concurrently against one cluster, and kills a node while they run.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// The part of the scenario before the kill, and the one after it, on a busy machine.
-const IN_TIME: Duration = Duration::from_secs(80);
+/// The limit for each half of the scenario, before and after the kill, on a busy machine.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(80);
 
-/// A program that plays the scenario once.
+/// A program that runs the scenario once.
 #[derive(Debug)]
 struct Player {
     name: String,
@@ -20,7 +20,7 @@ struct Player {
     output: Lines<BufReader<ChildStdout>>,
 }
 
-/// Plays the scenario with one program per version: `program VERSION PORT PORT PORT PREFIX`.
+/// Runs the scenario with one program per version: `program VERSION PORT PORT PORT PREFIX`.
 pub(crate) async fn play(
     cluster: &mut Cluster,
     client: &str,
@@ -46,9 +46,9 @@ pub(crate) async fn play(
 /// How to start a client.
 #[derive(Debug, Clone)]
 pub(crate) struct Program {
-    /// Interpreter or binary, and what comes before the scenario's arguments.
+    /// The interpreter or binary, and any arguments that precede those of the scenario.
     pub(crate) command: Vec<String>,
-    /// Set in addition to our own environment.
+    /// Variables added to the inherited environment.
     pub(crate) environment: Vec<(&'static str, String)>,
 }
 
@@ -76,10 +76,10 @@ impl Player {
         }
     }
 
-    /// Waits for this line; shows what the program says instead.
+    /// Waits for this line; panics with the program's output if it does not appear.
     async fn expect(&mut self, expected: &str) {
         let mut lines = Vec::new();
-        let found = timeout(IN_TIME, async {
+        let found = timeout(PHASE_TIMEOUT, async {
             while let Ok(Some(line)) = self.output.next_line().await {
                 if line == expected {
                     return true;

@@ -1,29 +1,32 @@
-//! Clients that we did not write, each against a cluster of three nodes, in each version that it
-//! has.
+//! Tests third-party MQTT clients against a three-node cluster, in each protocol version that the
+//! client supports.
 //!
-//! All of them play the same scenario:
+//! All clients run the same scenario:
 //!
 //! 1. A subscriber with a persistent session connects to the first node, a publisher to the second.
-//! 2. The QoS matrix: published at 0, 1, 2 and subscribed at 0, 1, 2; the lower one arrives.
-//! 3. A retained message arrives marked as such; a live one does not.
+//! 2. Each publish QoS is combined with each subscription QoS; delivery uses the lower one.
+//! 3. A retained message arrives with the RETAIN flag; a live message arrives without it.
 //! 4. Two clients on different nodes share a subscription: each message reaches one of them.
-//! 5. A client on the third node vanishes; its will arrives.
-//! 6. The first node is killed (SIGKILL). The publisher goes on publishing, at QoS 1 and 2.
-//! 7. The subscriber comes back to the third node: the session is there, and what was published
-//!    meanwhile arrives, each message once; then a live one.
+//! 5. A client on the third node closes its socket without DISCONNECT; its will is delivered.
+//! 6. The first node is killed (SIGKILL). The publisher continues to publish at QoS 1 and 2.
+//! 7. The subscriber resumes its session on the third node, and receives each queued message once,
+//!    followed by a live message.
 //!
-//! Programs print `ready` before the sixth step and read `killed` then; they print `done` at the
-//! end.
+//! An external program prints `ready` before step 6, waits for the line `killed`, and prints `done`
+//! at the end.
+//!
+//! The module `examples` tests the programs of docs/clients.md, with a scenario of its own.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
     clippy::wildcard_enum_match_arm,
-    reason = "tests fail by panicking, and whatever they do not expect is a failure"
+    reason = "tests fail by panicking, and any unexpected value is a failure"
 )]
 
 mod driver;
+mod examples;
 mod mosquitto_bridge;
 mod mosquitto_client;
 mod rumqttc_client;
@@ -34,7 +37,7 @@ use tokio::process::Command;
 
 use crate::driver::{Program, play};
 
-/// The versions that a library for all of them has.
+/// All protocol versions, as the client programs name them.
 const ALL: [&str; 3] = ["v31", "v311", "v5"];
 
 fn options() -> ClusterOptions {
@@ -44,7 +47,7 @@ fn options() -> ClusterOptions {
     }
 }
 
-/// A file of this folder.
+/// Returns the path of a file in this directory.
 fn file(name: &str) -> String {
     format!("{}/../../tests/interop/{name}", env!("CARGO_MANIFEST_DIR"))
 }
@@ -54,7 +57,7 @@ async fn succeeds(command: &mut Command) -> bool {
     matches!(command.output().await, Ok(output) if output.status.success())
 }
 
-/// A Python that has this module: the one that `scripts/setup/python.sh` prepared, or the system's.
+/// Finds a Python with this module: the one from `scripts/setup/python.sh`, or the system's.
 async fn python_with(module: &str) -> Option<String> {
     let prepared = std::env::var("HOLDFAST_PYTHON").ok();
     for python in prepared.into_iter().chain(["python3".to_owned()]) {
@@ -64,6 +67,16 @@ async fn python_with(module: &str) -> Option<String> {
         }
     }
     None
+}
+
+/// Returns the `NODE_PATH` from `scripts/setup/node.sh`, if Node.js can load mqtt.js with it.
+async fn node_modules_with_mqtt() -> Option<String> {
+    let modules = std::env::var("HOLDFAST_NODE_MODULES").unwrap_or_default();
+    let mut command = Command::new("node");
+    command
+        .env("NODE_PATH", &modules)
+        .args(["-e", "require('mqtt')"]);
+    succeeds(&mut command).await.then_some(modules)
 }
 
 #[tokio::test]
@@ -97,15 +110,9 @@ async fn aiomqtt_works_against_a_cluster() {
 #[tokio::test]
 async fn mqtt_js_works_against_a_cluster() {
     let name = "mqtt_js_works_against_a_cluster";
-    // Where `scripts/setup/node.sh` put it.
-    let modules = std::env::var("HOLDFAST_NODE_MODULES").unwrap_or_default();
-    let mut command = Command::new("node");
-    command
-        .env("NODE_PATH", &modules)
-        .args(["-e", "require('mqtt')"]);
-    if !succeeds(&mut command).await {
+    let Some(modules) = node_modules_with_mqtt().await else {
         return skip(name, "no Node.js with mqtt.js: set HOLDFAST_NODE_MODULES");
-    }
+    };
     let mut cluster = Cluster::start(name, options()).await;
     let program = Program {
         command: vec!["node".to_owned(), file("mqttjs_client.js")],
@@ -117,8 +124,8 @@ async fn mqtt_js_works_against_a_cluster() {
 #[tokio::test]
 async fn paho_c_works_against_a_cluster() {
     let name = "paho_c_works_against_a_cluster";
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let binary = folder.path().join("paho_client");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let binary = directory.path().join("paho_client");
     let mut compile = Command::new("gcc");
     compile.args([
         "-std=c11",
@@ -134,7 +141,7 @@ async fn paho_c_works_against_a_cluster() {
     if !has_header("MQTTClient.h").await {
         return skip(name, "no gcc with libpaho-mqtt-dev");
     }
-    let output = compile.output().await.expect("gcc is there");
+    let output = compile.output().await.expect("gcc is installed");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "paho_client.c: {errors}");
     let mut cluster = Cluster::start(name, options()).await;

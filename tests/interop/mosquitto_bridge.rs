@@ -1,5 +1,5 @@
-//! The broker mosquitto as a bridge, in each version that its bridges speak: with its defaults, so
-//! with a protocol level of its own and a will below `$SYS/`.
+//! Mosquitto bridges to Holdfast in each protocol version. The bridges use Mosquitto's defaults,
+//! which include a nonstandard protocol level and a will under `$SYS/`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 use crate::{ALL, options, succeeds};
 
-/// One bridge per version. Their topics are apart, or each would carry on what another one brought.
+/// Configures one bridge per version, on disjoint topics so that none forwards another's messages.
 fn configuration(listener: &Port, cluster: &Cluster) -> String {
     let mut lines = format!(
         "listener {} 127.0.0.1\nallow_anonymous true\nlog_dest stderr\nlog_type all\n",
@@ -25,7 +25,7 @@ fn configuration(listener: &Port, cluster: &Cluster) -> String {
             cluster.mqtt(1)
         ));
         match version {
-            // What it speaks when nothing is said.
+            // Mosquitto's default.
             "v311" => {}
             "v5" => lines.push_str("bridge_protocol_version mqttv50\n"),
             old => lines.push_str(&format!("bridge_protocol_version mqtt{old}\n")),
@@ -34,7 +34,7 @@ fn configuration(listener: &Port, cluster: &Cluster) -> String {
     lines
 }
 
-/// A client of one of the brokers that publishes, and one that gets everything.
+/// A publisher and a subscriber to all topics, both connected to one of the brokers.
 struct Side {
     publisher: Client,
     subscriber: Client,
@@ -54,7 +54,7 @@ impl Side {
         }
     }
 
-    /// Publishes here; each side gets it once, and next.
+    /// Publishes on this side, and expects it as the next message on both sides.
     async fn publish(&mut self, other: &mut Self, topic: &str, retain: bool) {
         let mut publish = Outgoing {
             id: 1,
@@ -73,7 +73,7 @@ impl Side {
     }
 }
 
-/// Waits until each bridge's state is this.
+/// Waits until every bridge reports the expected state.
 async fn expect_states(monitor: &mut Client, expected: &str) {
     let mut states = BTreeMap::new();
     let are_all = |states: &BTreeMap<String, String>| {
@@ -92,7 +92,7 @@ async fn expect_states(monitor: &mut Client, expected: &str) {
 #[tokio::test]
 async fn a_mosquitto_bridge_forwards_in_both_directions() {
     let name = "a_mosquitto_bridge_forwards_in_both_directions";
-    // Debian puts it where only root's search path looks.
+    // Debian installs it in a directory that is only in root's PATH.
     let in_sbin = Path::new("/usr/sbin/mosquitto");
     let binary = if in_sbin.exists() {
         in_sbin
@@ -118,17 +118,17 @@ async fn a_mosquitto_bridge_forwards_in_both_directions() {
     let states = "$SYS/broker/connection/+/state";
     monitor.subscribe(states, Qos::AtLeastOnce).await;
 
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let file = folder.path().join("mosquitto.conf");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("mosquitto.conf");
     let listener = Port::reserve();
-    std::fs::write(&file, configuration(&listener, &cluster)).expect("the folder is writable");
+    std::fs::write(&file, configuration(&listener, &cluster)).expect("the directory is writable");
     let mut mosquitto = Process::start(&ProcessOptions {
         binary: binary.to_owned(),
         arguments: vec!["-c".into(), file.into()],
         environment: Vec::new(),
-        log: folder.path().join("mosquitto.log"),
+        log: directory.path().join("mosquitto.log"),
     });
-    // A bridge says that it is up when it is connected; its subscriptions follow.
+    // A bridge reports that it is up before it subscribes.
     expect_states(&mut monitor, "1").await;
     wait_until("subscriptions of all bridges", PATIENCE, async || {
         mosquitto
@@ -142,7 +142,7 @@ async fn a_mosquitto_bridge_forwards_in_both_directions() {
     let mut here = Side::connect(cluster.mqtt(1), &cluster).await;
     let mut there = Side::connect(listener.address(), &cluster).await;
     for version in ALL {
-        // What came back to where it was published would be there before the next one.
+        // A message that looped back to its origin would arrive before that of the second round.
         for round in ["first", "second"] {
             there
                 .publish(&mut here, &format!("{version}/out/{round}"), false)
@@ -150,7 +150,7 @@ async fn a_mosquitto_bridge_forwards_in_both_directions() {
             here.publish(&mut there, &format!("{version}/in/{round}"), false)
                 .await;
         }
-        // A retained message is one on the other side, too.
+        // A retained message is also retained on the other side.
         let kept = format!("{version}/kept");
         here.publish(&mut there, &kept, true).await;
         let late = ConnectOptions::transient("late", ProtocolVersion::V311);

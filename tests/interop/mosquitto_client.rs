@@ -1,4 +1,4 @@
-//! `mosquitto_pub` and `mosquitto_sub` play the scenario.
+//! `mosquitto_pub` and `mosquitto_sub` run the scenario.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::process::Stdio;
@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use crate::{ALL, options, succeeds};
 
-/// Until a line must have come, or a program ended.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Messages to a shared subscription.
+/// The limit for a line to arrive, or for a program to exit.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of messages sent to the shared subscription.
 const SHARED: usize = 40;
 
 #[tokio::test]
@@ -40,19 +40,19 @@ async fn mosquitto_clients_play_the_scenario() {
     );
 }
 
-/// One play: the version, and where the nodes are.
+/// One run of the scenario: the protocol version and the node ports.
 #[derive(Debug)]
 struct Play {
     version: &'static str,
     ports: [u16; 3],
 }
 
-/// A `mosquitto_sub` that runs.
+/// A running `mosquitto_sub`.
 #[derive(Debug)]
 struct Subscriber {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// Came before they were asked for: a session's messages may precede its SUBACK.
+    /// Messages not yet consumed: those of a resumed session may precede the SUBACK.
     early: VecDeque<String>,
 }
 
@@ -62,7 +62,7 @@ impl Play {
     }
 
     fn command(&self, program: &str, node: usize, arguments: &[&str]) -> Command {
-        // It would buffer what it prints into a pipe.
+        // Without stdbuf, the program buffers its output when writing to a pipe.
         let mut command = Command::new("stdbuf");
         let protocol = format!("mqtt{}", self.version);
         let port = self.ports[node].to_string();
@@ -75,11 +75,11 @@ impl Play {
         command
     }
 
-    /// `mosquitto_pub` at the second node.
+    /// Runs `mosquitto_pub` against the second node.
     async fn publish(&self, arguments: &[&str]) {
-        wait_until("a node that is available", PATIENCE, async || {
+        wait_until("a node that is available", TIMEOUT, async || {
             let mut command = self.command("mosquitto_pub", 1, arguments);
-            let status = timeout(PATIENCE, command.status()).await;
+            let status = timeout(TIMEOUT, command.status()).await;
             let status = status.expect("it ends in time").expect("it starts");
             let is_refused = status.code().is_some_and(is_unavailable);
             assert!(
@@ -91,10 +91,10 @@ impl Play {
         .await;
     }
 
-    /// `mosquitto_sub`, once it has its SUBACK; prints RETAIN, QoS and payload of each message.
+    /// Starts `mosquitto_sub`, printing RETAIN, QoS and payload, and waits for its SUBACK.
     async fn subscribe(&self, node: usize, arguments: &[&str]) -> Subscriber {
         let mut subscribed = None;
-        wait_until("a node that is available", PATIENCE, async || {
+        wait_until("a node that is available", TIMEOUT, async || {
             let mut command = self.command("mosquitto_sub", node, arguments);
             command.args(["-d", "-F", "message %r %q %p"]);
             let mut child = command.spawn().expect("it starts");
@@ -112,7 +112,7 @@ impl Play {
         subscribed.expect("it was waited for")
     }
 
-    /// Up to the kill of the first node; returns a subscriber that is connected to it.
+    /// Runs the steps before the first node is killed; returns a subscriber connected to it.
     async fn until_kill(&self) -> Subscriber {
         self.qos_matrix().await;
         self.retained().await;
@@ -121,7 +121,7 @@ impl Play {
         self.persistent(0).await
     }
 
-    /// A session that outlives its connection.
+    /// Starts a subscriber with a persistent session.
     async fn persistent(&self, node: usize) -> Subscriber {
         let (id, topic) = (format!("mosquitto-{}", self.version), self.topic("queued"));
         let mut arguments = vec!["-c", "-i", &id, "-q", "2", "-t", &topic];
@@ -172,7 +172,7 @@ impl Play {
         let mut input = child.stdin.take().expect("it is piped");
         input.write_all(lines.as_bytes()).await.expect("it reads");
         drop(input);
-        let status = timeout(PATIENCE, child.wait()).await;
+        let status = timeout(TIMEOUT, child.wait()).await;
         assert!(status.expect("it ends in time").expect("it ends").success());
         self.publish(&["-q", "1", "-t", &end, "-m", "end"]).await;
         let mut found = BTreeSet::new();
@@ -210,7 +210,7 @@ impl Play {
     }
 
     async fn after_kill(&self, mut subscriber: Subscriber) {
-        // It would try the dead node for ever.
+        // It would retry the dead node indefinitely.
         subscriber.kill().await;
         let topic = self.topic("queued");
         let mut expected = Vec::new();
@@ -242,24 +242,24 @@ impl Subscriber {
         None
     }
 
-    /// The next line; `None` at the end.
+    /// Returns the next line, or `None` at the end of the output.
     async fn line(&mut self) -> Option<String> {
-        let line = timeout(PATIENCE, self.lines.next_line()).await;
-        line.expect("it says more in time").expect("text")
+        let line = timeout(TIMEOUT, self.lines.next_line()).await;
+        line.expect("a line in time").expect("text")
     }
 
-    /// RETAIN, QoS and payload of the next message.
+    /// Returns the RETAIN flag, QoS and payload of the next message.
     async fn take(&mut self) -> String {
         loop {
             if let Some(message) = self.early.pop_front() {
                 return message;
             }
-            let line = self.line().await.expect("it does not end by itself");
+            let line = self.line().await.expect("it keeps running");
             self.early.extend(message(&line));
         }
     }
 
-    /// The messages that come next, in any order, as RETAIN, QoS and payload.
+    /// Expects these messages next, in any order, as RETAIN, QoS and payload.
     async fn expect(&mut self, mut expected: Vec<String>) {
         let mut found = Vec::new();
         for _ in &expected {
@@ -270,18 +270,18 @@ impl Subscriber {
         assert_eq!(found, expected);
     }
 
-    /// SIGKILL: no DISCONNECT.
+    /// Sends SIGKILL, so that no DISCONNECT is sent.
     async fn kill(&mut self) {
         self.child.kill().await.expect("it can be killed");
     }
 }
 
-/// What a line says, unless it is one of the many that `-d` adds.
+/// Extracts the message from a line; `None` for the debug output of `-d`.
 fn message(line: &str) -> Option<String> {
     line.strip_prefix("message ").map(str::to_owned)
 }
 
-/// Exit codes: a node that cannot reach the others for a moment says so, in 3.1.1 or in 5.0.
+/// Whether an exit code is the CONNACK code "server unavailable" of MQTT 3.1.1 or 5.0.
 fn is_unavailable(code: i32) -> bool {
     code == 3 || code == 0x88
 }

@@ -1,4 +1,4 @@
-// mqtt.js plays the scenario of tests/interop (see main.rs).
+// mqtt.js runs the scenario of tests/interop (see main.rs).
 //
 // Arguments: v31, v311 or v5; the ports of three nodes; a prefix for names.
 'use strict'
@@ -25,7 +25,7 @@ function inTime (promise, what) {
   return Promise.race([promise, late]).finally(() => clearTimeout(timer))
 }
 
-// One client, connected to one node; its messages wait until they are taken.
+// One client, connected to one node; received messages are queued until the test reads them.
 class Peer {
   static async connect (role, port, options = {}) {
     const deadline = Date.now() + PATIENCE_MS
@@ -33,7 +33,7 @@ class Peer {
       try {
         return await Peer.tryToConnect(role, port, options)
       } catch (error) {
-        // A node that cannot reach the others for a moment says so.
+        // A node that briefly has no quorum refuses the connection; retry.
         if (!/server unavailable/i.test(error.message) || Date.now() > deadline) throw error
         await new Promise(resolve => setTimeout(resolve, 100))
       }
@@ -83,7 +83,7 @@ class Peer {
     return inTime(message, 'a message')
   }
 
-  // The messages that come next, in any order, as payload and QoS.
+  // Expects these messages next, in any order, as payload and QoS.
   async expect (expected) {
     const messages = []
     while (messages.length < expected.length) messages.push(await this.take())
@@ -123,7 +123,7 @@ async function shared (publisher) {
   for (const member of members) await member.subscribe(`$share/group/${topic}`, 1)
   const expected = Array.from({ length: 40 }, (_, number) => `${number}`)
   for (const payload of expected) await publisher.publish(topic, payload, 1)
-  // What follows comes after all of the above to each of them.
+  // The end marker reaches each member after all of the messages above.
   for (const member of members) await member.subscribe(`${topic}/end`, 1)
   await publisher.publish(`${topic}/end`, 'end', 1)
   const found = []
@@ -170,7 +170,7 @@ async function main () {
     await publisher.publish(topic, `two-${number}`, 2)
   }
   subscriber = await Peer.connect('subscriber', third, { persistent: true })
-  // 3.1 has no such flag.
+  // MQTT 3.1 has no Session Present flag.
   assert(subscriber.sessionPresent || version === 'v31', 'the session is lost')
   await subscriber.expect([0, 1, 2].flatMap(number => [`one-${number} 1`, `two-${number} 2`]))
   await publisher.publish(topic, 'live', 2)

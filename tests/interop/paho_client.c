@@ -1,4 +1,4 @@
-/* The Eclipse Paho C client plays the scenario of tests/interop (see main.rs).
+/* The Eclipse Paho C client runs the scenario of tests/interop (see main.rs).
  *
  * Arguments: v31, v311 or v5; the ports of three nodes; a prefix for names. */
 
@@ -25,7 +25,7 @@ static const char *first, *second, *third, *prefix;
         }                                                         \
     } while (0)
 
-/* `PREFIX/NAME`, or `PREFIX/NAME/NUMBER`; valid until the call after the next three. */
+/* `PREFIX/NAME`, or `PREFIX/NAME/NUMBER`; overwritten by the fourth call after this one. */
 static const char *topic(const char *name, int number) {
     static char texts[4][TEXT_MAX];
     static int next;
@@ -37,7 +37,7 @@ static const char *topic(const char *name, int number) {
     return text;
 }
 
-/* Tries to connect; returns the code of CONNACK. */
+/* Tries to connect; returns the CONNACK code. */
 static int try_to_connect(MQTTClient client, int persistent, const char *will_topic, int *present) {
     MQTTClient_connectOptions v3 = MQTTClient_connectOptions_initializer;
     MQTTClient_connectOptions v5 = MQTTClient_connectOptions_initializer5;
@@ -70,7 +70,7 @@ static int try_to_connect(MQTTClient client, int persistent, const char *will_to
     return code;
 }
 
-/* Connects; says whether the session was present. */
+/* Connects; returns whether the session was present. */
 static MQTTClient connect_to(const char *port, const char *role, int persistent, const char *will_topic,
                              int *present) {
     char uri[TEXT_MAX], id[TEXT_MAX];
@@ -84,7 +84,7 @@ static MQTTClient connect_to(const char *port, const char *role, int persistent,
 
     int unavailable = version == MQTTVERSION_5 ? MQTTREASONCODE_SERVER_UNAVAILABLE : 3, ignored;
     code = try_to_connect(client, persistent, will_topic, present ? present : &ignored);
-    /* A node that cannot reach the others for a moment says so. */
+    /* A node that briefly has no quorum refuses the connection; retry. */
     for (int waited_ms = 0; code == unavailable && waited_ms < PATIENCE_MS; waited_ms += 100) {
         usleep(100 * 1000);
         code = try_to_connect(client, persistent, will_topic, present ? present : &ignored);
@@ -120,7 +120,7 @@ static void publish(MQTTClient client, const char *to, const char *payload, int 
     CHECK(code == MQTTCLIENT_SUCCESS, "%s at %d is not complete: %d", to, qos, code);
 }
 
-/* The next message as `PAYLOAD QOS`; says whether it is marked as retained. */
+/* Receives the next message as `PAYLOAD QOS`; returns its RETAIN flag. */
 static int receive(MQTTClient client, char text[TEXT_MAX]) {
     char *name = NULL;
     int bytes, retained;
@@ -134,7 +134,7 @@ static int receive(MQTTClient client, char text[TEXT_MAX]) {
     return retained;
 }
 
-/* Receives `count` messages that must be those of `expected`, in any order. */
+/* Receives `count` messages that must match `expected`, in any order. */
 static void expect(MQTTClient client, int count, char expected[][TEXT_MAX]) {
     int seen[2 * SHARED] = {0};
     for (int n = 0; n < count; n++) {
@@ -195,7 +195,7 @@ static void shared(MQTTClient publisher) {
         snprintf(payload, sizeof payload, "%d", number);
         publish(publisher, topic("shared", -1), payload, 1, 0);
     }
-    /* What follows comes after all of the above to each of them. */
+    /* The end marker reaches each member after all of the messages above. */
     for (int n = 0; n < 2; n++)
         subscribe(members[n], topic("shared/end", -1), 1);
     publish(publisher, topic("shared/end", -1), "end", 1, 0);
@@ -213,10 +213,10 @@ static void shared(MQTTClient publisher) {
         close_client(members[n]);
     }
     for (int number = 0; number < SHARED; number++)
-        CHECK(times[number], "%d came to nobody", number);
+        CHECK(times[number], "%d reached no member", number);
 }
 
-/* A process that dies has no chance to send DISCONNECT. It was forked before any client was made. */
+/* A killed process cannot send DISCONNECT. It was forked before any client was created. */
 static pid_t mortal(int start, int started) {
     pid_t child = fork();
     CHECK(child >= 0, "fork");
@@ -248,7 +248,7 @@ static MQTTClient resumed_elsewhere(MQTTClient subscriber, MQTTClient publisher)
     }
     int present;
     subscriber = connect_to(third, "subscriber", 1, NULL, &present);
-    /* 3.1 has no such flag, and of 5.0 the client does not tell it. */
+    /* MQTT 3.1 has no Session Present flag, and the library does not report it for MQTT 5. */
     CHECK(present || version != MQTTVERSION_3_1_1, "the session is lost");
     expect(subscriber, 6, expected);
     publish(publisher, topic("queued", -1), "live", 2, 0);

@@ -1,4 +1,4 @@
-"""paho-mqtt plays the scenario of tests/interop (see main.rs).
+"""paho-mqtt runs the scenario of tests/interop (see main.rs).
 
 Arguments: v31, v311 or v5; the ports of three nodes; a prefix for names.
 """
@@ -25,7 +25,7 @@ class Peer:
         self.messages, self.subscribed = queue.Queue(), queue.Queue()
         flags, reason = self.connect(role, port, persistent, will)
         deadline = time.monotonic() + PATIENCE_S
-        # A node that cannot reach the others for a moment says so.
+        # A node that briefly has no quorum refuses the connection; retry.
         while reason == "Server unavailable" and time.monotonic() < deadline:
             self.client.loop_stop()
             time.sleep(0.1)
@@ -66,7 +66,7 @@ class Peer:
         self.client.publish(topic, payload, qos=qos, retain=retain).wait_for_publish(PATIENCE_S)
 
     def expect(self, expected):
-        """The messages that come next, in any order, as payload and QoS."""
+        """Expects these messages next, in any order, as payload and QoS."""
         messages = [self.messages.get(timeout=PATIENCE_S) for _ in expected]
         found = sorted((message.payload.decode(), message.qos) for message in messages)
         assert found == sorted(expected), f"{found} instead of {sorted(expected)}"
@@ -109,7 +109,7 @@ def shared(publisher):
     expected = [f"{number}" for number in range(40)]
     for payload in expected:
         publisher.publish(topic, payload, 1)
-    # What follows comes after all of the above to each of them.
+    # The end marker reaches each member after all of the messages above.
     for member in members:
         member.subscribe(f"{topic}/end", 1)
     publisher.publish(f"{topic}/end", "end", 1)
@@ -140,7 +140,7 @@ def resumed_elsewhere(subscriber, publisher):
         publisher.publish(topic, f"one-{number}", 1)
         publisher.publish(topic, f"two-{number}", 2)
     subscriber = Peer("subscriber", THIRD, persistent=True)
-    # 3.1 has no such flag.
+    # MQTT 3.1 has no Session Present flag.
     assert subscriber.session_present or VERSION == "v31", "the session is lost"
     subscriber.expect([(f"{word}-{n}", qos) for n in range(3) for word, qos in (("one", 1), ("two", 2))])
     publisher.publish(topic, "live", 2)

@@ -1,4 +1,4 @@
-//! rumqttc plays the scenario.
+//! rumqttc runs the scenario.
 
 use std::net::SocketAddr;
 
@@ -7,10 +7,10 @@ use testkit::Cluster;
 use crate::options;
 use crate::rumqttc_peer::{Module, Options, Peer};
 
-/// Messages to a shared subscription.
+/// The number of messages sent to the shared subscription.
 const SHARED: usize = 40;
 
-/// One play: the library's module, and where the nodes are.
+/// One run of the scenario: the library's module and the node addresses.
 #[derive(Debug, Clone)]
 struct Play {
     module: Module,
@@ -50,7 +50,7 @@ impl Play {
         format!("{}/{name}", self.prefix)
     }
 
-    /// Up to the kill of the first node; returns subscriber and publisher.
+    /// Runs the steps before the first node is killed; returns the subscriber and the publisher.
     async fn until_kill(&self) -> (Peer, Peer) {
         let mut subscriber = self.subscriber(0).await;
         assert!(!subscriber.session_present);
@@ -129,7 +129,7 @@ impl Play {
         for payload in &expected {
             publisher.publish(&topic, payload, (1, false)).await;
         }
-        // What follows comes after all of the above to each of them.
+        // The end marker reaches each member after all of the messages above.
         for member in &mut members {
             member.subscribe(&end, 1).await;
         }

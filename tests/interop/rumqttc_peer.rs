@@ -1,4 +1,4 @@
-//! A client of the library rumqttc, which has a module for 3.1.1 and another for 5.0.
+//! A test client built on rumqttc, which has separate modules for MQTT 3.1.1 and 5.0.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use tokio::time::timeout;
 use rumqttc::v5::mqttbytes::v5 as v5_packets;
 use rumqttc::{self as v4, v5};
 
-/// Until something must have come.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Packets that wait until the test takes them: more than any test lets wait.
+/// The limit for an expected packet to arrive.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The capacity of the packet queues, larger than any test needs.
 const WAITING_MAX: usize = 1_000;
-/// So long a session lives without a connection.
+/// The Session Expiry Interval of persistent sessions.
 const EXPIRY_S: u32 = 600;
 
 /// A module of the library.
@@ -33,9 +33,9 @@ pub(crate) struct Message {
     pub(crate) retain: bool,
 }
 
-/// What the library says.
+/// An event reported by the library.
 #[derive(Debug)]
-enum Came {
+enum Received {
     Connected {
         session_present: bool,
     },
@@ -66,22 +66,22 @@ pub(crate) struct Peer {
     pub(crate) session_present: bool,
     client: Client,
     messages: Receiver<Message>,
-    others: Receiver<Came>,
+    others: Receiver<Received>,
     task: JoinHandle<()>,
 }
 
-/// Where the library's words go.
+/// The queues that receive the library's events.
 #[derive(Debug, Clone)]
-struct Ears {
+struct Queues {
     messages: Sender<Message>,
-    others: Sender<Came>,
+    others: Sender<Received>,
 }
 
-impl Ears {
-    async fn hear(&self, came: Option<Came>) {
-        match came {
-            // A test that has ended hears nothing more.
-            Some(Came::Message(message)) => self.messages.send(message).await.ok(),
+impl Queues {
+    async fn push(&self, received: Option<Received>) {
+        match received {
+            // Sending fails only after the test has ended.
+            Some(Received::Message(message)) => self.messages.send(message).await.ok(),
             Some(other) => self.others.send(other).await.ok(),
             None => None,
         };
@@ -95,11 +95,11 @@ impl Peer {
         (client_id, options): (&str, Options),
     ) -> Self {
         let mut connected = None;
-        // A node that cannot reach the others for a moment refuses.
-        wait_until("a CONNACK with success", PATIENCE, async || {
+        // A node that briefly has no quorum refuses the connection; retry.
+        wait_until("a CONNACK with success", TIMEOUT, async || {
             let mut peer = Self::start(module, address, (client_id, options.clone()));
-            let came = timeout(PATIENCE, peer.others.recv()).await;
-            if let Ok(Some(Came::Connected { session_present })) = came {
+            let received = timeout(TIMEOUT, peer.others.recv()).await;
+            if let Ok(Some(Received::Connected { session_present })) = received {
                 peer.session_present = session_present;
                 connected = Some(peer);
             }
@@ -112,13 +112,13 @@ impl Peer {
     fn start(module: Module, address: SocketAddr, identity: (&str, Options)) -> Self {
         let (messages_in, messages) = channel(WAITING_MAX);
         let (others_in, others) = channel(WAITING_MAX);
-        let ears = Ears {
+        let queues = Queues {
             messages: messages_in,
             others: others_in,
         };
         let (client, task) = match module {
-            Module::V4 => start_v4(address, identity, ears),
-            Module::V5 => start_v5(address, identity, ears),
+            Module::V4 => start_v4(address, identity, queues),
+            Module::V5 => start_v5(address, identity, queues),
         };
         Self {
             session_present: false,
@@ -129,9 +129,10 @@ impl Peer {
         }
     }
 
-    async fn other(&mut self) -> Came {
-        let came = timeout(PATIENCE, self.others.recv()).await;
-        came.expect("an answer in time")
+    async fn other(&mut self) -> Received {
+        let received = timeout(TIMEOUT, self.others.recv()).await;
+        received
+            .expect("a response in time")
             .expect("the connection lives")
     }
 
@@ -141,7 +142,7 @@ impl Peer {
             Client::V5(client) => client.subscribe(filter, qos_v5(qos)).await.unwrap(),
         }
         match self.other().await {
-            Came::Subscribed { qos: granted } => assert_eq!(granted, Some(qos), "{filter}"),
+            Received::Subscribed { qos: granted } => assert_eq!(granted, Some(qos), "{filter}"),
             other => panic!("{other:?} instead of SUBACK"),
         }
     }
@@ -160,19 +161,22 @@ impl Peer {
                 .unwrap(),
         }
         if qos > 0 {
-            let came = self.other().await;
-            assert!(matches!(came, Came::Complete), "{came:?} after {payload}");
+            let received = self.other().await;
+            assert!(
+                matches!(received, Received::Complete),
+                "{received:?} after {payload}"
+            );
         }
     }
 
     pub(crate) async fn take(&mut self) -> Message {
-        let message = timeout(PATIENCE, self.messages.recv()).await;
+        let message = timeout(TIMEOUT, self.messages.recv()).await;
         message
             .expect("a message in time")
             .expect("the connection lives")
     }
 
-    /// The messages that come next, in any order, as payload and QoS; none is marked as retained.
+    /// Expects these messages next, in any order, as payload and QoS, without the RETAIN flag.
     pub(crate) async fn expect(&mut self, expected: &[(&str, u8)]) {
         let mut found = Vec::new();
         for _ in expected {
@@ -201,7 +205,7 @@ impl Peer {
             Client::V4(client) => client.disconnect().await.unwrap(),
             Client::V5(client) => client.disconnect().await.unwrap(),
         }
-        let ended = timeout(PATIENCE, self.task).await;
+        let ended = timeout(TIMEOUT, self.task).await;
         ended.expect("it ends in time").expect("it does not panic");
     }
 }
@@ -209,7 +213,7 @@ impl Peer {
 fn start_v4(
     address: SocketAddr,
     (client_id, options): (&str, Options),
-    ears: Ears,
+    queues: Queues,
 ) -> (Client, JoinHandle<()>) {
     let host = address.ip().to_string();
     let mut connect = v4::MqttOptions::new(client_id, host, address.port());
@@ -220,29 +224,29 @@ fn start_v4(
     }
     let (client, mut events) = v4::AsyncClient::new(connect, WAITING_MAX);
     let task = tokio::spawn(async move {
-        // An error ends it: the library would connect to the same node again.
+        // Stop at the first error: the library would reconnect to the same node.
         while let Ok(event) = events.poll().await {
             if let v4::Event::Incoming(packet) = event {
-                ears.hear(came_v4(packet)).await;
+                queues.push(received_v4(packet)).await;
             }
         }
     });
     (Client::V4(client), task)
 }
 
-fn came_v4(packet: v4::Packet) -> Option<Came> {
+fn received_v4(packet: v4::Packet) -> Option<Received> {
     Some(match packet {
-        v4::Packet::ConnAck(connack) => Came::Connected {
+        v4::Packet::ConnAck(connack) => Received::Connected {
             session_present: connack.session_present,
         },
-        v4::Packet::SubAck(suback) => Came::Subscribed {
+        v4::Packet::SubAck(suback) => Received::Subscribed {
             qos: match suback.return_codes[..] {
                 [v4::SubscribeReasonCode::Success(qos)] => Some(qos as u8),
                 _ => None,
             },
         },
-        v4::Packet::PubAck(_) | v4::Packet::PubComp(_) => Came::Complete,
-        v4::Packet::Publish(publish) => Came::Message(Message {
+        v4::Packet::PubAck(_) | v4::Packet::PubComp(_) => Received::Complete,
+        v4::Packet::Publish(publish) => Received::Message(Message {
             payload: String::from_utf8_lossy(&publish.payload).into_owned(),
             qos: publish.qos as u8,
             retain: publish.retain,
@@ -254,7 +258,7 @@ fn came_v4(packet: v4::Packet) -> Option<Came> {
 fn start_v5(
     address: SocketAddr,
     (client_id, options): (&str, Options),
-    ears: Ears,
+    queues: Queues,
 ) -> (Client, JoinHandle<()>) {
     let host = address.ip().to_string();
     let mut connect = v5::MqttOptions::new(client_id, host, address.port());
@@ -269,27 +273,27 @@ fn start_v5(
     let task = tokio::spawn(async move {
         while let Ok(event) = events.poll().await {
             if let v5::Event::Incoming(packet) = event {
-                ears.hear(came_v5(packet)).await;
+                queues.push(received_v5(packet)).await;
             }
         }
     });
     (Client::V5(client), task)
 }
 
-fn came_v5(packet: v5_packets::Packet) -> Option<Came> {
+fn received_v5(packet: v5_packets::Packet) -> Option<Received> {
     use v5_packets::Packet;
     Some(match packet {
-        Packet::ConnAck(connack) => Came::Connected {
+        Packet::ConnAck(connack) => Received::Connected {
             session_present: connack.session_present,
         },
-        Packet::SubAck(suback) => Came::Subscribed {
+        Packet::SubAck(suback) => Received::Subscribed {
             qos: match suback.return_codes[..] {
                 [v5_packets::SubscribeReasonCode::Success(qos)] => Some(qos as u8),
                 _ => None,
             },
         },
-        Packet::PubAck(_) | Packet::PubComp(_) => Came::Complete,
-        Packet::Publish(publish) => Came::Message(Message {
+        Packet::PubAck(_) | Packet::PubComp(_) => Received::Complete,
+        Packet::Publish(publish) => Received::Message(Message {
             payload: String::from_utf8_lossy(&publish.payload).into_owned(),
             qos: publish.qos as u8,
             retain: publish.retain,
