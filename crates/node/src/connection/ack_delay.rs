@@ -1,32 +1,34 @@
-//! How long a subscriber's acknowledgement may wait before its shard is told.
+//! Delays subscriber acknowledgements before they are proposed to the session's shard.
 //!
-//! An entry of its own for each would double what a message costs, and nobody waits for it: it rides
-//! with the next command of this node, or leaves when its time is up. Should the node die before, the
-//! next one sends the message again, with DUP, as the standard has it. Nothing waits while the client
-//! needs the room: its window is half full, or the connection is about to end.
+//! A log entry per acknowledgement would double the cost of a message, and no client waits for it.
+//! An acknowledgement is therefore batched with this node's next command, or proposed when its
+//! delay expires. If the node fails first, the next node resends the message with DUP set, as the
+//! standard allows. There is no delay when the client's window is half full or the connection is
+//! about to close.
 
 use std::time::Duration;
 
 use raft_store::Acknowledgement;
 use tokio::time::Instant;
 
-/// For what ends a message: PUBACK, PUBCOMP, and a PUBREC that refuses.
-const LAST_STEP: Duration = Duration::from_millis(50);
-/// For PUBREC: the client waits for PUBREL, but has the message.
-const MIDDLE_STEP: Duration = Duration::from_millis(5);
+/// Delay for acknowledgements that complete a delivery: PUBACK, PUBCOMP, and PUBREC with an error.
+const FINAL_ACK_DELAY: Duration = Duration::from_millis(50);
+/// Delay for PUBREC. It is shorter because the client, which has the message, is waiting for
+/// PUBREL.
+const PUBREC_DELAY: Duration = Duration::from_millis(5);
 
-/// What waits of one connection.
+/// Tracks the delayed acknowledgements of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Patience {
-    /// How many messages may be in flight to the client.
+pub(super) struct AckDelay {
+    /// Maximum number of messages in flight to the client.
     window: usize,
-    /// Acknowledgements that may not have left.
+    /// Number of acknowledgements that may still be waiting.
     waiting: usize,
-    /// When all of them have.
+    /// When all of them will have been proposed.
     until: Option<Instant>,
 }
 
-impl Patience {
+impl AckDelay {
     pub(super) fn new(window: u16) -> Self {
         Self {
             window: usize::from(window),
@@ -34,8 +36,9 @@ impl Patience {
         }
     }
 
-    /// How long these may wait, while the client owes `owed` more.
-    pub(super) fn of(
+    /// Returns how long `acknowledgements` may be delayed, given that `owed` other messages are
+    /// still unacknowledged.
+    pub(super) fn delay_for(
         &mut self,
         acknowledgements: &[Acknowledgement],
         owed: usize,
@@ -49,13 +52,13 @@ impl Patience {
             self.waiting = 0;
             return Duration::ZERO;
         }
-        let is_middle = |step: &Acknowledgement| matches!(step, Acknowledgement::Pubrec(_, reason_code) if !reason_code.is_error());
-        let patience = match acknowledgements.iter().any(is_middle) {
-            true => MIDDLE_STEP,
-            false => LAST_STEP,
+        let awaits_pubrel = |ack: &Acknowledgement| matches!(ack, Acknowledgement::Pubrec(_, code) if !code.is_error());
+        let delay = match acknowledgements.iter().any(awaits_pubrel) {
+            true => PUBREC_DELAY,
+            false => FINAL_ACK_DELAY,
         };
-        self.until = self.until.max(Some(now + patience));
-        patience
+        self.until = self.until.max(Some(now + delay));
+        delay
     }
 }
 
@@ -66,20 +69,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_acknowledgement_waits_only_while_the_client_has_room_for_more() {
+    fn an_acknowledgement_is_delayed_only_while_half_the_window_is_free() {
         let puback = [Acknowledgement::Puback(PacketId::MIN)];
         let pubrec = [Acknowledgement::Pubrec(PacketId::MIN, ReasonCode::Success)];
         let now = Instant::now();
-        assert_eq!(Patience::new(1).of(&puback, 0, now), Duration::ZERO);
-        let mut patience = Patience::new(4);
-        assert_eq!(patience.of(&puback, 0, now), LAST_STEP);
-        assert_eq!(patience.of(&pubrec, 0, now), MIDDLE_STEP);
-        // Two wait already: a third leaves less than half of the window.
-        assert_eq!(patience.of(&puback, 0, now), Duration::ZERO);
-        assert_eq!(patience.of(&puback, 2, now), Duration::ZERO);
-        assert_eq!(patience.of(&puback, 1, now), LAST_STEP);
-        // By then it has left.
-        let later = now + LAST_STEP;
-        assert_eq!(patience.of(&puback, 1, later), LAST_STEP);
+        assert_eq!(AckDelay::new(1).delay_for(&puback, 0, now), Duration::ZERO);
+        let mut ack_delay = AckDelay::new(4);
+        assert_eq!(ack_delay.delay_for(&puback, 0, now), FINAL_ACK_DELAY);
+        assert_eq!(ack_delay.delay_for(&pubrec, 0, now), PUBREC_DELAY);
+        // Two are already waiting; a third would leave less than half of the window.
+        assert_eq!(ack_delay.delay_for(&puback, 0, now), Duration::ZERO);
+        assert_eq!(ack_delay.delay_for(&puback, 2, now), Duration::ZERO);
+        assert_eq!(ack_delay.delay_for(&puback, 1, now), FINAL_ACK_DELAY);
+        // By then the delayed acknowledgement has been proposed.
+        let later = now + FINAL_ACK_DELAY;
+        assert_eq!(ack_delay.delay_for(&puback, 1, later), FINAL_ACK_DELAY);
     }
 }

@@ -1,5 +1,4 @@
-//! What this node does less than the standard allows, because it is configured so: what CONNACK
-//! says of it, and what happens to a client that does not listen.
+//! Enforces the optional MQTT features that the configuration restricts and CONNACK advertises.
 
 use codec::{
     Message, PacketId, PacketType, PayloadFormat, ProtocolVersion, Publish, Qos, ReasonCode,
@@ -15,7 +14,7 @@ use crate::connection::end::End;
 use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
 
 impl MqttConfig {
-    /// Whether a will may be set by CONNECT.
+    /// Checks that the configuration allows the will of a CONNECT.
     pub(super) fn check_will(&self, will: &Will) -> Result<(), Refused> {
         let message = &will.message;
         if message.qos > self.max_qos {
@@ -35,7 +34,7 @@ impl MqttConfig {
         Ok(())
     }
 
-    /// Whether the payload is what its Payload Format Indicator says (section 3.3.2.3.2).
+    /// Returns whether the payload matches its Payload Format Indicator (section 3.3.2.3.2).
     fn accepts_payload(&self, message: &Message) -> bool {
         let format = message.properties.payload_format_indicator;
         !self.validate_payload_format
@@ -45,26 +44,31 @@ impl MqttConfig {
 }
 
 impl Connection {
-    /// What CONNACK told of: a client that does not listen breaks a rule, and no acknowledgement
-    /// has a code for it.
+    /// Checks a PUBLISH against the limits advertised in CONNACK. Exceeding them is a protocol
+    /// violation, for which PUBACK and PUBREC have no reason code.
     pub(super) fn check_publish(&self, publish: &Publish) -> Result<(), End> {
         let mqtt = &self.broker.config.mqtt;
         if publish.qos > mqtt.max_qos {
             return Err(End::violation(
                 ReasonCode::QosNotSupported,
-                "a PUBLISH above the Maximum QoS of CONNACK [MQTT-3.2.2-11]",
+                format!(
+                    "PUBLISH QoS {} exceeds the server's Maximum QoS of {} [MQTT-3.2.2-11]",
+                    publish.qos.as_u8(),
+                    mqtt.max_qos.as_u8()
+                ),
             ));
         }
         if publish.retain && !mqtt.retain_available {
             return Err(End::violation(
                 ReasonCode::RetainNotSupported,
-                "a retained PUBLISH although CONNACK said Retain Available 0 [MQTT-3.2.2-14]",
+                "retained messages are disabled on this server; publish without the RETAIN flag \
+                 [MQTT-3.2.2-14]",
             ));
         }
         Ok(())
     }
 
-    /// Why nobody may get what this client publishes to a topic, for the client and for the metric.
+    /// Returns the reason why this client may not publish to `topic`, if there is one.
     pub(super) fn refusal(&self, topic: &TopicName) -> Option<LossCause> {
         if !self.broker.config.mqtt.accepts_topic(topic.as_str()) {
             return Some(LossCause::Topic);
@@ -76,10 +80,10 @@ impl Connection {
         None
     }
 
-    /// A message goes to nobody for what it is, and the connection goes on: a client that is closed
-    /// for it sends it again when it is back, for ever. A 5.0 publisher learns it by PUBACK or
-    /// PUBREC; at QoS 0 and before 5.0 there is no way to say it.
-    pub(super) fn turn_down(
+    /// Rejects a message but keeps the connection open, because a disconnected client would resend
+    /// it on every reconnect. An MQTT 5.0 publisher gets the reason in PUBACK or PUBREC. At QoS 0
+    /// and before 5.0, the protocol cannot report it.
+    pub(super) fn reject_message(
         &mut self,
         packet_id: Option<PacketId>,
         qos: Qos,
@@ -92,7 +96,7 @@ impl Connection {
         }
     }
 
-    /// A PUBLISH with more User Properties than are kept.
+    /// Rejects a PUBLISH that exceeds the limit on User Properties.
     pub(super) fn on_oversized_publish(&mut self, publish: &Publish) -> Result<(), End> {
         self.spend_publish();
         self.tally.packet_received(PacketType::Publish);
@@ -101,23 +105,24 @@ impl Connection {
         let topic = self.topic_of(publish)?;
         self.check_publish(publish)?;
         let refusal = LossCause::UserProperties;
-        self.turn_down(publish.packet_id, publish.qos, &topic, refusal);
+        self.reject_message(publish.packet_id, publish.qos, &topic, refusal);
         Ok(())
     }
 
-    /// Whether the payload of a new message is what it is said to be.
+    /// Returns whether the payload of a new message matches its Payload Format Indicator.
     pub(super) fn accepts_payload(&self, message: &Message) -> bool {
         self.broker.config.mqtt.accepts_payload(message)
     }
 
-    /// Whether a message cannot be taken because it would have to be stored.
-    pub(super) fn has_no_room_for(&self, qos: Qos, retain: bool) -> bool {
+    /// Returns whether a message must be rejected because it needs storage and disk space is low.
+    pub(super) fn lacks_disk_space_for(&self, qos: Qos, retain: bool) -> bool {
         (qos != Qos::AtMostOnce || retain) && self.broker.disk.is_short()
     }
 
-    /// A client of 5.0 is told so; before that there is no way but to close (DESIGN section 7). It
-    /// sends the message again, and there may be room by then.
-    pub(super) fn refuse_for_want_of_room(
+    /// Rejects a message because disk space is low. An MQTT 5.0 client gets a reason code. An older
+    /// client that expects an acknowledgement can only be disconnected (DESIGN section 7); it
+    /// resends the message, and space may be available by then.
+    pub(super) fn reject_for_low_disk_space(
         &mut self,
         packet_id: Option<PacketId>,
         message: &Message,
@@ -127,7 +132,7 @@ impl Connection {
             return Err(End::closed(CloseCause::Disk));
         }
         let refusal = LossCause::Disk;
-        self.turn_down(packet_id, message.qos, &message.topic, refusal);
+        self.reject_message(packet_id, message.qos, &message.topic, refusal);
         Ok(())
     }
 }
@@ -175,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_is_looked_at_only_where_that_is_asked_for() {
+    fn the_payload_format_is_validated_only_if_configured() {
         let bad = will(Qos::AtMostOnce, b"\xFF", Some(PayloadFormat::Utf8));
         let mut config = Config::default().mqtt;
         assert_eq!(code(&config, &bad), None);

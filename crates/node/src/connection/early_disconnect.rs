@@ -1,49 +1,46 @@
-//! A client that leaves by itself, without waiting for answers.
+//! Handles a client that disconnects without waiting for responses.
 //!
-//! Devices send CONNECT, PUBLISH and DISCONNECT in one go and close the connection (section 3.1.4).
-//! So the end of input is not the end of the connection: what arrived whole is taken first, however
-//! long the node makes it wait, and its acknowledgements are tried.
+//! Some devices send CONNECT, PUBLISH and DISCONNECT back to back and close the socket
+//! (section 3.1.4). End of input therefore does not end the connection: all complete packets are
+//! processed first, however long that takes, and the broker tries to acknowledge them.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::Qos;
+use codec::{PacketType, Peek, Qos};
 use tokio::time::{Instant, timeout_at};
 
 use super::Connection;
-use crate::connection::drain::Leaving;
+use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 
-/// How long the acknowledgements of a client that has left are waited for: a slow subscriber holds
-/// one up no longer.
-const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(2);
-
-/// The packet type DISCONNECT.
-const DISCONNECT: u8 = 14;
+/// How long to wait for pending acknowledgements after the client has disconnected. This bounds the
+/// delay that a slow subscriber can cause.
+const FINAL_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Connection {
-    /// Something went out, or what was written before was flushed.
+    /// Handles the result of a write or flush.
     pub(super) fn has_written(&mut self, written: io::Result<usize>, reads: bool) {
         let Ok(bytes) = written else {
-            // What it sent before it went may be unread.
-            self.wire.is_deaf = true;
+            // Keep the connection: input sent before the failure may still be unread.
+            self.wire.is_unwritable = true;
             return;
         };
         self.tally.bytes_sent(bytes);
         self.mailbox.traffic.sent(bytes);
-        // A client that reads slowly is alive, although nothing is read from it.
+        // A client that reads slowly is alive, even though the node is not reading from it.
         if !reads && bytes > 0 {
             self.last_packet = Instant::now();
         }
     }
 
-    /// Something came, or the client has closed its side.
+    /// Handles the result of a read: new bytes, or end of input.
     pub(super) fn has_read(&mut self, read: io::Result<usize>) {
         let bytes = read.unwrap_or_else(|error| {
-            // A TLS stream may end without a word and still be read by its client; a socket that is
-            // reset is not.
-            self.wire.is_deaf |= error.kind() != io::ErrorKind::UnexpectedEof;
+            // After a TLS stream ends without close_notify, the client may still be reading. After
+            // a reset it is not.
+            self.wire.is_unwritable |= error.kind() != io::ErrorKind::UnexpectedEof;
             0
         });
         if bytes == 0 {
@@ -56,101 +53,87 @@ impl Connection {
         self.mailbox.traffic.received(bytes);
     }
 
-    /// All that has come is taken, but for a packet that is not whole.
-    pub(super) fn has_taken_all(&self) -> bool {
-        self.parked.is_empty() && (self.wire.input.is_empty() || self.lacks_bytes)
+    /// Returns whether all input has been processed, except for an incomplete packet.
+    pub(super) fn has_processed_input(&self) -> bool {
+        self.parked.is_empty() && (self.wire.input.is_empty() || self.is_packet_incomplete)
     }
 
-    /// The client has closed its side, and all that it sent before is taken.
+    /// Ends the connection once the client has closed its side and all its input is processed.
     pub(super) fn end_of_input(&mut self) -> Option<End> {
-        if !self.has_taken_all() {
+        if !self.has_processed_input() {
             return None;
         }
         if self.wire.has_ended {
             return Some(End::ClientGone);
         }
-        // Another connection of this client would not overtake anything any more.
+        // A newer connection of this client can no longer overtake any input.
         self.turn = None;
         None
     }
 
-    /// Drops what nobody will read. True: packets have waited for that.
+    /// Discards output that the client will never read. Returns `true` if this unblocked input.
     pub(super) fn drop_unread(&mut self) -> bool {
-        let has_room = self.has_room_for_output();
-        // Who has left and does not read holds nothing up.
-        self.wire.is_deaf |= self.wire.has_ended && !has_room;
-        if self.wire.is_deaf {
+        let has_capacity = self.has_output_capacity();
+        // A client that has closed its side and stopped reading must not block its own input.
+        self.wire.is_unwritable |= self.wire.has_ended && !has_capacity;
+        if self.wire.is_unwritable {
             self.wire.output.clear();
-            // Nothing may have been read for long: that is how its end is noticed.
-            self.wire.look();
+            // Reading may have been paused for a long time, so poll for end of input.
+            self.wire.read_available();
         }
-        !has_room && self.wire.is_deaf
+        !has_capacity && self.wire.is_unwritable
     }
 
-    /// The client has left by itself and may still read: it gets the acknowledgements that come
-    /// soon.
-    pub(super) async fn acknowledge_the_rest(&mut self, end: &End) {
+    /// Sends acknowledgements that become ready shortly after the client has disconnected, in case
+    /// it is still reading.
+    pub(super) async fn send_final_acks(&mut self, end: &End) {
         match end {
             End::ClientGone | End::Disconnected { .. } => {}
-            End::Closed { .. } | End::Expelled(..) | End::IncarnationOver => return,
+            End::Closed { .. } | End::Revoked(..) | End::IncarnationOver => return,
         }
         let local = Arc::clone(&self.local);
-        let until = Instant::now() + ACKNOWLEDGED_WITHIN;
-        while self.broker.lease.is_held() && !self.wire.is_deaf {
+        let until = Instant::now() + FINAL_ACKS_TIMEOUT;
+        while self.broker.lease.is_held() && !self.wire.is_unwritable {
             self.acknowledge_publishes();
             if self.publishes.is_empty() && self.subscriptions.is_empty() {
                 return;
             }
             let arrived = timeout_at(until, self.mailbox.arrived());
             let arrived = local.ended.run_until_cancelled(arrived).await;
-            let may_go_on = matches!(arrived, Some(Ok(()))) && self.broker.lease.is_held();
-            if !may_go_on || self.take_answers().is_err() {
+            let may_continue = matches!(arrived, Some(Ok(()))) && self.broker.lease.is_held();
+            if !may_continue || self.take_responses().is_err() {
                 return;
             }
         }
     }
 
-    /// The client does not wait for answers: it has closed its side, or its DISCONNECT is there
-    /// already.
-    pub(super) fn leaves_by_itself(&mut self) -> bool {
-        self.wire.look() || says_goodbye(&self.wire.input)
+    /// Returns whether the client is disconnecting without waiting for responses: it has closed its
+    /// side, or its DISCONNECT is already buffered.
+    pub(super) fn is_disconnecting(&mut self) -> bool {
+        self.wire.read_available() || contains_disconnect(&self.wire.input)
     }
 
-    /// A PUBLISH that the client will have to send again elsewhere: it has no acknowledgement, and
-    /// gets none here. Who leaves by itself would not send it again.
-    pub(super) fn is_left_to_others(&mut self, qos: Qos) -> bool {
-        let is_leaving = matches!(self.leaving, Leaving::Finishing(_) | Leaving::Over);
-        is_leaving && qos != Qos::AtMostOnce && !self.leaves_by_itself()
+    /// Returns whether to ignore a PUBLISH during a drain, so that the client resends it to another
+    /// node. A client that is already disconnecting would not resend it.
+    pub(super) fn is_skipped_by_drain(&mut self, qos: Qos) -> bool {
+        let is_leaving = matches!(
+            self.drain_state,
+            DrainState::Finishing(_) | DrainState::Over
+        );
+        is_leaving && qos != Qos::AtMostOnce && !self.is_disconnecting()
     }
 }
 
-/// A whole DISCONNECT is among these packets.
-fn says_goodbye(mut input: &[u8]) -> bool {
-    while let Some((first, rest)) = input.split_first() {
-        let Some((length, rest)) = remaining_length(rest) else {
-            return false;
-        };
-        let Some(next) = rest.get(length..) else {
-            return false;
-        };
-        if first >> 4 == DISCONNECT {
+/// Returns whether `input` contains a complete DISCONNECT packet.
+fn contains_disconnect(input: &[u8]) -> bool {
+    let mut packet = Peek::new(input);
+    while let Some(following) = packet.following() {
+        if packet.packet_type() == Some(PacketType::Disconnect) {
             return true;
         }
-        input = next;
+        packet = following;
     }
     false
-}
-
-/// The Remaining Length, and what follows it; `None`: it is not whole, or none.
-fn remaining_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    let mut length = 0;
-    for (place, byte) in bytes.iter().enumerate().take(4) {
-        length |= usize::from(byte & 0x7F) << (7 * place);
-        if byte & 0x80 == 0 {
-            return Some((length, bytes.get(place.saturating_add(1)..)?));
-        }
-    }
-    None
 }
 
 #[cfg(test)]
@@ -172,7 +155,7 @@ mod tests {
             (&long, false),
             (&[&long[..], &[0xE0, 0x00]].concat(), true),
         ] {
-            assert_eq!(says_goodbye(input), expected, "{input:02X?}");
+            assert_eq!(contains_disconnect(input), expected, "{input:02X?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The exchange between CONNECT and CONNACK.
+//! Enhanced authentication: the exchange of AUTH packets between CONNECT and CONNACK.
 
 use std::sync::Arc;
 
@@ -8,55 +8,54 @@ use tokio::time::timeout;
 
 use crate::access::policy::AccessPolicy;
 use crate::access::refused::Refused;
-use crate::access::scram::{self, Exchange, Step};
+use crate::access::scram::{self, Exchange, ScramStep};
 use crate::cluster::broker::Broker;
-use crate::connection::reason_string::Audience;
+use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 
-/// Who a client has shown to be.
+/// The identity established by enhanced authentication.
 #[derive(Debug)]
 pub(super) struct Identity {
-    /// The user name that the client has shown to be.
+    /// Name of the authenticated user.
     pub(super) user: String,
-    /// How, as every AUTH and CONNACK names it [MQTT-4.12.0-5].
+    /// Authentication Method, repeated in every AUTH and in CONNACK [MQTT-4.12.0-5].
     pub(super) method: Utf8,
 }
 
-/// A client that has shown who it is.
+/// The result of a successful exchange.
 #[derive(Clone, Debug)]
 pub(super) struct Proof {
     /// The user, and the method by which the client has authenticated.
     pub(super) identity: Arc<Identity>,
-    /// The last Authentication Data, for CONNACK.
+    /// The final Authentication Data, sent in CONNACK.
     pub(super) data: Bytes,
 }
 
-/// Why a client has not shown who it is.
+/// The ways in which authentication can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The client left before it had shown who it is.
+    /// The client disconnected or timed out before it had authenticated.
     Gone,
-    /// The broker refuses the client.
+    /// The broker rejects the client.
     Refused(Refused),
 }
 
 impl Failure {
-    /// It is refused for this cause, with the code that belongs to it.
+    /// Returns a rejection for `cause`, with the corresponding reason code.
     pub(super) const fn refused(cause: RejectCause) -> Self {
         Self::Refused(Refused::of(cause))
     }
 }
 
-/// What was sent is not allowed here.
+/// The client sent a packet that is not allowed during the exchange.
 const PROTOCOL: Failure = Failure::refused(RejectCause::Protocol);
 
-/// Exchanges AUTH packets with a client whose CONNECT has an Authentication Method. With others
-/// nothing is exchanged [MQTT-4.12.0-6]. The exchange as a whole takes no longer than
-/// `mqtt.connect_timeout`.
+/// Exchanges AUTH packets with a client whose CONNECT has an Authentication Method. Other clients
+/// are never sent AUTH [MQTT-4.12.0-6]. The whole exchange is limited to `mqtt.connect_timeout`.
 ///
 /// # Errors
-/// [`Failure`]. Nothing was sent to refuse it.
+/// Returns a [`Failure`]. The caller must send the CONNACK.
 pub(super) async fn authenticate(
     broker: &Broker,
     policy: &AccessPolicy,
@@ -66,21 +65,21 @@ pub(super) async fn authenticate(
     let Some(method) = &connect.authentication_method else {
         return Err(PROTOCOL);
     };
-    let exchange = begin(policy, method)?;
+    let exchange = start(policy, method)?;
     let exchanged = exchange_packets(exchange, wire, connect, method);
     let timed = timeout(broker.config.mqtt.connect_timeout, exchanged).await;
     timed.unwrap_or(Err(Failure::Gone))
 }
 
-/// Begins the exchange that the method of CONNECT asks for.
+/// Starts an exchange with the method requested in CONNECT.
 ///
 /// # Errors
-/// There is no such method here [MQTT-4.12.0-1].
-fn begin(policy: &AccessPolicy, method: &Utf8) -> Result<Exchange, Failure> {
+/// The method is not supported [MQTT-4.12.0-1].
+fn start(policy: &AccessPolicy, method: &Utf8) -> Result<Exchange, Failure> {
     let unknown = Failure::refused(RejectCause::AuthenticationMethod);
     match &policy.scram {
-        Some(scram) if method.as_str() == scram::METHOD => scram.begin().map_err(|error| {
-            tracing::error!(%error, "cannot begin an exchange");
+        Some(scram) if method.as_str() == scram::METHOD => scram.start().map_err(|error| {
+            tracing::error!(%error, "failed to start SCRAM exchange");
             Failure::refused(RejectCause::Internal)
         }),
         Some(_) | None => Err(unknown),
@@ -96,17 +95,17 @@ async fn exchange_packets(
     let mut data = connect.authentication_data.clone();
     loop {
         match exchange.step(data.as_deref()) {
-            Step::Continue(challenge) => {
+            ScramStep::Continue(challenge) => {
                 let auth = auth(ReasonCode::ContinueAuthentication, method, challenge);
                 let auth = Packet::Auth(auth);
-                if !Audience::of(connect).takes(&auth) {
+                if !Recipient::of(connect).takes(&auth) {
                     // [MQTT-3.1.2-24]
                     return Err(Failure::refused(RejectCause::MaximumPacketSize));
                 }
                 wire.send(&auth, ProtocolVersion::V5);
                 wire.flush().await.map_err(|_why| Failure::Gone)?;
             }
-            Step::Accepted { user, data } => {
+            ScramStep::Accepted { user, data } => {
                 let method = method.clone();
                 return Ok(Proof {
                     identity: Arc::new(Identity { user, method }),
@@ -114,12 +113,12 @@ async fn exchange_packets(
                 });
             }
             // [MQTT-4.12.0-4]
-            Step::Refused => {
+            ScramStep::Refused => {
                 return Err(Failure::refused(RejectCause::Authentication));
             }
         }
         data = match wire.next_packet().await {
-            Ok(Some(Packet::Auth(auth))) => answer_of(auth, method).ok_or(PROTOCOL)?,
+            Ok(Some(Packet::Auth(auth))) => response_data(auth, method).ok_or(PROTOCOL)?,
             Ok(None | Some(Packet::Disconnect(_))) => return Err(Failure::Gone),
             // Nothing else may be sent before CONNACK [MQTT-3.1.2-30].
             Ok(Some(_)) => return Err(PROTOCOL),
@@ -133,16 +132,16 @@ async fn exchange_packets(
     }
 }
 
-/// The Authentication Data of a client's answer, which continues with the same method
-/// [MQTT-4.12.0-3, -5]; `None`: it does not.
-pub(super) fn answer_of(auth: Auth, method: &Utf8) -> Option<Option<Bytes>> {
+/// Returns the Authentication Data of a client's response, or `None` if the AUTH does not continue
+/// the exchange with the same method [MQTT-4.12.0-3, -5].
+pub(super) fn response_data(auth: Auth, method: &Utf8) -> Option<Option<Bytes>> {
     let continues = auth.reason_code == ReasonCode::ContinueAuthentication
         && auth.authentication_method.as_ref() == Some(method);
-    // No data and empty data are the same to a method.
+    // Methods treat absent and empty data alike.
     continues.then(|| Some(auth.authentication_data.unwrap_or_default()))
 }
 
-/// An AUTH of the broker.
+/// Builds an AUTH packet for the client.
 pub(super) fn auth(reason_code: ReasonCode, method: &Utf8, data: Vec<u8>) -> Auth {
     Auth {
         reason_code,

@@ -1,9 +1,9 @@
-//! Which acknowledgement the client owes for each message that this connection has sent it.
+//! Tracks which acknowledgement is expected for each message sent on this connection.
 //!
-//! Sessions pass by an acknowledgement that does not fit its message, for what an old command does
-//! never changes. The message would then take its place in the window until the connection ends, so
-//! the connection looks first. What it has not sent itself it does not judge: an unknown packet id
-//! is harmless, as the standard has it [MQTT-4.3.3-4].
+//! Sessions ignore an acknowledgement of the wrong type, and that cannot change because released
+//! commands keep their meaning. The message would occupy the window until the connection ends, so
+//! the connection checks the type first. It checks only messages that it has sent itself: the
+//! standard treats an unknown packet id as harmless [MQTT-4.3.3-4].
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,26 @@ use codec::{Ack, PacketId, PacketType, Qos, ReasonCode};
 
 use crate::connection::end::End;
 
-/// The next acknowledgement of one message.
+/// The next acknowledgement expected for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Owed {
+enum ExpectedAck {
     Puback,
     Pubrec,
-    /// PUBREC has come; it may come again.
+    /// PUBREC was received; a duplicate PUBREC is allowed.
     Pubcomp,
 }
 
-/// By packet id; at most as many as are in flight.
+/// Expected acknowledgements by packet id, one per message in flight.
 #[derive(Debug, Default)]
-pub(super) struct OwedAcks(BTreeMap<PacketId, Owed>);
+pub(super) struct ExpectedAcks(BTreeMap<PacketId, ExpectedAck>);
 
-impl OwedAcks {
-    /// A message goes out. One that `is_repeated` may have been acknowledged already, on the
-    /// connection before.
+impl ExpectedAcks {
+    /// Records a sent PUBLISH. If `is_repeated`, the client may already have acknowledged it on the
+    /// previous connection.
     pub(super) fn sent(&mut self, packet_id: PacketId, qos: Qos, is_repeated: bool) {
         let owed = match qos {
-            Qos::ExactlyOnce => Owed::Pubrec,
-            Qos::AtMostOnce | Qos::AtLeastOnce => Owed::Puback,
+            Qos::ExactlyOnce => ExpectedAck::Pubrec,
+            Qos::AtMostOnce | Qos::AtLeastOnce => ExpectedAck::Puback,
         };
         if is_repeated {
             self.0.entry(packet_id).or_insert(owed);
@@ -39,45 +39,49 @@ impl OwedAcks {
         }
     }
 
-    /// How many messages it has not acknowledged.
+    /// Returns the number of unacknowledged messages.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// A PUBREL goes out.
+    /// Records a sent PUBREL.
     pub(super) fn pubrel_sent(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
         if reason_code == ReasonCode::Success {
-            self.0.insert(packet_id, Owed::Pubcomp);
+            self.0.insert(packet_id, ExpectedAck::Pubcomp);
         }
     }
 
-    /// PUBACK, PUBREC or PUBCOMP came.
+    /// Records a received PUBACK, PUBREC or PUBCOMP.
     ///
     /// # Errors
-    /// It is not what is due for this message.
+    /// A different packet type was expected for this packet id.
     pub(super) fn received(&mut self, packet: PacketType, ack: &Ack) -> Result<(), End> {
         let Some(owed) = self.0.get_mut(&ack.packet_id) else {
             return Ok(());
         };
         match (packet, *owed) {
-            (PacketType::Pubrec, Owed::Pubrec | Owed::Pubcomp) if !ack.reason_code.is_error() => {
-                *owed = Owed::Pubcomp;
+            (PacketType::Pubrec, ExpectedAck::Pubrec | ExpectedAck::Pubcomp)
+                if !ack.reason_code.is_error() =>
+            {
+                *owed = ExpectedAck::Pubcomp;
             }
-            (PacketType::Puback, Owed::Puback)
-            | (PacketType::Pubrec, Owed::Pubrec | Owed::Pubcomp)
-            | (PacketType::Pubcomp, Owed::Pubcomp) => {
+            (PacketType::Puback, ExpectedAck::Puback)
+            | (PacketType::Pubrec, ExpectedAck::Pubrec | ExpectedAck::Pubcomp)
+            | (PacketType::Pubcomp, ExpectedAck::Pubcomp) => {
                 self.0.remove(&ack.packet_id);
             }
             (_, owed) => {
                 let (due, rule) = match owed {
-                    Owed::Puback => ("PUBACK", "MQTT-4.3.2-4"),
-                    Owed::Pubrec => ("PUBREC", "MQTT-4.3.3-8"),
-                    Owed::Pubcomp => ("PUBCOMP", "MQTT-4.3.3-11"),
+                    ExpectedAck::Puback => ("PUBACK", "MQTT-4.3.2-4"),
+                    ExpectedAck::Pubrec => ("PUBREC", "MQTT-4.3.3-8"),
+                    ExpectedAck::Pubcomp => ("PUBCOMP", "MQTT-4.3.3-11"),
                 };
                 let id = ack.packet_id.get();
                 return Err(End::violation(
                     ReasonCode::ProtocolError,
-                    format!("{packet} for message {id}, whose {due} is due [{rule}]"),
+                    format!(
+                        "unexpected {packet} for packet identifier {id}: expected {due} [{rule}]"
+                    ),
                 ));
             }
         }
@@ -91,13 +95,13 @@ mod tests {
 
     const ID: PacketId = PacketId::MIN;
 
-    fn is_refused(owed: &mut OwedAcks, packet: PacketType, reason_code: ReasonCode) -> bool {
+    fn is_refused(owed: &mut ExpectedAcks, packet: PacketType, reason_code: ReasonCode) -> bool {
         owed.received(packet, &Ack::new(ID, reason_code)).is_err()
     }
 
     /// [MQTT-4.3.2-4] [MQTT-4.3.3-8] [MQTT-4.3.3-11]
     #[test]
-    fn only_what_is_due_is_taken() {
+    fn only_the_expected_acknowledgement_is_accepted() {
         use PacketType::{Puback, Pubcomp, Pubrec};
         let ok = ReasonCode::Success;
         let at_least_once = [(Puback, [Pubrec, Pubcomp])];
@@ -106,15 +110,15 @@ mod tests {
             (Qos::AtLeastOnce, at_least_once.as_slice()),
             (Qos::ExactlyOnce, exactly_once.as_slice()),
         ] {
-            let mut owed = OwedAcks::default();
+            let mut owed = ExpectedAcks::default();
             owed.sent(ID, qos, false);
-            for (due, wrong) in steps {
-                for packet in wrong {
+            for (due, unexpected) in steps {
+                for packet in unexpected {
                     assert!(is_refused(&mut owed, *packet, ok), "{qos:?} {packet}");
                 }
                 assert!(!is_refused(&mut owed, *due, ok), "{qos:?} {due}");
             }
-            // Nothing is due any more, so nothing is wrong.
+            // Once the message is complete, its packet id is no longer checked.
             for packet in [Puback, Pubrec, Pubcomp] {
                 assert!(!is_refused(&mut owed, packet, ok), "{qos:?} {packet}");
             }
@@ -123,8 +127,8 @@ mod tests {
 
     /// [MQTT-4.3.3-4]
     #[test]
-    fn a_pubrec_may_come_again_and_may_refuse() {
-        let mut owed = OwedAcks::default();
+    fn a_pubrec_may_be_repeated_or_carry_an_error() {
+        let mut owed = ExpectedAcks::default();
         owed.sent(ID, Qos::ExactlyOnce, false);
         for reason_code in [
             ReasonCode::Success,
@@ -136,10 +140,11 @@ mod tests {
         assert!(owed.0.is_empty());
     }
 
-    /// The client may have acknowledged it on its former connection, or before it is sent again.
+    /// The client may have acknowledged the message on its previous connection, or before the
+    /// resend.
     #[test]
-    fn what_is_sent_again_does_not_undo_a_pubrec() {
-        let mut owed = OwedAcks::default();
+    fn a_resent_publish_does_not_undo_a_pubrec() {
+        let mut owed = ExpectedAcks::default();
         owed.pubrel_sent(ID, ReasonCode::Success);
         owed.sent(ID, Qos::ExactlyOnce, true);
         assert!(!is_refused(
@@ -147,7 +152,7 @@ mod tests {
             PacketType::Pubcomp,
             ReasonCode::Success
         ));
-        // Nobody has to answer a PUBREL for what is not there.
+        // A PUBREL for an unknown packet id needs no response.
         owed.pubrel_sent(ID, ReasonCode::PacketIdentifierNotFound);
         assert!(owed.0.is_empty());
     }

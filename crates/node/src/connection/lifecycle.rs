@@ -1,10 +1,9 @@
-//! From the first packet to the last: a connection serves, its client is told why it ends, and the
-//! end is recorded in the client's shard.
+//! The life cycle of a connection: serve the client, send DISCONNECT, and record the end in the
+//! client's shard.
 //!
-//! A connection is recorded closed when everything that it sent has been answered, and its messages
-//! of QoS 0, which nobody answers, have been received. Then its will is due; and a new connection
-//! of the client puts up no fence any more, so what it publishes must not be followed by an older
-//! message.
+//! A connection is recorded as closed only when all of its commands have a response and the peers
+//! have received its QoS 0 messages, which have no receipt. From then on its will is due and a new
+//! connection of the client sets no fence, so no older message may still be in flight.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use raft_store::{Ending, NodeId};
 
 use super::Connection;
 use crate::connection::end::End;
-use crate::connection::retained::leave_unread;
+use crate::connection::retained::save_final_positions;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mail::Mail;
 use crate::delivery::mailbox::{Mailbox, drain};
@@ -22,36 +21,36 @@ use crate::delivery::recent_disconnects;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count;
 
-/// How often more is read from a client that was taken over, in search of its DISCONNECT: 64 KiB
-/// each.
-const LOOKS_MAX: usize = 16;
+/// Maximum number of reads, 64 KiB each, spent searching for the DISCONNECT of a client that was
+/// taken over.
+const READS_MAX: usize = 16;
 
-/// Per peer the last thing that it was sent and acknowledges to nobody.
-pub(super) type Unanswered = BTreeMap<NodeId, Sent>;
+/// The last item sent to each peer without requesting a receipt.
+pub(super) type SentWithoutReceipt = BTreeMap<NodeId, Sent>;
 
 impl Connection {
     /// Serves the client until the connection ends, then records its end.
     pub(crate) async fn serve(mut self: Box<Self>) {
         let end = self.run().await;
-        // In a box of its own: the room for it would be there as long as the connection is.
-        Box::pin(self.part(end)).await;
+        // Boxed so that this future does not take up memory for the lifetime of the connection.
+        Box::pin(self.close(end)).await;
     }
 
-    /// Tells the client why the connection ends, and records that.
-    async fn part(mut self: Box<Self>, end: End) {
+    /// Sends DISCONNECT if appropriate, closes the socket, and records the end.
+    async fn close(mut self: Box<Self>, end: End) {
         if end != End::IncarnationOver {
-            // What came together with the end counts; the epoch guards it.
+            // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
             self.propose_acknowledgements();
-            // Wherever the client goes next, what it acknowledged should not come again.
+            // Flush them now so that the next connection does not get these messages again.
             if let Some(proposer) = self.local.proposer(self.client.shard) {
                 proposer.hurry();
             }
         }
-        self.acknowledge_the_rest(&end).await;
+        self.send_final_acks(&end).await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
         recent_disconnects::note(self.client.client_id.as_str(), end.cause());
-        // From here on nobody hands it anything.
+        // No task can find this connection's mailbox after this.
         self.local.registry.close(self.client.holder.connection);
         self.turn = None;
         self.return_shared();
@@ -63,10 +62,10 @@ impl Connection {
             mut wire,
             client,
             mailbox,
-            place,
+            session_store,
             outstanding,
             mut retained,
-            unanswered,
+            without_receipt,
             ..
         } = *self;
         if let Some(reason_code) = end.reason_code()
@@ -74,45 +73,46 @@ impl Connection {
         {
             let disconnect = Packet::Disconnect(Disconnect::new(reason_code));
             client
-                .audience()
-                .tell(&mut wire, disconnect, end.explanation());
+                .recipient()
+                .send_with_reason(&mut wire, disconnect, end.explanation());
         }
-        place.leave(&local);
-        // Not after the farewell: the client's next connection may wait for the will of this one.
+        session_store.leave(&local);
+        // Runs concurrently with closing the socket, because the client's next connection may be
+        // waiting for this one's will.
         let recorded = async {
             if end == End::IncarnationOver || local.ended.is_cancelled() {
                 return;
             }
-            let heard = |mail: &Mail| retained.heard_late(mail);
-            let settled = settled(&local, &mailbox, outstanding, unanswered, heard);
+            let on_mail = |mail: &Mail| retained.record_late_barrier(mail);
+            let settled = settled(&local, &mailbox, outstanding, without_receipt, on_mail);
             local.ended.run_until_cancelled(settled).await;
-            leave_unread(&client, &local, &mut retained);
+            save_final_positions(&client, &local, &mut retained);
             client.record_closed(&broker, &local, &recorded_end);
         };
-        let parted = async {
-            wire.farewell().await;
+        let closed = async {
+            wire.shutdown().await;
             wire.close().await;
         };
-        tokio::join!(parted, recorded);
+        tokio::join!(closed, recorded);
     }
 
-    /// A message went to a peer, which acknowledges it to nobody.
-    pub(super) fn sent_unanswered(&mut self, peer: NodeId, sent: Option<Sent>) {
+    /// Records a message that was sent to a peer without requesting a receipt.
+    pub(super) fn sent_without_receipt(&mut self, peer: NodeId, sent: Option<Sent>) {
         if let Some(sent) = sent {
-            self.unanswered.insert(peer, sent);
+            self.without_receipt.insert(peer, sent);
         }
     }
 
-    /// A message for a member of a shared subscription went to a node.
+    /// Records that a shared subscription message was sent to `node`.
     pub(super) fn shared_with(&mut self, node: NodeId) {
         let newest = self.local.links.get(&node).and_then(|link| link.newest());
-        self.sent_unanswered(node, newest);
+        self.sent_without_receipt(node, newest);
         self.wait_if_full(Destination::Peer(node));
     }
 
-    /// The end that is recorded. A client may take leave and connect elsewhere at once: then the
-    /// take-over is known here before its DISCONNECT is read. That still counts for its will
-    /// [MQTT-3.14.4-3], and nothing else does that is read now.
+    /// Returns the end to record in the shard. If a client disconnects and immediately reconnects
+    /// elsewhere, the takeover can be seen here before its DISCONNECT is read. That DISCONNECT
+    /// still discards the will [MQTT-3.14.4-3]; all other remaining packets are ignored.
     fn recorded_end(&mut self, end: &End) -> End {
         if matches!(
             end,
@@ -121,9 +121,9 @@ impl Connection {
                 ..
             }
         ) {
-            for _ in 0..LOOKS_MAX {
+            for _ in 0..READS_MAX {
                 let had = self.wire.input.len();
-                self.wire.look();
+                self.wire.read_available();
                 let has_more = self.wire.input.len() > had;
                 let wire = &mut self.wire;
                 while let Ok(Some(packet)) = wire.decoder.decode(&mut wire.input) {
@@ -145,16 +145,17 @@ impl Connection {
     }
 }
 
-/// Waits until nothing that a connection sent is under way any more. `heard` sees what comes.
+/// Waits until nothing that a connection sent is still in flight. Calls `on_mail` for each piece of
+/// mail.
 async fn settled(
     local: &LocalIncarnation,
     mailbox: &Mailbox,
     outstanding: u64,
-    unanswered: Unanswered,
-    heard: impl FnMut(&Mail),
+    without_receipt: SentWithoutReceipt,
+    on_mail: impl FnMut(&Mail),
 ) {
-    drain(mailbox, outstanding, heard).await;
-    for (peer, sent) in unanswered {
+    drain(mailbox, outstanding, on_mail).await;
+    for (peer, sent) in without_receipt {
         if let Some(link) = local.links.get(&peer) {
             link.received(sent).await;
         }

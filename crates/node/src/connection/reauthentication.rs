@@ -1,54 +1,56 @@
-//! Re-authentication on an open connection (section 4.12.1). Everything else goes on meanwhile.
+//! Re-authentication on an open connection (section 4.12.1). Other traffic continues meanwhile.
 
 use codec::{Auth, Packet, ReasonCode};
 
-use crate::access::scram::{Exchange, Step};
+use crate::access::scram::{Exchange, ScramStep};
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::enhanced_auth::{answer_of, auth};
+use crate::connection::enhanced_auth::{auth, response_data};
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::{self, LoginResult};
 
-/// One that is under way.
+/// A re-authentication in progress.
 #[derive(Debug)]
 pub(super) struct Reauthentication(Exchange);
 
 impl Connection {
-    /// AUTH from a client that is connected: it begins, or goes on.
+    /// Handles an AUTH from a connected client, which starts or continues a re-authentication.
     pub(super) fn on_auth(&mut self, auth: Auth) -> Result<(), End> {
         let Some(identity) = self.client.identity.clone() else {
             return Err(violation(
-                "AUTH without an authentication method in CONNECT [MQTT-4.12.0-7]",
+                "AUTH is not allowed: CONNECT had no Authentication Method [MQTT-4.12.0-7]",
             ));
         };
         if auth.authentication_method.as_ref() != Some(&identity.method) {
             return Err(violation(
-                "AUTH with another method than CONNECT [MQTT-4.12.1-1]",
+                "the Authentication Method in AUTH differs from the one in CONNECT [MQTT-4.12.1-1]",
             ));
         }
-        let is_under_way = self.reauthentication.is_some();
-        if auth.reason_code == ReasonCode::ReAuthenticate && !is_under_way {
+        let is_in_progress = self.reauthentication.is_some();
+        if auth.reason_code == ReasonCode::ReAuthenticate && !is_in_progress {
             let Some(scram) = &self.client.policy.scram else {
                 return Err(refused());
             };
-            let exchange = scram.begin().map_err(|error| {
-                tracing::error!(%error, "cannot begin an exchange");
+            let exchange = scram.start().map_err(|error| {
+                tracing::error!(%error, "failed to start SCRAM exchange");
                 refused()
             })?;
             return self.step(exchange, auth.authentication_data.as_deref());
         }
         if auth.reason_code != ReasonCode::ContinueAuthentication {
             return Err(violation(
-                "AUTH that begins although one is under way (section 4.12.1)",
+                "unexpected AUTH reason code: use 0x19 to start a re-authentication and 0x18 while \
+                 one is in progress (section 4.12.1)",
             ));
         }
         let Some(Reauthentication(exchange)) = self.reauthentication.take().map(|boxed| *boxed)
         else {
             return Err(violation(
-                "AUTH that continues although nothing has begun (section 4.12.1)",
+                "unexpected AUTH 0x18: no re-authentication is in progress; start one with 0x19 \
+                 (section 4.12.1)",
             ));
         };
-        let data = answer_of(auth, &identity.method).flatten();
+        let data = response_data(auth, &identity.method).flatten();
         self.step(exchange, data.as_deref())
     }
 
@@ -57,22 +59,22 @@ impl Connection {
             return Ok(());
         };
         let (reason_code, data) = match exchange.step(data) {
-            Step::Continue(challenge) => {
+            ScramStep::Continue(challenge) => {
                 self.reauthentication = Some(Box::new(Reauthentication(exchange)));
                 (ReasonCode::ContinueAuthentication, challenge)
             }
-            // The session is that user's.
-            Step::Accepted { user, data } if user == identity.user => {
+            // The session belongs to the original user, so the user must not change.
+            ScramStep::Accepted { user, data } if user == identity.user => {
                 count::login(LoginResult::Accepted);
                 (ReasonCode::Success, data)
             }
-            Step::Accepted { .. } | Step::Refused => {
+            ScramStep::Accepted { .. } | ScramStep::Refused => {
                 count::login(LoginResult::Refused);
                 return Err(refused());
             }
         };
         let auth = Packet::Auth(auth(reason_code, &identity.method, data));
-        if !self.client.audience().takes(&auth) {
+        if !self.client.recipient().takes(&auth) {
             // [MQTT-3.1.2-24]
             return Err(End::closed(CloseCause::AuthenticationPacket));
         }

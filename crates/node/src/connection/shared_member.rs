@@ -1,5 +1,5 @@
-//! A connection as a member of shared subscriptions: what it was handed is settled with whoever
-//! holds it, when the client has acknowledged it or is gone (section 4.8.2).
+//! A connection as a member of shared subscriptions. It reports each message's outcome to the node
+//! that holds the message, when the client acknowledges it or disconnects (section 4.8.2).
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use crate::base::clock;
 use crate::base::proto::SharedOutcomeKind;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionPlace;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, SharedDelivery};
 use crate::delivery::shared::SharedOrigin;
 use std::sync::Arc;
 
-/// What a transient session was handed and has not settled, by the id of the body.
-pub(super) type Handed = BTreeMap<u64, SharedOrigin>;
+/// Shared messages that a transient session has not yet settled, by body id.
+pub(super) type UnsettledShared = BTreeMap<u64, SharedOrigin>;
 
 impl Connection {
-    /// A message for this member.
+    /// Delivers a shared subscription message to this member.
     pub(super) fn on_live_shared(&mut self, shared: SharedDelivery) -> Result<(), End> {
         let SharedDelivery { delivery, origin } = shared;
-        let session = match &mut self.place {
-            SessionPlace::Transient(session) => session,
-            SessionPlace::Hosted(_) => {
-                // Only at QoS 0: the rest comes from its shard.
+        let session = match &mut self.session_store {
+            SessionStore::Transient(session) => session,
+            SessionStore::Hosted(_) => {
+                // Only QoS 0 gets here: QoS 1 and 2 come from the session's shard.
                 self.send_at_most_once(&delivery);
                 self.local.report_shared(origin, SharedOutcomeKind::Done);
                 return Ok(());
@@ -35,10 +35,11 @@ impl Connection {
         let mut outputs = Vec::new();
         session.apply(clock::timestamp(), Input::Deliver(delivery), &mut outputs);
         if is_accepted(&outputs, id) {
-            self.handed.insert(id, origin);
-            return self.carry_out(outputs);
+            self.unsettled_shared.insert(id, origin);
+            return self.apply_outputs(outputs);
         }
-        // Sent at QoS 0, expired, or without room. In the last case another member may have some.
+        // Sent at QoS 0, expired, or the queue is full. In the last case another member may have
+        // capacity.
         let is_full =
             |output: &Output| matches!(output, Output::Rejected | Output::DisconnectQueueFull);
         if outputs.iter().any(is_full) {
@@ -46,39 +47,39 @@ impl Connection {
             return Ok(());
         }
         self.local.report_shared(origin, SharedOutcomeKind::Done);
-        self.carry_out(outputs)
+        self.apply_outputs(outputs)
     }
 
-    /// The session has done with a body.
+    /// Reports that the session has finished with a message.
     pub(super) fn shared_done(&mut self, body: u64) {
-        if let Some(origin) = self.handed.remove(&body) {
+        if let Some(origin) = self.unsettled_shared.remove(&body) {
             self.local.report_shared(origin, SharedOutcomeKind::Done);
         }
     }
 
-    /// The session ended before its client acknowledged the message.
+    /// Returns a message to its holder because the session ended before the client acknowledged it.
     pub(super) fn shared_returned(&mut self, delivery: &Delivery) {
-        if let Some(origin) = self.handed.remove(&delivery.body.id()) {
+        if let Some(origin) = self.unsettled_shared.remove(&delivery.body.id()) {
             self.local
                 .report_shared(origin, SharedOutcomeKind::Returned);
         }
     }
 
-    /// The connection is over: what its client did not get goes to others, and what it may have got
-    /// at QoS 2 to nobody [MQTT-4.8.2-5].
+    /// Returns undelivered messages for other members when the connection ends. A QoS 2 message
+    /// that the client may have received is not reassigned [MQTT-4.8.2-5].
     pub(super) fn return_shared(&mut self) {
         let mut mail = std::mem::take(&mut self.mail);
         self.mailbox.take(&mut mail);
         for piece in mail {
-            self.outstanding = self.outstanding.saturating_sub(piece.answers());
-            self.retained.heard_late(&piece);
+            self.outstanding = self.outstanding.saturating_sub(piece.completed_requests());
+            self.retained.record_late_barrier(&piece);
             return_mail(&self.local, piece);
         }
-        if self.handed.is_empty() {
+        if self.unsettled_shared.is_empty() {
             return;
         }
         let mut outputs = Vec::new();
-        if let SessionPlace::Transient(session) = &mut self.place {
+        if let SessionStore::Transient(session) = &mut self.session_store {
             session.apply(clock::timestamp(), Input::End, &mut outputs);
         }
         for output in outputs {
@@ -86,20 +87,20 @@ impl Connection {
                 self.shared_returned(&delivery);
             }
         }
-        for (_, origin) in std::mem::take(&mut self.handed) {
+        for (_, origin) in std::mem::take(&mut self.unsettled_shared) {
             self.local.report_shared(origin, SharedOutcomeKind::Done);
         }
     }
 }
 
-/// Mail that the connection does not take any more.
+/// Discards mail that the connection will not process, returning a shared message to its holder.
 pub(super) fn return_mail(local: &Arc<LocalIncarnation>, mail: Mail) {
     if let Mail::LiveShared(shared) = mail {
         local.report_shared(shared.origin, SharedOutcomeKind::Returned);
     }
 }
 
-/// The session keeps the delivery until it is acknowledged.
+/// Returns whether the session keeps the delivery until it is acknowledged.
 fn is_accepted(outputs: &[Output], id: u64) -> bool {
     outputs.iter().any(|output| match output {
         Output::Queued { .. } => true,

@@ -1,4 +1,4 @@
-//! Which log of a node takes part.
+//! Changes to cluster members and their replicas.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn a_new_log_takes_the_place_of_the_one_before_it_and_of_no_other() {
     assert_eq!(shard.admit(one, one, 12), one);
     let later = shard.machine.later_replica(NODE).unwrap();
     assert_eq!((later.replica, later.unix_s), (one, 10));
-    // By a clock that was set back: the newest log still shows.
+    // The clock was set back, but the newest replica still gets the latest timestamp.
     assert_eq!(shard.admit(one, two, 3), two);
     assert_eq!(shard.machine.later_replica(NODE).unwrap().unix_s, 11);
     assert!(shard.machine.keys().contains(&StateKey::Replica(NODE)));
@@ -116,11 +116,11 @@ fn a_removed_node_does_not_serve_and_its_log_never_counts_again() {
     });
     assert_eq!(up, Response::Refused(Refusal::OtherMembers));
     assert!(shard.set_members(2, &[(1, true), (2, false)]));
-    let nobody = shard.machine.replica_of(NODE);
-    assert_ne!(nobody, ReplicaId::first(NODE));
+    let tombstone = shard.machine.replica_of(NODE);
+    assert_ne!(tombstone, ReplicaId::first(NODE));
     let new = ReplicaId::later(NODE, 5);
-    assert_eq!(shard.admit(ReplicaId::first(NODE), new, 8), nobody);
-    assert_eq!(shard.admit(nobody, new, 8), new);
+    assert_eq!(shard.admit(ReplicaId::first(NODE), new, 8), tombstone);
+    assert_eq!(shard.admit(tombstone, new, 8), new);
     let up = shard.answer(&Command::NodeUp {
         node: NODE,
         replica: None,
