@@ -46,7 +46,7 @@ tests:
           - exp_labels: {"job": "holdfast", "shard": "2", "severity": "critical"}
             exp_annotations:
               summary: 'Shard 2 has no leader'
-              description: 'No node reports a leader for the shard. Its sessions receive no acknowledgments until one is elected.'
+              description: 'No node reports a leader for the shard. Its sessions receive no acknowledgements until one is elected.'
               runbook: docs/operations/alerts.md#holdfastshardwithoutleader
   - name: HoldfastShardWithoutLeader (critical) does not fire
     interval: 5s
@@ -73,7 +73,7 @@ tests:
           - exp_labels: {"job": "holdfast", "cluster": "east", "shard": "2", "severity": "critical"}
             exp_annotations:
               summary: 'Shard 2 has no leader'
-              description: 'No node reports a leader for the shard. Its sessions receive no acknowledgments until one is elected.'
+              description: 'No node reports a leader for the shard. Its sessions receive no acknowledgements until one is elected.'
               runbook: docs/operations/alerts.md#holdfastshardwithoutleader
   - name: HoldfastQuorumCritical (warning) fires
     interval: 1m
@@ -260,7 +260,7 @@ tests:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
               summary: 'The p99 fsync latency on n1:8080 is 248.5ms'
-              description: 'Every acknowledgment for a persistent session waits for an fsync on a majority of the nodes.'
+              description: 'Every acknowledgement for a persistent session waits for an fsync on a majority of the nodes.'
               runbook: docs/operations/alerts.md#holdfastfsyncslow
   - name: HoldfastFsyncSlow (warning) does not fire
     interval: 1m

@@ -122,7 +122,7 @@ impl Decoder {
 
     /// Returns the PUBLISH that caused the last error, if its only fault is that it has more User
     /// Properties than [`Limits`] allow. The excess ones are removed, so it must not be forwarded.
-    /// A server that rejects it in its acknowledgment may keep using this decoder.
+    /// A server that rejects it in its acknowledgement may keep using this decoder.
     pub fn take_oversized_publish(&mut self) -> Option<Publish> {
         self.oversized.take().map(|publish| *publish)
     }

@@ -243,7 +243,7 @@ impl Properties {
                 && location == Location::Packet(PacketType::Publish)
                 && pairs >= limits.user_properties_max
             {
-                // A PUBLISH can be rejected in its acknowledgment, so decode the rest of the
+                // A PUBLISH can be rejected in its acknowledgement, so decode the rest of the
                 // packet.
                 drop((
                     block.utf8().map_err(beyond_block)?,

@@ -6,7 +6,7 @@ use crate::error::DecodeError;
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Qos {
-    /// Delivered at most once, no acknowledgment.
+    /// Delivered at most once, no acknowledgement.
     #[default]
     AtMostOnce = 0,
     /// Delivered at least once, acknowledged by PUBACK.

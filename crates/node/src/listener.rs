@@ -190,7 +190,7 @@ fn refuse(origin: &Origin, refusal: Refusal) {
     count::connection_rejected(listener, cause);
 }
 
-/// Disables Nagle's algorithm, which would delay small packets such as acknowledgments.
+/// Disables Nagle's algorithm, which would delay small packets such as acknowledgements.
 fn set_nodelay(stream: &TcpStream, address: SocketAddr) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "cannot set TCP_NODELAY");

@@ -80,7 +80,7 @@ pub(crate) struct TraceFilter {
     pub(crate) until_ms: u64,
 }
 
-/// A packet that is awaiting its acknowledgment.
+/// A packet that is awaiting its acknowledgement.
 #[derive(Clone, Debug)]
 struct InFlight {
     message: u64,

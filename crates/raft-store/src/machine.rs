@@ -17,7 +17,7 @@
 //! | `incarnations` | node incarnations and fences |
 //! | `sessions`, `import` | sessions from CONNECT to expiry; imported sessions |
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
-//! | `publish`, `shared` | delivery and acknowledgments; member selection for shared subscriptions |
+//! | `publish`, `shared` | delivery and acknowledgements; member selection for shared subscriptions |
 //! | `handover`, `outbox` | exactly-once forwarding of QoS 2 messages and wills |
 //! | `order` | QoS 2 order across a change between persistent and transient sessions |
 //! | `wills` | storing, scheduling and publishing wills |

@@ -22,7 +22,7 @@
 //!   the fields of [`BodyRef`], and never compares or copies content.
 //! - **Message expiry.** A message is dropped (`Dropped`, cause `Expired`) instead of sent or
 //!   queued once its deadline has passed [MQTT-3.3.2-5]. A message in flight stays regardless of
-//!   its deadline, because its packet id awaits an acknowledgment [MQTT-4.4.0-1] [MQTT-4.3.3-7].
+//!   its deadline, because its packet id awaits an acknowledgement [MQTT-4.4.0-1] [MQTT-4.3.3-7].
 //!   There is no timer: an expired message leaves the queue when another enters it, or when its
 //!   turn comes.
 //! - **Resumption.** Read [`Session::resume`] *before* applying `Input::Connect`, whose outputs are

@@ -41,7 +41,7 @@ struct InFlight {
     owed: Owed,
 }
 
-/// The acknowledgment expected next from the client.
+/// The acknowledgement expected next from the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Owed {
     Puback(Delivery),
@@ -417,7 +417,7 @@ fn give_up(position: u64, delivery: &Delivery, cause: DropCause, out: &mut Vec<O
 }
 
 impl Owed {
-    /// Returns the first acknowledgment expected for a message that was just sent.
+    /// Returns the first acknowledgement expected for a message that was just sent.
     fn first(delivery: Delivery) -> Self {
         match delivery.qos {
             Qos::ExactlyOnce => Self::Pubrec(delivery),

@@ -19,7 +19,7 @@ groups:
           severity: critical
         annotations:
           summary: 'Shard {{ $labels.shard }} has no leader'
-          description: 'No node reports a leader for the shard. Its sessions receive no acknowledgments until one is elected.'
+          description: 'No node reports a leader for the shard. Its sessions receive no acknowledgements until one is elected.'
           runbook: docs/operations/alerts.md#holdfastshardwithoutleader
       - alert: HoldfastQuorumCritical
         expr: 'max by (job, cluster) (holdfast_quorum_critical{job="holdfast"}) == 1'
@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}'
-          description: 'Every acknowledgment for a persistent session waits for an fsync on a majority of the nodes.'
+          description: 'Every acknowledgement for a persistent session waits for an fsync on a majority of the nodes.'
           runbook: docs/operations/alerts.md#holdfastfsyncslow
       - alert: HoldfastMessagesDropped
         expr: 'sum by (job, cluster) (rate(holdfast_messages_dropped_total{job="holdfast",reason="queue_full"}[5m])) > 0'

@@ -8,7 +8,7 @@ use crate::primitive::{Reader, Utf8, Writer};
 use crate::property::{Location, Properties, PropertyId};
 use crate::reason_code::ReasonCode;
 
-/// The response to a PUBLISH or to another acknowledgment.
+/// The response to a PUBLISH or to another acknowledgement.
 ///
 /// Before MQTT 5.0 only the packet identifier is on the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,13 +24,13 @@ pub struct Ack {
 }
 
 impl Ack {
-    /// Creates a successful acknowledgment without properties.
+    /// Creates a successful acknowledgement without properties.
     #[must_use]
     pub const fn success(packet_id: PacketId) -> Self {
         Self::new(packet_id, ReasonCode::Success)
     }
 
-    /// Creates an acknowledgment with `reason_code` and no properties.
+    /// Creates an acknowledgement with `reason_code` and no properties.
     #[must_use]
     pub const fn new(packet_id: PacketId, reason_code: ReasonCode) -> Self {
         Self {
@@ -82,7 +82,7 @@ impl Ack {
     }
 }
 
-/// Fields common to the acknowledgments of MQTT 5.0.
+/// Fields common to the acknowledgements of MQTT 5.0.
 impl Writer<'_> {
     /// Writes a Reason Code, and fails if `packet` does not allow it.
     pub(crate) fn reason_code(&mut self, packet: PacketType, code: ReasonCode) {

@@ -1,7 +1,7 @@
 //! The state machine that forwards packets in one direction of a bridge. It performs no I/O.
 //!
 //! The bridge is a subscriber at the source broker and a publisher at the target broker. Messages
-//! keep their packet identifiers, and each acknowledgment is relayed to the side that waits for it.
+//! keep their packet identifiers, and each acknowledgement is relayed to the side that waits for it.
 //! The two sessions therefore hold the whole state of a handshake, and the node that takes over the
 //! bridge can resume it.
 //!

@@ -75,7 +75,7 @@ struct Received<'a> {
     retain: bool,
 }
 
-/// Runs `holdfast publish`, and waits for the acknowledgment at QoS 1 and 2.
+/// Runs `holdfast publish`, and waits for the acknowledgement at QoS 1 and 2.
 ///
 /// # Errors
 /// The broker is unreachable or rejects the message.

@@ -75,7 +75,7 @@ impl Partitions {
 }
 
 /// Classifies the speed of this node's log writes. A stalled node still responds to heartbeats, but
-/// applies nothing in the shards that it follows, so its clients there get no acknowledgments.
+/// applies nothing in the shards that it follows, so its clients there get no acknowledgements.
 fn disk_speed(broker: &Broker) -> DiskSpeed {
     let (storage, timeout) = (
         broker.shards.storage_health(),

@@ -37,11 +37,11 @@ use crate::delivery::shared::{SharedOrigin, SharedTaken};
 /// The status message for a call from or to an incarnation that has ended.
 pub(super) const OVER: &str = "this incarnation was declared down";
 
-/// Maximum number of items received before an acknowledgment is sent, even if more are waiting.
+/// Maximum number of items received before an acknowledgement is sent, even if more are waiting.
 const ITEMS_PER_ACK_MAX: u64 = 64;
 /// Maximum number of already buffered items that are processed together.
 const ITEMS_PER_BATCH_MAX: usize = 64;
-/// Maximum number of acknowledgments queued for the transport.
+/// Maximum number of acknowledgements queued for the transport.
 const ACKS_MAX: usize = 16;
 /// How long `AwaitSeen` waits before it responds with `seen = false`.
 const SEEN_TIMEOUT: Duration = Duration::from_millis(500);

@@ -395,12 +395,12 @@ pub(crate) fn dropped_by_session(cause: DropCause) {
     });
 }
 
-/// Counts an acknowledgment that was delayed for a slow subscriber.
+/// Counts an acknowledgement that was delayed for a slow subscriber.
 pub(crate) fn delayed() {
     counter!(PUBLISH_DELAYED_TOTAL).increment(1);
 }
 
-/// Counts a subscriber that stalled while acknowledgments were delayed for it.
+/// Counts a subscriber that stalled while acknowledgements were delayed for it.
 pub(crate) fn stuck() {
     counter!(SUBSCRIBERS_STUCK_TOTAL).increment(1);
 }

@@ -23,9 +23,9 @@ pub(crate) const PUBLISH_RECEIVED_TOTAL: &str = "holdfast_publish_received_total
 pub(crate) const PUBLISH_SENT_TOTAL: &str = "holdfast_publish_sent_total";
 /// Messages not delivered. Label `reason` (one of `LossCause`).
 pub(crate) const MESSAGES_DROPPED_TOTAL: &str = "holdfast_messages_dropped_total";
-/// Acknowledgments delayed for a slow subscriber.
+/// Acknowledgements delayed for a slow subscriber.
 pub(crate) const PUBLISH_DELAYED_TOTAL: &str = "holdfast_publish_delayed_total";
-/// Stalled subscribers for which acknowledgments are no longer delayed.
+/// Stalled subscribers for which acknowledgements are no longer delayed.
 pub(crate) const SUBSCRIBERS_STUCK_TOTAL: &str = "holdfast_subscribers_stuck_total";
 /// Bytes buffered for and from clients.
 pub(crate) const BUFFERS_BYTES: &str = "holdfast_buffers_bytes";

@@ -26,7 +26,7 @@ pub(crate) const TABLE: [Metric; 88] = [
     ),
     counter(
         PUBLISH_DELAYED_TOTAL,
-        "QoS 1 and 2 acknowledgments that were delayed because of a slow subscriber.",
+        "QoS 1 and 2 acknowledgements that were delayed because of a slow subscriber.",
     ),
     counter(
         SUBSCRIBERS_STUCK_TOTAL,

@@ -1,6 +1,6 @@
 //! Exports trace steps as OpenTelemetry spans, using OTLP with JSON over HTTP.
 //!
-//! The trace of a message has one span from its PUBLISH to the acknowledgment, and one for each
+//! The trace of a message has one span from its PUBLISH to the acknowledgement, and one for each
 //! subscriber. Sampling depends only on the fingerprint, so all nodes export the same messages.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -109,7 +109,7 @@ enum ExportError {
     Status(http::StatusCode),
 }
 
-/// Queues the span of a packet that was acknowledged or needs no acknowledgment, if it is sampled.
+/// Queues the span of a packet that was acknowledged or needs no acknowledgement, if it is sampled.
 pub(super) fn record(
     recorder: &Recorder,
     step: &TrailStep,

@@ -4,7 +4,7 @@
 //! the member table. From then on the table is authoritative, and the configuration only lists the
 //! peers to contact.
 //!
-//! A node whose disk was wiped has lost its votes and acknowledgments. It rejoins with a new
+//! A node whose disk was wiped has lost its votes and acknowledgements. It rejoins with a new
 //! replica, and the old one never counts again.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! PURE. Delivery of messages to this shard's sessions, and their acknowledgments.
+//! PURE. Delivery of messages to this shard's sessions, and their acknowledgements.
 
 use codec::Timestamp;
 use codec::{ClientId, Message, Qos, TopicName};

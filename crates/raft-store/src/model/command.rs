@@ -126,11 +126,11 @@ pub enum Command {
         /// Packet id of the PUBREL.
         packet_id: PacketId,
     },
-    /// Acknowledgments from a client, in the order received.
+    /// Acknowledgements from a client, in the order received.
     Acknowledge {
-        /// Client that sent the acknowledgments.
+        /// Client that sent the acknowledgements.
         client_id: ClientId,
-        /// Epoch of the connection that sent the acknowledgments.
+        /// Epoch of the connection that sent the acknowledgements.
         epoch: Epoch,
         /// In the order received.
         acknowledgements: Vec<Acknowledgement>,
@@ -181,7 +181,7 @@ pub struct RetainedLimits {
     pub bytes_max: u64,
 }
 
-/// One acknowledgment from a subscriber.
+/// One acknowledgement from a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledgement {
     /// PUBACK: the client has a QoS 1 message.

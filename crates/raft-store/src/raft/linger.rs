@@ -1,7 +1,7 @@
 //! Adaptive batching: under load, a batch waits until it is about as large as the previous ones.
 //!
 //! Clients that get a response from an entry soon send again: a publisher its next message, a
-//! subscriber its acknowledgment. A batch that is sent with the first of these leaves the rest to
+//! subscriber its acknowledgement. A batch that is sent with the first of these leaves the rest to
 //! the next batch, and an entry costs about a hundred times as much as a command in it. So the next
 //! batch waits in two cases:
 //!

@@ -303,7 +303,7 @@ impl Shard {
             };
             Some((number, item.into_item(content, now)))
         };
-        // Stop at a gap: acknowledgments are cumulative, so a later item would acknowledge the
+        // Stop at a gap: acknowledgements are cumulative, so a later item would acknowledge the
         // missing one.
         waiting.into_iter().map_while(item).collect()
     }

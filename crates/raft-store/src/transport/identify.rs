@@ -1,6 +1,6 @@
 //! The `Identify` RPC, and how a node with an empty log acts on the responses.
 //!
-//! A member that lost its log has forgotten its votes and acknowledgments. If it participated again
+//! A member that lost its log has forgotten its votes and acknowledgements. If it participated again
 //! under the same id, it could form a majority with a node that lacks an acknowledged entry. So a
 //! node without any vote queries its peers before it sends or accepts a Raft message, and
 //! [`next_step`] decides what follows: a member that lost its log starts a new one with a new
@@ -67,7 +67,7 @@ pub struct Introduction {
 pub struct Confirmed {
     /// The shard that has the entry.
     pub shard: ShardId,
-    /// Term of the leader that received the acknowledgment.
+    /// Term of the leader that received the acknowledgement.
     pub term: u64,
     /// Replica id of that leader.
     pub leader: ReplicaId,

@@ -26,7 +26,7 @@ use crate::storage::type_config::{LogId, Vote};
 /// small, and small enough that a few chunks use little memory.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Rate limit for sending, so that nodes that serve clients are barely affected. Twice this rate
-/// noticeably delays acknowledgments (`tests/process/cluster/disk_replacement.rs`).
+/// noticeably delays acknowledgements (`tests/process/cluster/disk_replacement.rs`).
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// Chunks that may be queued for the connection.
 const CHUNKS_WAITING: usize = 4;
