@@ -6,10 +6,11 @@ info:
     name: Apache-2.0
     identifier: Apache-2.0
   description: |-
-    Any node answers about the whole cluster.
-    With admin.token_file every request but those for health carries a token; each role may do what those before it may: viewer, operator, admin.
-    A POST or PUT has the content type application/json.
-    A parameter or member that is not known is refused.
+    Any node serves requests for the whole cluster.
+    If `admin.token_file` is set, every request below `/api/v1` needs a bearer token. The roles are `viewer`, `operator` and `admin`; each includes the ones before it.
+    POST and PUT requests must have the content type `application/json`. Unknown query parameters and request fields are rejected, except where noted.
+    Later releases may add response fields and enum values.
+    Patterns on request values are narrower than what the server accepts.
 servers:
   - url: http://127.0.0.1:8080
 security:
@@ -19,18 +20,17 @@ paths:
   /livez:
     get:
       operationId: live
-      tags:
-        - health
-      summary: Whether the process should live on; never depends on a quorum.
+      tags: [health]
+      summary: Check liveness
       responses:
         '200':
-          description: Yes.
+          description: The process is healthy. This never depends on a quorum.
           content:
             text/plain:
               schema:
                 type: string
         '503':
-          description: It should be restarted; the text says why.
+          description: The process should be restarted. The body gives the reason.
           content:
             text/plain:
               schema:
@@ -39,18 +39,17 @@ paths:
   /startupz:
     get:
       operationId: started
-      tags:
-        - health
-      summary: Whether the start is over.
+      tags: [health]
+      summary: Check whether startup is complete
       responses:
         '200':
-          description: Yes.
+          description: Startup is complete.
           content:
             text/plain:
               schema:
                 type: string
         '503':
-          description: It is not.
+          description: The node is still starting.
           content:
             text/plain:
               schema:
@@ -59,12 +58,11 @@ paths:
   /readyz:
     get:
       operationId: ready
-      tags:
-        - health
-      summary: Whether clients should be sent here.
+      tags: [health]
+      summary: Check readiness
       responses:
         '200':
-          description: Yes.
+          description: The node is ready for clients.
           content:
             text/plain:
               schema:
@@ -73,7 +71,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Readiness'
         '503':
-          description: They should not; one line for each reason.
+          description: The node is not ready. The text has one line per reason.
           content:
             text/plain:
               schema:
@@ -86,19 +84,18 @@ paths:
         - name: verbose
           in: query
           required: false
-          description: With each check, as JSON.
+          description: Return the state of each check as JSON.
           schema:
             type: string
   /metrics:
     get:
       operationId: metrics
-      tags:
-        - health
-      summary: Metrics for Prometheus.
-      description: A token of a viewer is needed if admin.metrics_auth is set.
+      tags: [health]
+      summary: Get Prometheus metrics
+      description: Requires the `viewer` role if `admin.metrics_auth` is set.
       responses:
         '200':
-          description: The text format 0.0.4.
+          description: Metrics in the Prometheus text format, version 0.0.4.
           content:
             text/plain:
               schema:
@@ -113,12 +110,11 @@ paths:
   /version:
     get:
       operationId: version
-      tags:
-        - health
-      summary: What was built.
+      tags: [health]
+      summary: Get build information
       responses:
         '200':
-          description: Version.
+          description: The version, source revision and compiler of the binary.
           content:
             application/json:
               schema:
@@ -130,18 +126,14 @@ paths:
                     type: string
                   rustc:
                     type: string
-                required:
-                  - version
-                  - revision
-                  - rustc
+                required: [version, revision, rustc]
       security: []
   /api/v1/me:
     get:
       operationId: getMe
-      tags:
-        - settings
-      summary: Who asks, and what they may do.
-      description: 'Role: viewer.'
+      tags: [settings]
+      summary: Get the caller's identity
+      description: Requires the `viewer` role.
       responses:
         '200':
           description: The name and role of the token.
@@ -153,13 +145,8 @@ paths:
                   name:
                     type: string
                   role:
-                    enum:
-                      - viewer
-                      - operator
-                      - admin
-                required:
-                  - name
-                  - role
+                    $ref: '#/components/schemas/Role'
+                required: [name, role]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -173,13 +160,12 @@ paths:
   /api/v1/cluster:
     get:
       operationId: getCluster
-      tags:
-        - cluster
-      summary: The cluster at a glance.
-      description: 'Role: viewer.'
+      tags: [cluster]
+      summary: Get the cluster status
+      description: Requires the `viewer` role.
       responses:
         '200':
-          description: The cluster.
+          description: The cluster status.
           content:
             application/json:
               schema:
@@ -197,12 +183,11 @@ paths:
   /api/v1/cluster/leaders/transfer:
     post:
       operationId: transferLeaders
-      tags:
-        - cluster
-      summary: Hands leaderships to a node.
+      tags: [cluster]
+      summary: Transfer shard leadership to a node
       description: |-
-        The node that should lead a shard takes it back after some seconds: see balance.
-        Role: operator.
+        The preferred leader of a shard takes leadership back after a few seconds.
+        Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -214,18 +199,17 @@ paths:
                   type: integer
                   minimum: 0
                   maximum: 65535
-                  description: Without, all shards.
+                  description: The shard to transfer. The default is all shards.
                 to:
                   type: integer
                   minimum: 0
                   maximum: 65535
-                  description: The node.
-              required:
-                - to
+                  description: The ID of the new leader.
+              required: [to]
               additionalProperties: false
       responses:
         '200':
-          description: Every leadership that had to move has moved.
+          description: All necessary transfers succeeded.
           content:
             application/json:
               schema:
@@ -234,17 +218,8 @@ paths:
                   moved:
                     type: array
                     items:
-                      type: object
-                      properties:
-                        shard:
-                          type: integer
-                        to:
-                          type: integer
-                      required:
-                        - shard
-                        - to
-                required:
-                  - moved
+                      $ref: '#/components/schemas/Transfer'
+                required: [moved]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -262,10 +237,9 @@ paths:
   /api/v1/cluster/leaders/balance:
     post:
       operationId: balanceLeaders
-      tags:
-        - cluster
-      summary: Hands every shard to the node that should lead it.
-      description: 'Role: operator.'
+      tags: [cluster]
+      summary: Transfer each shard to its preferred leader
+      description: Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -274,7 +248,7 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: Every leadership that had to move has moved.
+          description: All necessary transfers succeeded.
           content:
             application/json:
               schema:
@@ -283,17 +257,8 @@ paths:
                   moved:
                     type: array
                     items:
-                      type: object
-                      properties:
-                        shard:
-                          type: integer
-                        to:
-                          type: integer
-                      required:
-                        - shard
-                        - to
-                required:
-                  - moved
+                      $ref: '#/components/schemas/Transfer'
+                required: [moved]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -311,10 +276,11 @@ paths:
   /api/v1/backup:
     post:
       operationId: backup
-      tags:
-        - cluster
-      summary: Saves all that the cluster stores, in one file.
-      description: 'Role: admin. The file is sent while it is written. If the answer ends early, it is no backup: `holdfast backup verify` tells.'
+      tags: [cluster]
+      summary: Download a backup of the cluster
+      description: |-
+        The file is streamed as it is written. A truncated response is not a valid backup; check the file with `holdfast backup verify`.
+        Requires the `admin` role.
       parameters:
         - name: Prefer
           in: header
@@ -329,7 +295,7 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: The file, a tar under Zstandard.
+          description: The backup, a tar archive compressed with Zstandard.
           headers:
             Preference-Applied:
               description: '`explicit-confirmation` if the node expects a confirmation.'
@@ -359,10 +325,11 @@ paths:
   /api/v1/backup/confirm:
     post:
       operationId: confirmBackup
-      tags:
-        - cluster
-      summary: Records that a backup was stored and verified.
-      description: 'Role: admin. Sets `holdfast_backup_last_success_timestamp_seconds` on this node to the current time.'
+      tags: [cluster]
+      summary: Confirm that a backup was stored and verified
+      description: |-
+        Sets `holdfast_backup_last_success_timestamp_seconds` on this node to the current time.
+        Requires the `admin` role.
       requestBody:
         required: true
         content:
@@ -371,13 +338,12 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: The metric is updated.
+          description: The metric was updated.
           content:
             application/json:
               schema:
                 type: object
-                required:
-                  - confirmed
+                required: [confirmed]
                 properties:
                   confirmed:
                     type: boolean
@@ -396,10 +362,11 @@ paths:
   /api/v1/cluster/upgrade/finalize:
     post:
       operationId: finalizeUpgrade
-      tags:
-        - cluster
-      summary: Raises the cluster version to the newest. No node can be rolled back afterwards.
-      description: 'Role: admin. Does nothing if no upgrade is pending. 409 while a member runs an earlier release or is down.'
+      tags: [cluster]
+      summary: Finalize an upgrade
+      description: |-
+        Raises the cluster version to the newest one, after which no node can be rolled back. Has no effect if no upgrade is pending. Returns 409 while a member is down or runs an earlier release.
+        Requires the `admin` role.
       requestBody:
         required: true
         content:
@@ -410,7 +377,7 @@ paths:
               properties:
                 force:
                   type: boolean
-                  description: Finalize although members are down. They can only return upgraded.
+                  description: Finalize even if members are down. They must be upgraded before they can rejoin.
       responses:
         '200':
           description: The upgrade is finalized.
@@ -422,7 +389,8 @@ paths:
                   version:
                     $ref: '#/components/schemas/ClusterVersion'
                   cluster_id:
-                    type: string
+                    type: [string, 'null']
+                required: [version, cluster_id]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -442,10 +410,11 @@ paths:
   /api/v1/cluster/members:
     post:
       operationId: addMember
-      tags:
-        - cluster
-      summary: Lets nodes join, or a stopped one come back at another address.
-      description: 'Role: admin. `GET /cluster` says how far they are.'
+      tags: [cluster]
+      summary: Add members, or change the address of a stopped member
+      description: |-
+        `GET /api/v1/cluster` reports the progress.
+        Requires the `admin` role.
       requestBody:
         required: true
         content:
@@ -454,11 +423,17 @@ paths:
               $ref: '#/components/schemas/NewMembers'
       responses:
         '200':
-          description: The nodes may be started.
+          description: The nodes can now be started.
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/NewMembers'
+                type: object
+                properties:
+                  members:
+                    type: array
+                    items:
+                      type: string
+                required: [members]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -478,15 +453,16 @@ paths:
   /api/v1/cluster/members/{id}:
     delete:
       operationId: removeMember
-      tags:
-        - cluster
-      summary: Sends a node away.
-      description: 'Role: admin. `GET /cluster` has the node until it is gone.'
+      tags: [cluster]
+      summary: Remove a member
+      description: |-
+        `GET /api/v1/cluster` lists the node until the removal is complete.
+        Requires the `admin` role.
       parameters:
         - $ref: '#/components/parameters/node_id'
       responses:
         '200':
-          description: The node sends its clients to the others, and is no member afterwards.
+          description: The removal has started. The node redirects its clients and then leaves the cluster.
           content:
             application/json:
               schema:
@@ -496,9 +472,7 @@ paths:
                     type: integer
                   leaves:
                     type: boolean
-                required:
-                  - node
-                  - leaves
+                required: [node, leaves]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -516,10 +490,9 @@ paths:
   /api/v1/shards:
     get:
       operationId: getShards
-      tags:
-        - cluster
-      summary: Each shard with its leader and replicas.
-      description: 'Role: viewer.'
+      tags: [cluster]
+      summary: List shards with their leaders and replicas
+      description: Requires the `viewer` role.
       responses:
         '200':
           description: The shards.
@@ -534,9 +507,7 @@ paths:
                       $ref: '#/components/schemas/Shard'
                   incomplete:
                     $ref: '#/components/schemas/Incomplete'
-                required:
-                  - shards
-                  - incomplete
+                required: [shards, incomplete]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -550,10 +521,11 @@ paths:
   /api/v1/shards/compare:
     post:
       operationId: compareShards
-      tags:
-        - cluster
-      summary: Has the nodes compare their copies of the data.
-      description: 'Role: operator. `checked` in `GET /shards` has the results once each node has read its data.'
+      tags: [cluster]
+      summary: Start a comparison of all replicas
+      description: |-
+        The results appear in `checked` of `GET /api/v1/shards` after each node has read its data.
+        Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -562,17 +534,16 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: The nodes read their data.
+          description: The comparison has started.
           content:
             application/json:
               schema:
                 type: object
                 properties:
                   shards:
-                    description: How many shards are compared.
+                    description: The number of shards being compared.
                     type: integer
-                required:
-                  - shards
+                required: [shards]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -592,15 +563,14 @@ paths:
   /api/v1/nodes/{id}:
     get:
       operationId: getNode
-      tags:
-        - cluster
-      summary: What a node says of itself.
-      description: 'Role: viewer.'
+      tags: [cluster]
+      summary: Get the status of a node
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/node_id'
       responses:
         '200':
-          description: The node.
+          description: The node's own status report.
           content:
             application/json:
               schema:
@@ -620,15 +590,16 @@ paths:
   /api/v1/nodes/{id}/history:
     get:
       operationId: getNodeHistory
-      tags:
-        - cluster
-      summary: What a node has counted in the last quarter of an hour.
-      description: 'Role: viewer. Sums since the node started, the oldest first.'
+      tags: [cluster]
+      summary: Get a node's counters for the last 15 minutes
+      description: |-
+        Message counters are totals since the node started. A node of a release that keeps no history returns its status report instead.
+        Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/node_id'
       responses:
         '200':
-          description: The samples.
+          description: The samples, oldest first.
           content:
             application/json:
               schema:
@@ -649,14 +620,7 @@ paths:
                           type: integer
                         messages_dropped:
                           type: integer
-                      required:
-                        - connections
-                        - messages_received
-                        - messages_sent
-                        - messages_dropped
-                required:
-                  - every_s
-                  - samples
+                      required: [connections, messages_received, messages_sent, messages_dropped]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -672,17 +636,16 @@ paths:
   /api/v1/nodes/{id}/quorum-critical:
     get:
       operationId: isQuorumCritical
-      tags:
-        - cluster
-      summary: Whether a shard would have no majority without a node.
+      tags: [cluster]
+      summary: Check whether a node is needed for a quorum
       description: |-
-        503 with the code quorum_critical when it is: so a script can wait for 200 before it stops the node.
-        Role: viewer.
+        Returns 503 with the code `quorum_critical` if a shard would lose its majority without the node. A script can wait for 200 before it stops the node.
+        Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/node_id'
       responses:
         '200':
-          description: The others are enough.
+          description: The node can be stopped without a loss of quorum.
           content:
             application/json:
               schema:
@@ -693,9 +656,7 @@ paths:
                   critical:
                     type: boolean
                     const: false
-                required:
-                  - node
-                  - critical
+                required: [node, critical]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -711,28 +672,28 @@ paths:
   /api/v1/clients:
     get:
       operationId: listClients
-      tags:
-        - clients
-      summary: Clients that are connected or have a session, in the order of their ids.
+      tags: [clients]
+      summary: List clients that are connected or have a session
       description: |-
-        A client that is there from the first page to the last is in exactly one of them, whatever comes and goes meanwhile. A page may be short and yet have a cursor.
-        Role: viewer.
+        Clients are ordered by client ID unless `sort` is given. In that order, a client that exists from the first page to the last appears exactly once. A page may be short and still have a cursor.
+        Requires the `viewer` role.
       parameters:
         - name: filter
           in: query
           required: false
-          description: 'Conditions that all must hold, such as client=sensor-*,user=alice,node=2,connected=false,queued=100,offline=3600;
-            user= with nothing behind it stands for clients without a user name, queued= is the least number of waiting messages,
-            offline= the least number of seconds without a connection. The pattern here is narrower than what is taken: after client= and user=
-            anything but a comma may stand, after node= any number.'
+          description: |-
+            Comma-separated conditions that must all hold, such as `client=sensor-*,user=alice,node=2,connected=false,queued=100,offline=3600`.
+            An empty `user=` selects clients without a user name. `queued` is the minimum number of queued messages, and `offline` the minimum number of seconds without a connection.
+            `client` and `user` accept any character except a comma, and `node` any number.
           schema:
             type: string
             pattern: ^$|^((client|user)=[a-z*-]*|(node|queued|offline)=[1-9]|connected=(true|false))(,((client|user)=[a-z*-]*|(node|queued|offline)=[1-9]|connected=(true|false)))*$
         - name: sort
           in: query
           required: false
-          description: Sorts all clients that fit by a column; with a minus the largest comes first. The pages reach 10,000 clients,
-            and a client whose rank changes between two of them may be in both or in neither.
+          description: |-
+            The column by which to sort all matching clients; a leading `-` sorts in descending order.
+            Only the first 10,000 clients can be listed. A client whose rank changes between two requests may appear on both pages or on neither.
           schema:
             type: string
             enum: [client, -client, user, -user, node, -node, queued, -queued, in_flight, -in_flight, offline, -offline]
@@ -740,7 +701,7 @@ paths:
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: A page.
+          description: A page of clients.
           content:
             application/json:
               schema:
@@ -755,9 +716,7 @@ paths:
                   next_cursor:
                     type: string
                     description: Absent on the last page.
-                required:
-                  - clients
-                  - incomplete
+                required: [clients, incomplete]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -771,12 +730,11 @@ paths:
   /api/v1/nodes/{id}/drain:
     post:
       operationId: drainNode
-      tags:
-        - cluster
-      summary: Empties a node of clients and leaderships.
+      tags: [cluster]
+      summary: Drain a node of its clients and shard leadership
       description: |-
-        Answers at once; drain of GET /nodes/{id} says how far it is: serving, announced, closed, leaving, drained.
-        Role: operator.
+        Returns immediately. `drain` in `GET /api/v1/nodes/{id}` reports the progress.
+        Requires the `operator` role.
       parameters:
         - $ref: '#/components/parameters/node_id'
       requestBody:
@@ -787,21 +745,19 @@ paths:
               type: object
               properties:
                 timeout_s:
-                  type:
-                    - integer
-                    - 'null'
+                  type: [integer, 'null']
                   minimum: 0
                   maximum: 4294967295
-                  description: How long clients have to leave; without, shutdown.drain_timeout.
+                  description: The time that clients have to disconnect. The default is `shutdown.drain_timeout`.
                 force:
                   type: boolean
                   default: false
-                  description: Although without the node a shard has no majority.
+                  description: Drain the node even if a shard needs it for a majority.
               required: []
               additionalProperties: false
       responses:
         '200':
-          description: It has begun.
+          description: The drain has started.
           content:
             application/json:
               schema:
@@ -811,9 +767,7 @@ paths:
                     type: integer
                   draining:
                     type: boolean
-                required:
-                  - node
-                  - draining
+                required: [node, draining]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -835,10 +789,9 @@ paths:
   /api/v1/nodes/{id}/undrain:
     post:
       operationId: undrainNode
-      tags:
-        - cluster
-      summary: Lets a drained node serve again.
-      description: 'Role: operator.'
+      tags: [cluster]
+      summary: Return a drained node to service
+      description: Requires the `operator` role.
       parameters:
         - $ref: '#/components/parameters/node_id'
       requestBody:
@@ -849,7 +802,7 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: It serves.
+          description: The node serves clients again.
           content:
             application/json:
               schema:
@@ -859,9 +812,7 @@ paths:
                     type: integer
                   draining:
                     type: boolean
-                required:
-                  - node
-                  - draining
+                required: [node, draining]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -881,10 +832,9 @@ paths:
   /api/v1/clients/{id}:
     get:
       operationId: getClient
-      tags:
-        - clients
-      summary: One client.
-      description: 'Role: viewer.'
+      tags: [clients]
+      summary: Get a client
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
       responses:
@@ -908,17 +858,16 @@ paths:
           $ref: '#/components/responses/TimedOut'
     delete:
       operationId: kickClient
-      tags:
-        - clients
-      summary: Closes the connection of a client; its session stays.
+      tags: [clients]
+      summary: Disconnect a client
       description: |-
-        A 5.0 client gets DISCONNECT with 0x98. Its will is published.
-        Role: operator.
+        The session is kept and the will message is published. An MQTT 5.0 client receives DISCONNECT with reason code 0x98.
+        Requires the `operator` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
       responses:
         '200':
-          description: Asked to close.
+          description: The connection is being closed.
           content:
             application/json:
               schema:
@@ -928,10 +877,8 @@ paths:
                     type: integer
                   closed:
                     type: boolean
-                    description: 'It is recorded closed; false: that takes longer.'
-                required:
-                  - node
-                  - closed
+                    description: Whether the disconnection was recorded before the request returned.
+                required: [node, closed]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -949,10 +896,9 @@ paths:
   /api/v1/sessions/{id}:
     get:
       operationId: getSession
-      tags:
-        - sessions
-      summary: What is stored of a session.
-      description: 'Role: viewer.'
+      tags: [sessions]
+      summary: Get a session
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
       responses:
@@ -966,32 +912,21 @@ paths:
                   client_id:
                     type: string
                   user:
-                    type:
-                      - string
-                      - 'null'
-                    description: 'Whose it is; null: a client without a user name.'
+                    type: [string, 'null']
+                    description: The user that owns the session; null for a client without a user name.
                   shard:
                     type: integer
                   connected:
                     type: boolean
                   node:
-                    type:
-                      - integer
-                      - 'null'
+                    type: [integer, 'null']
                   stored:
                     anyOf:
                       - $ref: '#/components/schemas/Session'
                       - type: 'null'
                   losses:
                     $ref: '#/components/schemas/Losses'
-                required:
-                  - client_id
-                  - user
-                  - shard
-                  - connected
-                  - node
-                  - stored
-                  - losses
+                required: [client_id, user, shard, connected, node, stored]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1006,12 +941,11 @@ paths:
           $ref: '#/components/responses/TimedOut'
     put:
       operationId: importSession
-      tags:
-        - sessions
-      summary: Creates an offline session with subscriptions and queue, as it was at another broker.
+      tags: [sessions]
+      summary: Import a session from another broker
       description: |-
-        The whole session is created, or nothing. A session that exists stays as it is. The body has at most 32 MiB.
-        Role: admin.
+        Atomically creates an offline session with its subscriptions and queue. An existing session is left unchanged. The body is limited to 32 MiB.
+        Requires the `admin` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
       requestBody:
@@ -1022,17 +956,13 @@ paths:
               type: object
               properties:
                 user:
-                  type:
-                    - string
-                    - 'null'
-                  description: 'Who may resume it; null: the first client that comes.'
+                  type: [string, 'null']
+                  description: The user that may resume the session. If null, the first client to connect may resume it.
                 expires_in_s:
-                  type:
-                    - integer
-                    - 'null'
+                  type: [integer, 'null']
                   minimum: 1
                   maximum: 4294967295
-                  description: At most, and by default, mqtt.session_expiry_max.
+                  description: The remaining lifetime. The default and maximum is `mqtt.session_expiry_max`.
                 subscriptions:
                   type: array
                   items:
@@ -1049,16 +979,12 @@ paths:
                       retain_as_published:
                         type: boolean
                       identifier:
-                        type:
-                          - integer
-                          - 'null'
-                    required:
-                      - filter
-                      - qos
+                        type: [integer, 'null']
+                    required: [filter, qos]
                     additionalProperties: false
                 queue:
                   type: array
-                  description: Messages of QoS 1 or 2, oldest first.
+                  description: QoS 1 and QoS 2 messages, oldest first.
                   items:
                     type: object
                     properties:
@@ -1068,13 +994,12 @@ paths:
                         type: array
                         items:
                           type: integer
-                    required:
-                      - message
+                    required: [message]
                     additionalProperties: false
               additionalProperties: false
       responses:
         '200':
-          description: The client has a session, and every node knows its subscriptions.
+          description: The session exists, and its subscriptions are in effect on all nodes.
           content:
             application/json:
               schema:
@@ -1082,9 +1007,8 @@ paths:
                 properties:
                   created:
                     type: boolean
-                    description: 'False: the client had a session or a connection already.'
-                required:
-                  - created
+                    description: False if the client already had a session or a connection.
+                required: [created]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1105,15 +1029,16 @@ paths:
           $ref: '#/components/responses/TimedOut'
     delete:
       operationId: endSession
-      tags:
-        - sessions
-      summary: Closes the connection of a client and ends its session, with all that waits in it.
-      description: 'Role: admin.'
+      tags: [sessions]
+      summary: Delete a session
+      description: |-
+        Disconnects the client and discards all messages in its session.
+        Requires the `admin` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
       responses:
         '200':
-          description: It has ended.
+          description: The session was deleted.
           content:
             application/json:
               schema:
@@ -1121,8 +1046,7 @@ paths:
                 properties:
                   ended:
                     type: boolean
-                required:
-                  - ended
+                required: [ended]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1138,17 +1062,16 @@ paths:
   /api/v1/sessions/{id}/queue:
     get:
       operationId: getQueue
-      tags:
-        - sessions
-      summary: What waits behind the window.
-      description: 'Role: viewer.'
+      tags: [sessions]
+      summary: List the queued messages of a session
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: A page.
+          description: A page of the messages that are not yet in flight.
           content:
             application/json:
               schema:
@@ -1156,16 +1079,14 @@ paths:
                 properties:
                   stored:
                     type: boolean
-                    description: 'False: the session lives in the memory of a node and ends with its connection.'
+                    description: False if the session exists only in a node's memory and ends with its connection. Its messages are then not listed.
                   queue:
                     type: array
                     items:
                       $ref: '#/components/schemas/Delivery'
                   next_cursor:
                     type: string
-                required:
-                  - stored
-                  - queue
+                required: [stored, queue]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1181,17 +1102,16 @@ paths:
   /api/v1/sessions/{id}/inflight:
     get:
       operationId: getInflight
-      tags:
-        - sessions
-      summary: What the client has not acknowledged.
-      description: 'Role: viewer.'
+      tags: [sessions]
+      summary: List the in-flight messages of a session
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: A page.
+          description: A page of the messages that the client has not acknowledged.
           content:
             application/json:
               schema:
@@ -1199,16 +1119,14 @@ paths:
                 properties:
                   stored:
                     type: boolean
-                    description: 'False: the session lives in the memory of a node and ends with its connection.'
+                    description: False if the session exists only in a node's memory and ends with its connection. Its messages are then not listed.
                   inflight:
                     type: array
                     items:
                       $ref: '#/components/schemas/Delivery'
                   next_cursor:
                     type: string
-                required:
-                  - stored
-                  - inflight
+                required: [stored, inflight]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1224,29 +1142,18 @@ paths:
   /api/v1/sessions/{id}/subscriptions:
     get:
       operationId: getSessionSubscriptions
-      tags:
-        - sessions
-      summary: The subscriptions of a client.
-      description: 'Role: viewer.'
+      tags: [sessions]
+      summary: List the subscriptions of a session
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
       responses:
         '200':
-          description: All of them.
+          description: All subscriptions of the session, in one page.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  subscriptions:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Subscription'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required:
-                  - subscriptions
-                  - incomplete
+                $ref: '#/components/schemas/SubscriptionPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1262,15 +1169,14 @@ paths:
   /api/v1/subscriptions:
     get:
       operationId: listSubscriptions
-      tags:
-        - subscriptions
-      summary: Subscriptions of all clients, in the order of client ids.
-      description: 'Role: viewer.'
+      tags: [subscriptions]
+      summary: List the subscriptions of all clients
+      description: Requires the `viewer` role.
       parameters:
         - name: topic
           in: query
           required: false
-          description: Only those that match this topic name.
+          description: List only subscriptions that match this topic name.
           schema:
             type: string
             minLength: 1
@@ -1278,31 +1184,18 @@ paths:
         - name: client
           in: query
           required: false
-          description: Only those of clients like this; * stands for anything.
+          description: List only subscriptions of clients whose ID matches this pattern, in which `*` matches any text.
           schema:
             type: string
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: A page.
+          description: A page of subscriptions, ordered by client ID.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  subscriptions:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Subscription'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                  next_cursor:
-                    type: string
-                    description: Absent on the last page.
-                required:
-                  - subscriptions
-                  - incomplete
+                $ref: '#/components/schemas/SubscriptionPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1316,12 +1209,11 @@ paths:
   /api/v1/topics/match:
     get:
       operationId: matchTopic
-      tags:
-        - subscriptions
-      summary: Who would get a message on a topic.
+      tags: [subscriptions]
+      summary: List the subscriptions that match a topic
       description: |-
-        Of a shared subscription only one member gets it.
-        Role: viewer.
+        Only one member of a shared subscription receives each message.
+        Requires the `viewer` role.
       parameters:
         - name: topic
           in: query
@@ -1335,24 +1227,11 @@ paths:
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: A page.
+          description: A page of subscriptions.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  subscriptions:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Subscription'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                  next_cursor:
-                    type: string
-                    description: Absent on the last page.
-                required:
-                  - subscriptions
-                  - incomplete
+                $ref: '#/components/schemas/SubscriptionPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1366,15 +1245,14 @@ paths:
   /api/v1/retained:
     get:
       operationId: listRetained
-      tags:
-        - retained
-      summary: Retained messages, in the order of their topics.
-      description: 'Role: viewer.'
+      tags: [retained]
+      summary: List retained messages
+      description: Requires the `viewer` role.
       parameters:
         - name: filter
           in: query
           required: false
-          description: A topic filter; without, all but those that begin with $.
+          description: A topic filter. The default is all topics that do not start with `$`.
           schema:
             type: string
             minLength: 1
@@ -1383,7 +1261,7 @@ paths:
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: A page.
+          description: A page of retained messages, ordered by topic.
           content:
             application/json:
               schema:
@@ -1396,8 +1274,7 @@ paths:
                   next_cursor:
                     type: string
                     description: Absent on the last page.
-                required:
-                  - retained
+                required: [retained]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1410,10 +1287,9 @@ paths:
           $ref: '#/components/responses/TimedOut'
     delete:
       operationId: clearRetainedMatching
-      tags:
-        - retained
-      summary: Clears the retained messages that match a filter.
-      description: 'Role: operator.'
+      tags: [retained]
+      summary: Delete the retained messages that match a filter
+      description: Requires the `operator` role.
       parameters:
         - name: filter
           in: query
@@ -1425,7 +1301,7 @@ paths:
             pattern: ^([a-z0-9 ]+|\+)(/([a-z0-9 ]+|\+))*(/#)?$
       responses:
         '200':
-          description: Cleared.
+          description: The messages were deleted.
           content:
             application/json:
               schema:
@@ -1435,10 +1311,8 @@ paths:
                     type: integer
                   more:
                     type: boolean
-                    description: 'There are more that match: ask again.'
-                required:
-                  - cleared
-                  - more
+                    description: Whether more messages match. If so, repeat the request.
+                required: [cleared, more]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1452,10 +1326,9 @@ paths:
   /api/v1/retained/{topic}:
     get:
       operationId: getRetained
-      tags:
-        - retained
-      summary: One retained message with its content.
-      description: 'Role: viewer.'
+      tags: [retained]
+      summary: Get a retained message with its payload
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/topic'
       responses:
@@ -1479,15 +1352,14 @@ paths:
           $ref: '#/components/responses/TimedOut'
     delete:
       operationId: clearRetained
-      tags:
-        - retained
-      summary: Clears one retained message.
-      description: 'Role: operator.'
+      tags: [retained]
+      summary: Delete a retained message
+      description: Requires the `operator` role.
       parameters:
         - $ref: '#/components/parameters/topic'
       responses:
         '200':
-          description: Cleared.
+          description: The message was deleted.
           content:
             application/json:
               schema:
@@ -1497,10 +1369,8 @@ paths:
                     type: integer
                   more:
                     type: boolean
-                    description: 'There are more that match: ask again.'
-                required:
-                  - cleared
-                  - more
+                    description: Whether more messages match. If so, repeat the request.
+                required: [cleared, more]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1516,12 +1386,11 @@ paths:
   /api/v1/publish:
     post:
       operationId: publish
-      tags:
-        - messages
-      summary: Publishes a message.
+      tags: [messages]
+      summary: Publish a message
       description: |-
-        At QoS 1 and 2 the answer comes when the message is stored by a quorum for each session that gets it. After 503 with the code unknown_outcome, or 504, it may have been handed on.
-        Role: operator.
+        At QoS 1 and 2, the response is sent after a quorum has stored the message for each receiving session. After a 504, or a 503 with the code `unknown_outcome`, the message may have been delivered.
+        Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -1530,7 +1399,7 @@ paths:
               $ref: '#/components/schemas/NewMessage'
       responses:
         '200':
-          description: Everybody concerned has it.
+          description: The message was accepted for all subscribers.
           content:
             application/json:
               schema:
@@ -1538,9 +1407,8 @@ paths:
                 properties:
                   matched:
                     type: boolean
-                    description: Somebody was subscribed.
-                required:
-                  - matched
+                    description: Whether any subscription matched the topic.
+                required: [matched]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1560,13 +1428,12 @@ paths:
   /api/v1/config:
     get:
       operationId: getConfig
-      tags:
-        - settings
-      summary: The configuration that the node was started with; secrets are not shown.
-      description: 'Role: admin.'
+      tags: [settings]
+      summary: Get the configuration that the node was started with
+      description: Requires the `admin` role.
       responses:
         '200':
-          description: Every key.
+          description: All configuration keys, with secrets redacted.
           content:
             application/json:
               schema:
@@ -1581,18 +1448,13 @@ paths:
                           type: string
                         value:
                           type: string
-                          description: As TOML.
+                          description: The value in TOML syntax.
                         origin:
                           type: string
-                      required:
-                        - key
-                        - value
-                        - origin
+                      required: [key, value, origin]
                   log_level:
                     type: string
-                required:
-                  - entries
-                  - log_level
+                required: [entries, log_level]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1606,10 +1468,9 @@ paths:
   /api/v1/config/reload:
     post:
       operationId: reloadConfig
-      tags:
-        - settings
-      summary: Reads the configuration file again, as SIGHUP does.
-      description: 'Role: operator.'
+      tags: [settings]
+      summary: Reload the configuration file, as SIGHUP does
+      description: Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -1618,11 +1479,23 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: What changed.
+          description: The keys that changed.
           content:
             application/json:
               schema:
                 type: object
+                properties:
+                  changed:
+                    type: array
+                    items:
+                      type: string
+                    description: Keys whose new values are in effect.
+                  needs_restart:
+                    type: array
+                    items:
+                      type: string
+                    description: Keys that take effect at the next restart.
+                required: [changed, needs_restart]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1644,10 +1517,9 @@ paths:
   /api/v1/tls/reload:
     post:
       operationId: reloadTls
-      tags:
-        - settings
-      summary: Reads certificates again.
-      description: 'Role: operator.'
+      tags: [settings]
+      summary: Reload TLS certificates
+      description: Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -1656,11 +1528,21 @@ paths:
               $ref: '#/components/schemas/Nothing'
       responses:
         '200':
-          description: What changed.
+          description: The listeners, by whether their certificate changed.
           content:
             application/json:
               schema:
                 type: object
+                properties:
+                  changed:
+                    type: array
+                    items:
+                      type: string
+                  unchanged:
+                    type: array
+                    items:
+                      type: string
+                required: [changed, unchanged]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1682,10 +1564,9 @@ paths:
   /api/v1/log/level:
     put:
       operationId: setLogLevel
-      tags:
-        - settings
-      summary: Changes what this node logs, until it starts again.
-      description: 'Role: admin.'
+      tags: [settings]
+      summary: Set this node's log level until it restarts
+      description: Requires the `admin` role.
       requestBody:
         required: true
         content:
@@ -1696,13 +1577,12 @@ paths:
                 level:
                   type: string
                   pattern: ^(error|warn|info|debug|off)(,holdfast::[a-z]+=(error|warn|info|debug))?$
-                  description: A level, or a list as in log.level; the pattern here is narrower than what is taken.
-              required:
-                - level
+                  description: A level or a filter, as in `log.level`.
+              required: [level]
               additionalProperties: false
       responses:
         '200':
-          description: Changed.
+          description: The level is in effect.
           content:
             application/json:
               schema:
@@ -1710,8 +1590,7 @@ paths:
                 properties:
                   level:
                     type: string
-                required:
-                  - level
+                required: [level]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1729,16 +1608,14 @@ paths:
   /api/v1/events:
     get:
       operationId: listen
-      tags:
-        - events
-      summary: 'What happens, as server-sent events: leader_changed, node_up, node_down, quorum_changed, check_changed, drain_changed,
-        client_taken_over, client_kicked.'
+      tags: [events]
+      summary: Stream cluster events
       description: |-
-        Of connections, those of the node that is asked. An event missed says how many were lost because the listener was too slow.
-        Role: viewer.
+        Sends server-sent events. The `event` line has the name, and the `data` line a JSON object that the `Event` schema describes. Client events cover only the connections of this node.
+        Requires the `viewer` role.
       responses:
         '200':
-          description: A stream without end.
+          description: An unbounded stream of events.
           content:
             text/event-stream:
               schema:
@@ -1756,10 +1633,9 @@ paths:
   /api/v1/alerts:
     get:
       operationId: getAlerts
-      tags:
-        - events
-      summary: What an operator should know now.
-      description: 'Role: viewer.'
+      tags: [events]
+      summary: List active alerts
+      description: Requires the `viewer` role.
       responses:
         '200':
           description: The alerts.
@@ -1774,9 +1650,7 @@ paths:
                       $ref: '#/components/schemas/Alert'
                   incomplete:
                     $ref: '#/components/schemas/Incomplete'
-                required:
-                  - alerts
-                  - incomplete
+                required: [alerts, incomplete]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1790,16 +1664,15 @@ paths:
   /api/v1/users:
     get:
       operationId: listUsers
-      tags:
-        - access
-      summary: One page of the users that the cluster keeps.
-      description: 'Role: viewer.'
+      tags: [access]
+      summary: List the users stored in the cluster
+      description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: The users in the order of their names, without hashes.
+          description: A page of users, ordered by name, without password hashes.
           content:
             application/json:
               schema:
@@ -1811,8 +1684,7 @@ paths:
                       $ref: '#/components/schemas/User'
                   next_cursor:
                     type: string
-                required:
-                  - users
+                required: [users]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1825,10 +1697,11 @@ paths:
           $ref: '#/components/responses/TimedOut'
     post:
       operationId: addUsers
-      tags:
-        - access
-      summary: Adds users, all or none.
-      description: 'Role: admin. They may log in on all nodes when this answers.'
+      tags: [access]
+      summary: Add users
+      description: |-
+        Adds all of the users or none. They can authenticate on all nodes when the request returns. The body is limited to 4 MiB, and to 100 users with a `password`.
+        Requires the `admin` role.
       requestBody:
         required: true
         content:
@@ -1837,7 +1710,7 @@ paths:
               $ref: '#/components/schemas/NewUsers'
       responses:
         '200':
-          description: The users are there.
+          description: The users were added.
           content:
             application/json:
               schema:
@@ -1845,8 +1718,7 @@ paths:
                 properties:
                   added:
                     type: integer
-                required:
-                  - added
+                required: [added]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1866,15 +1738,16 @@ paths:
   /api/v1/users/{name}:
     put:
       operationId: changeUser
-      tags:
-        - access
-      summary: Gives a user another password, or other groups.
-      description: 'Role: admin. Connections with the old password are closed.'
+      tags: [access]
+      summary: Change a user's password or groups
+      description: |-
+        Connections that used the old password are closed.
+        Requires the `admin` role.
       parameters:
         - name: name
           in: path
           required: true
-          description: The user, with / as %2F.
+          description: The user name, with `/` encoded as `%2F`.
           schema:
             type: string
             minLength: 1
@@ -1886,7 +1759,7 @@ paths:
               $ref: '#/components/schemas/UserChange'
       responses:
         '200':
-          description: The user is changed.
+          description: The user was changed.
           content:
             application/json:
               schema:
@@ -1894,8 +1767,7 @@ paths:
                 properties:
                   name:
                     type: string
-                required:
-                  - name
+                required: [name]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1916,21 +1788,22 @@ paths:
           $ref: '#/components/responses/TimedOut'
     delete:
       operationId: removeUser
-      tags:
-        - access
-      summary: Removes a user.
-      description: 'Role: admin. Its connections are closed, its sessions stay.'
+      tags: [access]
+      summary: Remove a user
+      description: |-
+        The user's connections are closed, and its sessions are kept.
+        Requires the `admin` role.
       parameters:
         - name: name
           in: path
           required: true
-          description: The user, with / as %2F.
+          description: The user name, with `/` encoded as `%2F`.
           schema:
             type: string
             minLength: 1
       responses:
         '200':
-          description: The user is removed.
+          description: The user was removed.
           content:
             application/json:
               schema:
@@ -1938,8 +1811,7 @@ paths:
                 properties:
                   removed:
                     type: string
-                required:
-                  - removed
+                required: [removed]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1957,13 +1829,14 @@ paths:
   /api/v1/rules:
     get:
       operationId: listRules
-      tags:
-        - access
-      summary: The rules that the cluster keeps, and those of this node.
-      description: 'Role: viewer. The first that matches decides; those of the configuration come first.'
+      tags: [access]
+      summary: List ACL rules
+      description: |-
+        The first matching rule applies. The rules in this node's configuration (`configured`) are evaluated before those stored in the cluster (`rules`).
+        Requires the `viewer` role.
       responses:
         '200':
-          description: The rules in their order.
+          description: The rules in evaluation order.
           content:
             application/json:
               schema:
@@ -1979,10 +1852,7 @@ paths:
                     type: array
                     items:
                       $ref: '#/components/schemas/Rule'
-                required:
-                  - rules
-                  - version
-                  - configured
+                required: [rules, version, configured]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1997,10 +1867,11 @@ paths:
           $ref: '#/components/responses/TimedOut'
     put:
       operationId: replaceRules
-      tags:
-        - access
-      summary: Replaces the rules that the cluster keeps.
-      description: 'Role: admin. They are in force on all nodes when this answers. With version they are replaced only if nobody else has changed them.'
+      tags: [access]
+      summary: Replace the ACL rules stored in the cluster
+      description: |-
+        The rules are in effect on all nodes when the request returns. With `version`, they are replaced only if the stored rules still have that version. The body is limited to 512 KiB.
+        Requires the `admin` role.
       requestBody:
         required: true
         content:
@@ -2009,7 +1880,7 @@ paths:
               $ref: '#/components/schemas/NewRules'
       responses:
         '200':
-          description: The rules are in force.
+          description: The rules are in effect.
           content:
             application/json:
               schema:
@@ -2017,8 +1888,7 @@ paths:
                 properties:
                   rules:
                     type: integer
-                required:
-                  - rules
+                required: [rules]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2038,10 +1908,11 @@ paths:
   /api/v1/trace:
     post:
       operationId: startTrace
-      tags:
-        - trace
-      summary: Has all nodes note the steps of messages.
-      description: 'Role: operator. Give either client or topic.'
+      tags: [trace]
+      summary: Start a message trace on all nodes
+      description: |-
+        Specify exactly one of `client` and `topic`.
+        Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -2050,7 +1921,7 @@ paths:
               $ref: '#/components/schemas/NewTrace'
       responses:
         '200':
-          description: The nodes note them from now on.
+          description: The trace has started.
           content:
             application/json:
               schema:
@@ -2061,9 +1932,7 @@ paths:
                   until:
                     type: string
                     format: date-time
-                required:
-                  - id
-                  - until
+                required: [id, until]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2083,21 +1952,20 @@ paths:
   /api/v1/trace/{id}:
     get:
       operationId: getTrace
-      tags:
-        - trace
-      summary: The steps that all nodes have noted.
-      description: 'Role: viewer. In the order of the clocks of the nodes.'
+      tags: [trace]
+      summary: Get the steps that a trace has recorded
+      description: Requires the `viewer` role.
       parameters:
         - name: id
           in: path
           required: true
-          description: What POST /trace answered.
+          description: The ID returned by `POST /api/v1/trace`.
           schema:
             type: string
             minLength: 1
       responses:
         '200':
-          description: The steps.
+          description: The steps from all nodes, ordered by each node's own clock.
           content:
             application/json:
               schema:
@@ -2116,21 +1984,20 @@ paths:
           $ref: '#/components/responses/TimedOut'
     delete:
       operationId: stopTrace
-      tags:
-        - trace
-      summary: Ends a trace.
-      description: 'Role: operator.'
+      tags: [trace]
+      summary: Stop a trace
+      description: Requires the `operator` role.
       parameters:
         - name: id
           in: path
           required: true
-          description: What POST /trace answered.
+          description: The ID returned by `POST /api/v1/trace`.
           schema:
             type: string
             minLength: 1
       responses:
         '200':
-          description: Nothing is noted any more.
+          description: The trace was stopped.
           content:
             application/json:
               schema:
@@ -2138,8 +2005,7 @@ paths:
                 properties:
                   stopped:
                     type: string
-                required:
-                  - stopped
+                required: [stopped]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2164,7 +2030,7 @@ components:
       name: limit
       in: query
       required: false
-      description: Entries of a page at most.
+      description: The maximum number of entries in a page.
       schema:
         type: integer
         minimum: 1
@@ -2174,14 +2040,14 @@ components:
       name: cursor
       in: query
       required: false
-      description: next_cursor of the page before; what it says may change between versions.
+      description: The `next_cursor` of the previous page. Its format may change between releases.
       schema:
         type: string
     client_id:
       name: id
       in: path
       required: true
-      description: The client identifier, with / as %2F.
+      description: The client ID, with `/` encoded as `%2F`.
       schema:
         type: string
         minLength: 1
@@ -2189,7 +2055,7 @@ components:
       name: id
       in: path
       required: true
-      description: The node.
+      description: The node ID.
       schema:
         type: integer
         minimum: 1
@@ -2198,19 +2064,19 @@ components:
       name: topic
       in: path
       required: true
-      description: The topic name; its slashes may be escaped, and need not be.
+      description: The topic name. Encoding its slashes is optional.
       schema:
         type: string
         minLength: 1
   responses:
     BadRequest:
-      description: A parameter or the body is wrong; detail says which and how.
+      description: A parameter or the body is invalid. `detail` gives the reason.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Unauthorized:
-      description: No token, or one that is not known.
+      description: The token is missing or invalid.
       content:
         application/problem+json:
           schema:
@@ -2219,21 +2085,21 @@ components:
         WWW-Authenticate:
           schema:
             type: string
-          description: Bearer
+          description: A `Bearer` challenge.
     Forbidden:
-      description: The token has too small a role, or without tokens the request came from elsewhere than this machine.
+      description: The token lacks the required role. Without `admin.token_file`, the `Host` or `Origin` header is not allowed.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     NotFound:
-      description: There is no such client, session, topic or node.
+      description: The resource does not exist.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Conflict:
-      description: Not possible in the state that things are in.
+      description: The request conflicts with the current state.
       content:
         application/problem+json:
           schema:
@@ -2245,31 +2111,31 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
     NotJson:
-      description: The body is not application/json.
+      description: The content type is not `application/json`.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     LimitReached:
-      description: A limit is reached.
+      description: A subscriber's queue is full. Other subscribers may have received the message.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     NotAvailable:
-      description: Not available in this version.
+      description: The node cannot reload because it is starting or idle.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     Unavailable:
-      description: The node is starting, has no quorum, or a node that has to be asked does not answer.
+      description: The node is starting, is idle or has no quorum, or a node that the request depends on is not responding.
       content:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
     TimedOut:
-      description: The cluster did not answer in time; what was asked for may still happen.
+      description: The request timed out, but may still take effect.
       content:
         application/problem+json:
           schema:
@@ -2284,41 +2150,30 @@ components:
           pattern: ^[a-zA-Z0-9/_ -]+$
         payload:
           type: string
-          description: As text.
+          description: The payload as text.
         payload_base64:
           type: string
           contentEncoding: base64
-          description: In place of payload.
+          description: The payload in Base64; mutually exclusive with `payload`.
           pattern: ^([A-Za-z0-9+/]{4})*$
         qos:
           type: integer
-          enum:
-            - 0
-            - 1
-            - 2
+          enum: [0, 1, 2]
           default: 0
         retain:
           type: boolean
           default: false
         message_expiry_interval_s:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
           minimum: 0
           maximum: 4294967295
         content_type:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
           pattern: ^[a-z/]*$
         response_topic:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         correlation_data_base64:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
           contentEncoding: base64
         payload_is_utf8:
           type: boolean
@@ -2332,13 +2187,10 @@ components:
               type: string
             minItems: 2
             maxItems: 2
-      required:
-        - topic
+      required: [topic]
       additionalProperties: false
       not:
-        required:
-          - payload
-          - payload_base64
+        required: [payload, payload_base64]
     User:
       type: object
       properties:
@@ -2348,9 +2200,7 @@ components:
           type: array
           items:
             type: string
-      required:
-        - name
-        - groups
+      required: [name, groups]
     NewUsers:
       type: object
       additionalProperties: false
@@ -2366,25 +2216,24 @@ components:
                 minLength: 1
                 maxLength: 250
               password:
-                description: This, or hash.
+                description: Exactly one of `password` and `hash` is required.
                 type: string
                 minLength: 1
               hash:
-                description: As in the password file, behind the name.
+                description: A password hash in the format of the password file.
                 type: string
               groups:
                 type: array
                 items:
                   type: string
-            required:
-              - name
+            required: [name]
+            additionalProperties: false
         replace:
-          description: Users that are there already get the new password and groups.
+          description: Overwrite the password and groups of existing users. Otherwise an existing user fails the request.
           type: boolean
-      required:
-        - users
+      required: [users]
     UserChange:
-      description: What is left out stays.
+      description: Omitted fields are left unchanged. Unknown fields are ignored.
       type: object
       properties:
         password:
@@ -2397,7 +2246,7 @@ components:
           items:
             type: string
     Rule:
-      description: As in [[acl]]; either allow or deny.
+      description: An ACL rule, as in `[[acl]]`. It has either `allow` or `deny`.
       type: object
       additionalProperties: false
       properties:
@@ -2407,24 +2256,18 @@ components:
           type: array
           items:
             type: string
-            enum:
-              - publish
-              - subscribe
+            enum: [publish, subscribe]
         deny:
           type: array
           items:
             type: string
-            enum:
-              - publish
-              - subscribe
+            enum: [publish, subscribe]
         topics:
           type: array
           minItems: 1
           items:
             type: string
-      required:
-        - who
-        - topics
+      required: [who, topics]
     NewRules:
       type: object
       additionalProperties: false
@@ -2436,8 +2279,7 @@ components:
         version:
           type: integer
           minimum: 0
-      required:
-        - rules
+      required: [rules]
     NewTrace:
       type: object
       additionalProperties: false
@@ -2447,7 +2289,7 @@ components:
         topic:
           type: string
         for_s:
-          description: Seconds; 300 when it is left out.
+          description: The duration in seconds. The default is 300.
           type: integer
           minimum: 1
           maximum: 86400
@@ -2457,13 +2299,9 @@ components:
         id:
           type: string
         client:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         topic:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         until:
           type: string
           format: date-time
@@ -2481,86 +2319,88 @@ components:
                 type: integer
               step:
                 type: string
-                enum:
-                  - received
-                  - refused
-                  - stored
-                  - acknowledged
-                  - sent
-                  - taken
-                  - dropped
+                enum: [received, refused, stored, acknowledged, sent, taken, dropped]
+                description: '`acknowledged` means that the broker acknowledged the message to its publisher, and `taken` that the subscriber acknowledged it.'
               client_id:
                 type: string
               topic:
                 type: string
               message:
-                type:
-                  - string
-                  - 'null'
+                type: [string, 'null']
               packet_id:
-                type:
-                  - integer
-                  - 'null'
+                type: [integer, 'null']
               detail:
                 type: string
-            required:
-              - at
-              - node
-              - step
-              - client_id
-              - topic
-              - detail
+            required: [at, at_us, node, step, client_id, topic, detail]
         incomplete:
           $ref: '#/components/schemas/Incomplete'
-      required:
-        - id
-        - until
-        - steps
-        - incomplete
+      required: [id, until, steps, incomplete]
     Problem:
       type: object
       properties:
         type:
           type: string
+          description: Always `about:blank`.
         title:
           type: string
         status:
           type: integer
         detail:
           type: string
+          description: A human-readable explanation.
         code:
           type: string
+          enum: [idle, no_quorum, quorum_critical, unknown_outcome]
+          description: The machine-readable cause.
         required_role:
-          type: string
-      required:
-        - type
-        - title
-        - status
-        - detail
-      description: RFC 9457.
+          $ref: '#/components/schemas/Role'
+        node:
+          type: integer
+          description: The node that is unreachable or needed for a quorum.
+        critical:
+          type: boolean
+          description: True if the cluster needs `node` for a quorum.
+        moved:
+          type: array
+          items:
+            $ref: '#/components/schemas/Transfer'
+          description: The leadership transfers that succeeded, if others failed.
+        failed:
+          type: array
+          items:
+            type: object
+            properties:
+              shard:
+                type: integer
+              to:
+                type: integer
+              reason:
+                type: string
+            required: [shard, to, reason]
+          description: The leadership transfers that failed.
+      required: [type, title, status, detail]
+      description: A problem document (RFC 9457).
     NewMembers:
       type: object
       additionalProperties: false
       properties:
         members:
-          description: Each as in `cluster.peers`.
+          description: Entries of the form `ID@HOST:PORT`, as in `cluster.peers`.
           type: array
           minItems: 1
           items:
             type: string
-            examples:
-              - 4@node-4:7400
-      required:
-        - members
+            examples: ['4@node-4:7400']
+      required: [members]
     Nothing:
       type: object
       additionalProperties: false
-      description: An object without members.
+      description: An empty object.
     Incomplete:
       type: array
       items:
         type: integer
-      description: 'Nodes that had to be asked and did not answer: what only they know is missing.'
+      description: The nodes that did not respond. Data that only they hold is missing.
     Readiness:
       type: object
       properties:
@@ -2570,9 +2410,7 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Check'
-      required:
-        - ready
-        - checks
+      required: [ready, checks]
     Check:
       type: object
       properties:
@@ -2584,149 +2422,113 @@ components:
           type: string
         reason:
           type: string
-      required:
-        - name
-        - ok
-        - since
-        - reason
-    Bytes:
-      type:
-        - object
-        - 'null'
-      additionalProperties:
-        type:
-          - integer
-          - 'null'
+      required: [name, ok, since, reason]
     ShardRef:
       type: object
       properties:
         shard:
           type: integer
         leader:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         preferred_leader:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         term:
           type: integer
         voters:
           type: array
           items:
             type: integer
-      required:
-        - shard
-        - leader
-        - preferred_leader
-        - term
-        - voters
+      required: [shard, leader, preferred_leader, term, voters]
     NodeRef:
       type: object
       properties:
         id:
           type: integer
         name:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         address:
-          type: string
+          type: [string, 'null']
         answers:
           type: boolean
+          description: Whether the node responded to the status request.
         ready:
           type: boolean
         state:
-          enum:
-            - ready
-            - not_ready
-            - idle
-            - no_answer
-          description: 'idle: it takes no part in its cluster.'
+          type: string
+          enum: [ready, not_ready, idle, no_answer]
+          description: '`idle` means that the node runs but does not participate in the cluster. Absent in earlier releases.'
         reason:
           type: string
-          description: Why it is not ready; empty when it is, or does not answer.
+          description: Why the node is idle or not ready; otherwise empty.
         replica:
           type: string
-          description: Which of its node's logs takes part; the node's id for the first one.
+          description: The node's Raft ID. It initially equals the node ID, and changes when the disk is replaced.
         drain:
-          type:
-            - string
-            - 'null'
+          anyOf:
+            - $ref: '#/components/schemas/DrainStage'
+            - type: 'null'
         version:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         uptime_s:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         connections:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         shards_led:
           type: integer
         membership:
           type: string
-          enum:
-            - member
-            - joins
-            - leaves
-            - removed
+          enum: [member, joins, leaves, removed]
+          description: Absent in earlier releases.
         shards_voted_in:
           type: integer
-          description: Of a node that joins, how far it is.
+          description: The number of shards in which the node is a voter, which shows the progress of a join. Absent in earlier releases.
         memory:
-          $ref: '#/components/schemas/Bytes'
+          anyOf:
+            - $ref: '#/components/schemas/Memory'
+            - type: 'null'
         disk:
-          $ref: '#/components/schemas/Bytes'
+          anyOf:
+            - $ref: '#/components/schemas/Disk'
+            - type: 'null'
       required:
         - id
         - name
         - address
         - answers
         - ready
-        - state
         - reason
         - drain
         - version
         - uptime_s
         - connections
         - shards_led
-        - membership
-        - shards_voted_in
         - memory
         - disk
     ClusterVersion:
       type: object
-      description: The format of the log. Once it has risen, an older binary cannot come back.
+      description: The cluster version, which determines the log format. After it is raised, nodes cannot be rolled back to an earlier release.
       properties:
         active:
           type: integer
         next:
-          type:
-            - integer
-            - 'null'
-          description: What it rises to when every member has read it for `cluster.upgrade_grace`.
+          type: [integer, 'null']
+          description: The version that becomes active after all members have supported it for `cluster.upgrade_grace`; null if `active` is the newest.
         waits_for:
           type: array
           items:
             type: integer
-          description: Nodes that have not shown that they read `next`.
+          description: The members that are not known to support `next`.
+      required: [active, next, waits_for]
     Cluster:
       type: object
       properties:
         name:
           type: string
         cluster_id:
-          type:
-            - string
-            - 'null'
-          description: Random; new after a restore or recovery. Null until the upgrade from a release without ids is finalized.
+          type: [string, 'null']
+          description: A random ID that changes after a restore or recovery. Null until the upgrade from a release without cluster IDs is finalized.
         history_conflicts:
-          description: Peers whose data directory holds another history than that of the responding node.
+          description: Peers whose data directory holds a different history than that of the responding node.
           type: array
           items:
             type: object
@@ -2734,14 +2536,13 @@ components:
               node:
                 type: integer
               cluster_id:
-                type:
-                  - string
-                  - 'null'
+                type: [string, 'null']
               detail:
                 type: string
-                description: Describes both histories.
+                description: A human-readable description of both histories.
+            required: [node, cluster_id, detail]
         broken_links:
-          description: Directions in which one running member cannot call another.
+          description: Directions in which one running member cannot reach another.
           type: array
           items:
             type: object
@@ -2750,13 +2551,14 @@ components:
                 type: integer
               to:
                 type: integer
+            required: [from, to]
         asked:
           type: integer
-          description: The node that answers.
+          description: The node that served the request.
         has_quorum:
           type: boolean
         history:
-          description: When nodes began with another log (a new disk, a recovered or restored cluster) or were removed.
+          description: The last replacement or removal of each node, oldest first.
           type: array
           items:
             type: object
@@ -2766,12 +2568,10 @@ components:
               node:
                 type: integer
               event:
-                description: began_again or removed.
                 type: string
-            required:
-              - at
-              - node
-              - event
+                enum: [began_again, removed]
+                description: '`began_again` means that the node started with a new log, after a disk replacement, recovery or restore.'
+            required: [at, node, event]
         version:
           $ref: '#/components/schemas/ClusterVersion'
         nodes:
@@ -2810,13 +2610,9 @@ components:
         shard:
           type: integer
         leader:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         preferred_leader:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         term:
           type: integer
         voters:
@@ -2841,39 +2637,21 @@ components:
                 additionalProperties:
                   type: integer
               checked:
-                description: What the data were when the nodes last compared them; null before the first time.
-                type:
-                  - object
-                  - 'null'
+                description: The last comparison with the other replicas; null if there has been none since the node started.
+                type: [object, 'null']
                 properties:
                   index:
-                    description: At which entry; 0 while the replica has yet to reach its first comparison.
+                    description: The log index of the comparison; 0 if the replica has not yet reached its first one.
                     type: integer
                   hash:
-                    type:
-                      - string
-                      - 'null'
+                    type: [string, 'null']
                   result:
-                    description: same, different, missed (the node could not look just there) or reading.
                     type: string
-                required:
-                  - index
-                  - hash
-                  - result
-            required:
-              - node
-              - checked
-              - applied_index
-              - commit_index
-              - first_log_index
-              - lag_entries
-      required:
-        - shard
-        - leader
-        - preferred_leader
-        - term
-        - voters
-        - replicas
+                    enum: [same, different, missed, reading]
+                    description: '`missed` means that the node could not hash its data at that index, and `reading` that it has not finished.'
+                required: [index, hash, result]
+            required: [node, checked, applied_index, commit_index, first_log_index, lag_entries]
+      required: [shard, leader, preferred_leader, term, voters, replicas]
     Node:
       type: object
       properties:
@@ -2882,7 +2660,7 @@ components:
         name:
           type: string
         address:
-          type: string
+          type: [string, 'null']
         version:
           type: string
         revision:
@@ -2890,20 +2668,17 @@ components:
         uptime_s:
           type: integer
         life:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
+          description: The node's current incarnation, if it has one.
         ready:
           type: boolean
         has_lease:
           type: boolean
         drain:
-          type: string
+          $ref: '#/components/schemas/DrainStage'
         quorum_critical:
-          type:
-            - string
-            - 'null'
-          description: Why the node must not stop now, if it must not.
+          type: [string, 'null']
+          description: Why the cluster would lose its quorum without this node; null if it would not.
         checks:
           type: array
           items:
@@ -2911,7 +2686,34 @@ components:
         shards:
           type: array
           items:
-            type: object
+            allOf:
+              - $ref: '#/components/schemas/ShardRef'
+              - type: object
+                properties:
+                  applied_index:
+                    type: integer
+                  commit_index:
+                    type: integer
+                  first_log_index:
+                    type: integer
+                  lag_entries:
+                    type: object
+                    additionalProperties:
+                      type: integer
+                    description: The number of entries that each follower is behind. Empty unless the node is the leader.
+                  checked:
+                    type: [object, 'null']
+                    description: The last comparison; null if there has been none. Absent in earlier releases.
+                    properties:
+                      index:
+                        type: integer
+                      hash:
+                        type: [string, 'null']
+                      is_final:
+                        type: boolean
+                        description: Whether the node has finished, with or without a hash.
+                    required: [index, hash, is_final]
+                required: [applied_index, commit_index, first_log_index, lag_entries]
         connections:
           type: integer
         packets_received:
@@ -2924,19 +2726,31 @@ components:
           type: integer
         messages_received:
           type: integer
+          description: Absent in earlier releases.
         messages_sent:
           type: integer
+          description: Absent in earlier releases.
         messages_dropped:
           type: integer
         losses:
           type: array
-          description: The clients that have lost most, among those that lost something in the last five minutes.
+          description: The clients that lost the most messages, among those with a loss in the last five minutes.
           items:
-            $ref: '#/components/schemas/Losses'
+            allOf:
+              - $ref: '#/components/schemas/Losses'
+              - type: object
+                properties:
+                  client_id:
+                    type: string
+                  user:
+                    type: [string, 'null']
+                required: [client_id, user]
         memory:
-          $ref: '#/components/schemas/Bytes'
+          $ref: '#/components/schemas/Memory'
         disk:
-          $ref: '#/components/schemas/Bytes'
+          anyOf:
+            - $ref: '#/components/schemas/Disk'
+            - type: 'null'
         certificates:
           type: array
           items:
@@ -2960,43 +2774,33 @@ components:
         - packets_sent
         - bytes_received
         - bytes_sent
-        - messages_received
-        - messages_sent
         - messages_dropped
         - memory
         - disk
+        - certificates
     Certificate:
       type: object
       properties:
         listener:
           type: string
-          description: 'cluster: the cluster port.'
+          description: The name of the listener, or `cluster` for the cluster port.
         not_after:
           type: string
         expires_in_s:
           type: integer
-          description: 'Below 0: it has expired.'
-      required:
-        - listener
-        - not_after
-        - expires_in_s
+          description: Negative if the certificate has expired.
+      required: [listener, not_after, expires_in_s]
     Session:
       type: object
       properties:
         expiry_interval_s:
-          type:
-            - integer
-            - 'null'
-          description: 'null: it never ends.'
+          type: [integer, 'null']
+          description: Null if the session never expires.
         expires_in_s:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         offline_s:
-          type:
-            - integer
-            - 'null'
-          description: 'Seconds since the client was connected; null: it is, or its session never ends.'
+          type: [integer, 'null']
+          description: The time since the client disconnected; null if it is connected or its session never expires.
         subscriptions:
           type: integer
         in_flight:
@@ -3007,14 +2811,7 @@ components:
           type: integer
         awaiting_pubrel:
           type: integer
-      required:
-        - expiry_interval_s
-        - expires_in_s
-        - subscriptions
-        - in_flight
-        - queued
-        - queued_bytes
-        - awaiting_pubrel
+      required: [expiry_interval_s, expires_in_s, subscriptions, in_flight, queued, queued_bytes, awaiting_pubrel]
     Connection:
       type: object
       properties:
@@ -3029,100 +2826,59 @@ components:
         keep_alive_s:
           type: integer
         user:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         bytes_received:
           type: integer
         bytes_sent:
           type: integer
         held_bytes:
           type: integer
-      required:
-        - address
-        - listener
-        - since
-        - protocol
-        - keep_alive_s
-        - user
-        - bytes_received
-        - bytes_sent
-        - held_bytes
+      required: [address, listener, since, protocol, keep_alive_s, user, bytes_received, bytes_sent, held_bytes]
     Losses:
       type: object
-      description: Messages that a client has lost, as far as the nodes asked remember; they count since they started.
+      description: The lost messages of a client, as counted by the responding nodes since they started. Absent in earlier releases.
       properties:
         dropped:
           type: integer
-          description: Messages that it did not get.
+          description: Messages to the client that were dropped.
         refused:
           type: integer
-          description: Messages of its own that nobody got.
+          description: Messages from the client that were refused.
         last_reason:
-          type:
-            - string
-            - 'null'
-          description: As in holdfast_messages_dropped_total.
+          type: [string, 'null']
+          description: The `reason` label of `holdfast_messages_dropped_total`.
         last_topic:
-          type:
-            - string
-            - 'null'
-          description: At most its first 128 characters.
+          type: [string, 'null']
+          description: Truncated to 128 characters.
         last_at:
-          type:
-            - string
-            - 'null'
-        client_id:
-          type: string
-          description: In the description of a node only, as is the user.
-        user:
-          type:
-            - string
-            - 'null'
-      required:
-        - dropped
-        - refused
-        - last_reason
-        - last_topic
-        - last_at
+          type: [string, 'null']
+      required: [dropped, refused, last_reason, last_topic, last_at]
     Client:
       type: object
       properties:
         client_id:
           type: string
         user:
-          type:
-            - string
-            - 'null'
-          description: 'Whose it is; null: a client without a user name.'
+          type: [string, 'null']
+          description: The user that owns the session; null for a client without a user name.
         connected:
           type: boolean
         node:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         shard:
           type: integer
         session:
           anyOf:
             - $ref: '#/components/schemas/Session'
             - type: 'null'
-          description: 'null: it ends with the connection.'
+          description: Null if the session ends with its connection.
         connection:
           anyOf:
             - $ref: '#/components/schemas/Connection'
             - type: 'null'
         losses:
           $ref: '#/components/schemas/Losses'
-      required:
-        - client_id
-        - user
-        - connected
-        - node
-        - shard
-        - session
-        - connection
-        - losses
+      required: [client_id, user, connected, node, shard, session, connection]
     ClientAlone:
       allOf:
         - $ref: '#/components/schemas/Client'
@@ -3131,10 +2887,8 @@ components:
             incomplete:
               $ref: '#/components/schemas/Incomplete'
             last_end:
-              description: How its last connection ended; null when no node remembers it.
-              type:
-                - object
-                - 'null'
+              description: The most recent disconnection; null if no node has a record of it.
+              type: [object, 'null']
               properties:
                 node:
                   type: integer
@@ -3143,53 +2897,29 @@ components:
                   format: date-time
                 reason:
                   type: string
-              required:
-                - node
-                - at
-                - reason
-          required:
-            - incomplete
-            - last_end
+              required: [node, at, reason]
+          required: [incomplete, last_end]
     Delivery:
       type: object
       properties:
         position:
           type: integer
         state:
-          enum:
-            - queued
-            - awaiting_puback
-            - awaiting_pubrec
-            - awaiting_pubcomp
+          type: string
+          enum: [queued, awaiting_puback, awaiting_pubrec, awaiting_pubcomp]
         packet_id:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         qos:
           type: integer
         retain:
           type: boolean
         share:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         topic:
-          type:
-            - string
-            - 'null'
+          type: [string, 'null']
         payload_bytes:
-          type:
-            - integer
-            - 'null'
-      required:
-        - position
-        - state
-        - packet_id
-        - qos
-        - retain
-        - share
-        - topic
-        - payload_bytes
+          type: [integer, 'null']
+      required: [position, state, packet_id, qos, retain, share, topic, payload_bytes]
     Subscription:
       type: object
       properties:
@@ -3206,21 +2936,11 @@ components:
         retain_handling:
           type: integer
         identifier:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         stored:
           type: boolean
-          description: 'False: it ends with the connection.'
-      required:
-        - client_id
-        - filter
-        - qos
-        - no_local
-        - retain_as_published
-        - retain_handling
-        - identifier
-        - stored
+          description: False if the subscription ends with its connection.
+      required: [client_id, filter, qos, no_local, retain_as_published, retain_handling, identifier, stored]
     Retained:
       type: object
       properties:
@@ -3231,22 +2951,12 @@ components:
         payload_bytes:
           type: integer
         expires_in_s:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         version:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         shard:
           type: integer
-      required:
-        - topic
-        - qos
-        - payload_bytes
-        - expires_in_s
-        - version
-        - shard
+      required: [topic, qos, payload_bytes, expires_in_s, version, shard]
     RetainedMessage:
       allOf:
         - $ref: '#/components/schemas/Retained'
@@ -3254,34 +2964,195 @@ components:
           properties:
             payload:
               type: string
-              description: If it is UTF-8.
+              description: Present if the payload is valid UTF-8. Otherwise `payload_base64` is present.
             payload_base64:
               type: string
             properties:
               type: object
-          required:
-            - properties
+              description: The MQTT 5.0 properties.
+              properties:
+                message_expiry_interval_s:
+                  type: [integer, 'null']
+                content_type:
+                  type: [string, 'null']
+                response_topic:
+                  type: [string, 'null']
+                correlation_data_base64:
+                  type: [string, 'null']
+                user_properties:
+                  type: array
+                  items:
+                    type: array
+                    items:
+                      type: string
+                    minItems: 2
+                    maxItems: 2
+              required: [message_expiry_interval_s, content_type, response_topic, correlation_data_base64, user_properties]
+          required: [properties]
     Alert:
       type: object
       properties:
         name:
           type: string
-          description: >-
-            node_down, node_not_ready, node_idle (it takes no part), shard_without_leader, quorum_critical, follower_lags, overload (memory or disk is short),
-            disk_low, certificate_expires (warning: within 14 days, critical: within 2), messages_lost (names the client), replicas_differ
-            (the nodes have different copies of a shard), history_conflict (the node has another history), link_broken.
-        severity:
           enum:
-            - warning
-            - critical
+            - certificate_expires
+            - disk_low
+            - follower_lags
+            - history_conflict
+            - link_broken
+            - messages_lost
+            - node_down
+            - node_idle
+            - node_not_ready
+            - overload
+            - quorum_critical
+            - replicas_differ
+            - shard_without_leader
+          description: |-
+            - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.
+            - `history_conflict`: the node's data directory holds a different history.
+            - `messages_lost`: `detail` names the client.
+            - `node_idle`: the node does not participate in the cluster.
+            - `overload`: the node is low on memory or disk space.
+            - `replicas_differ`: the replicas of a shard hold different data.
+        severity:
+          type: string
+          enum: [warning, critical]
         node:
-          type:
-            - integer
-            - 'null'
+          type: [integer, 'null']
         detail:
           type: string
-      required:
-        - name
-        - severity
-        - node
-        - detail
+      required: [name, severity, node, detail]
+    Role:
+      type: string
+      enum: [viewer, operator, admin]
+    Transfer:
+      type: object
+      properties:
+        shard:
+          type: integer
+        to:
+          type: integer
+      required: [shard, to]
+    Memory:
+      type: object
+      properties:
+        used_bytes:
+          type: [integer, 'null']
+          description: The resident set size of the process.
+        available_bytes:
+          type: [integer, 'null']
+          description: The memory of the machine, or the cgroup limit if that is lower.
+      required: [used_bytes, available_bytes]
+    Disk:
+      type: object
+      description: The file system that holds the data directory.
+      properties:
+        free_bytes:
+          type: integer
+        total_bytes:
+          type: integer
+        limit_bytes:
+          type: integer
+          description: The value of `storage.min_free_disk`, if the node reports it.
+      required: [free_bytes, total_bytes]
+    DrainStage:
+      type: string
+      enum: [serving, announced, closed, leaving, drained]
+      description: |-
+        - `serving`: no drain is in progress.
+        - `announced`: the node reports that it is not ready, but still accepts connections.
+        - `closed`: it no longer accepts connections.
+        - `leaving`: it is disconnecting its clients.
+    SubscriptionPage:
+      type: object
+      properties:
+        subscriptions:
+          type: array
+          items:
+            $ref: '#/components/schemas/Subscription'
+        incomplete:
+          $ref: '#/components/schemas/Incomplete'
+        next_cursor:
+          type: string
+          description: Absent on the last page.
+      required: [subscriptions, incomplete]
+    Event:
+      type: object
+      description: The `data` line of an event. The title of each alternative is the name in the `event` line.
+      properties:
+        at:
+          type: string
+          format: date-time
+          description: Absent in `missed`.
+      anyOf:
+        - title: leader_changed
+          type: object
+          properties:
+            shard:
+              type: integer
+            leader:
+              type: [integer, 'null']
+            term:
+              type: integer
+          required: [shard, leader, term]
+        - title: node_up
+          type: object
+          properties:
+            node:
+              type: integer
+            life:
+              type: integer
+              description: The node's incarnation.
+          required: [node, life]
+        - title: node_down
+          type: object
+          properties:
+            node:
+              type: integer
+          required: [node]
+        - title: quorum_changed
+          type: object
+          properties:
+            has_quorum:
+              type: boolean
+          required: [has_quorum]
+        - title: drain_changed
+          type: object
+          properties:
+            stage:
+              $ref: '#/components/schemas/DrainStage'
+          required: [stage]
+        - title: check_changed
+          type: object
+          properties:
+            check:
+              type: string
+            ok:
+              type: boolean
+            reason:
+              type: string
+          required: [check, ok, reason]
+        - title: client_taken_over
+          type: object
+          properties:
+            client_id:
+              type: string
+            node:
+              type: integer
+          required: [client_id, node]
+        - title: client_kicked
+          type: object
+          properties:
+            client_id:
+              type: string
+            node:
+              type: integer
+          required: [client_id, node]
+        - title: missed
+          type: object
+          properties:
+            events:
+              type: integer
+              description: The number of events that the subscriber missed because it was too slow.
+          required: [events]

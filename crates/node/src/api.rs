@@ -13,6 +13,9 @@
 //! that did not respond. `next_cursor` is absent on the last page. Every error is a
 //! [`problem::ProblemDetails`]. `/livez`, `/startupz`, `/readyz` and `/metrics` return plain text.
 //!
+//! `docs/api/openapi.yaml` describes the same types. `api/tests/openapi.rs` compares the two, and
+//! needs an entry for each new operation.
+//!
 //! | Route | Request | Response |
 //! |---|---|---|
 //! | `GET /readyz?verbose` | | [`probes::Readiness`] |
@@ -91,5 +94,6 @@ pub(crate) type UnknownFields = serde_json::Map<String, serde_json::Value>;
 
 /// The body of a request that takes no arguments: `{}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Empty {}

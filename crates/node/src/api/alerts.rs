@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The alerts that are currently firing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Alerts {
     pub(crate) alerts: Vec<Alert>,
     #[serde(default)]
@@ -14,6 +15,7 @@ pub(crate) struct Alerts {
 
 /// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Alert {
     pub(crate) name: AlertName,
     pub(crate) severity: Severity,
@@ -25,6 +27,7 @@ pub(crate) struct Alert {
 
 /// The condition that raised an alert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AlertName {
     CertificateExpires,
@@ -68,6 +71,7 @@ impl fmt::Display for AlertName {
 
 /// The urgency of an alert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Severity {
     Warning,

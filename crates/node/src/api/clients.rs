@@ -6,6 +6,7 @@ use super::sessions::Session;
 
 /// One page of `GET /clients`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ClientPage {
     pub(crate) clients: Vec<Client>,
     #[serde(default)]
@@ -16,6 +17,7 @@ pub(crate) struct ClientPage {
 
 /// A client that is connected or has a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Client {
     pub(crate) client_id: String,
     /// The user that owns the session.
@@ -35,6 +37,7 @@ pub(crate) struct Client {
 
 /// The response to `GET /clients/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ClientDetails {
     #[serde(flatten)]
     pub(crate) client: Client,
@@ -46,6 +49,7 @@ pub(crate) struct ClientDetails {
 
 /// An open connection of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Connection {
     /// The remote address of the client.
     pub(crate) address: String,
@@ -63,6 +67,7 @@ pub(crate) struct Connection {
 
 /// Where, when and why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Disconnection {
     pub(crate) node: u16,
     pub(crate) at: String,
@@ -71,6 +76,7 @@ pub(crate) struct Disconnection {
 
 /// Messages of one client that were dropped or refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Losses {
     /// Messages to the client that were dropped.
     pub(crate) dropped: u64,
@@ -84,6 +90,7 @@ pub(crate) struct Losses {
 
 /// The response to `DELETE /clients/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Kicked {
     /// The node that held the connection.
     pub(crate) node: u16,

@@ -9,6 +9,7 @@ use super::shards::ShardSummary;
 
 /// The response to `GET /cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Cluster {
     pub(crate) name: String,
     /// `None` until the upgrade to a release with cluster IDs is finalized.
@@ -40,6 +41,7 @@ pub(crate) struct Cluster {
 /// A member in `GET /cluster`. Values that only the node itself knows are `None` if it is down or
 /// idle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct NodeSummary {
     pub(crate) id: u16,
     pub(crate) name: Option<String>,
@@ -73,6 +75,7 @@ pub(crate) struct NodeSummary {
 
 /// The health of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum NodeState {
     Ready,
@@ -101,6 +104,7 @@ impl fmt::Display for NodeState {
 
 /// The progress of a node in joining or leaving the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Membership {
     #[serde(rename = "joins")]
@@ -128,6 +132,7 @@ impl fmt::Display for Membership {
 
 /// A peer whose data directory holds a different history than this node's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct HistoryConflict {
     pub(crate) node: u16,
     pub(crate) cluster_id: Option<String>,
@@ -137,6 +142,7 @@ pub(crate) struct HistoryConflict {
 
 /// A direction in which one running node cannot reach another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct BrokenLink {
     pub(crate) from: u16,
     pub(crate) to: u16,
@@ -144,6 +150,7 @@ pub(crate) struct BrokenLink {
 
 /// The replacement or removal of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct MemberEvent {
     pub(crate) at: String,
     pub(crate) node: u16,
@@ -152,6 +159,7 @@ pub(crate) struct MemberEvent {
 
 /// The change that a [`MemberEvent`] records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MemberEventKind {
     /// The node started over with an empty log.
@@ -175,6 +183,7 @@ impl fmt::Display for MemberEventKind {
 
 /// The cluster version, which determines the log format and the available features.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ClusterVersion {
     pub(crate) active: u32,
     /// The version that finalizing would activate; `None` if `active` is the newest.
@@ -185,6 +194,7 @@ pub(crate) struct ClusterVersion {
 
 /// The body of `POST /cluster/upgrade/finalize`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FinalizeRequest {
     /// Finalize even if members are down.
@@ -194,6 +204,7 @@ pub(crate) struct FinalizeRequest {
 
 /// The response to `POST /cluster/upgrade/finalize`. `GET /cluster` has the same fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UpgradeStatus {
     pub(crate) version: ClusterVersion,
     pub(crate) cluster_id: Option<String>,
@@ -201,6 +212,7 @@ pub(crate) struct UpgradeStatus {
 
 /// The body of `POST /cluster/members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMembers {
     /// Entries of the form `ID@HOST:PORT`, as in `cluster.peers`.
@@ -209,12 +221,14 @@ pub(crate) struct NewMembers {
 
 /// The response to `POST /cluster/members`: the nodes that may now join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct MembersAdded {
     pub(crate) members: Vec<String>,
 }
 
 /// The response to `DELETE /cluster/members/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct MemberRemoved {
     pub(crate) node: u16,
     /// Always true: the removal has started.
@@ -223,6 +237,7 @@ pub(crate) struct MemberRemoved {
 
 /// The response to `POST /backup/confirm`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct BackupConfirmed {
     pub(crate) confirmed: bool,
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `GET /config`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct EffectiveConfig {
     /// The configuration that the node was started with.
     pub(crate) entries: Vec<ConfigEntry>,
@@ -13,6 +14,7 @@ pub(crate) struct EffectiveConfig {
 
 /// One configuration key and its value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ConfigEntry {
     pub(crate) key: String,
     /// The value in TOML syntax.
@@ -23,6 +25,7 @@ pub(crate) struct ConfigEntry {
 
 /// The response to `POST /config/reload`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ConfigReloaded {
     /// Changed keys whose new values are in effect.
     pub(crate) changed: Vec<String>,
@@ -32,6 +35,7 @@ pub(crate) struct ConfigReloaded {
 
 /// The response to `POST /tls/reload`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct TlsReloaded {
     /// Listeners that have a new certificate.
     pub(crate) changed: Vec<String>,
@@ -41,6 +45,7 @@ pub(crate) struct TlsReloaded {
 
 /// The body of `PUT /log/level`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewLogLevel {
     /// A level or a filter, as in `log.level`.
@@ -49,6 +54,7 @@ pub(crate) struct NewLogLevel {
 
 /// The response to `PUT /log/level`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct LogLevel {
     pub(crate) level: String,
 }

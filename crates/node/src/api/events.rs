@@ -14,6 +14,7 @@ use crate::base::timestamp::rfc_3339;
 
 /// A change in the cluster, as observed by one node.
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub(crate) enum Event {
     LeaderChanged {
@@ -56,7 +57,8 @@ pub(crate) enum Event {
 
 /// The content of the `data` line.
 #[derive(Serialize)]
-struct Stamped<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Stamped<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<String>,
     #[serde(flatten)]

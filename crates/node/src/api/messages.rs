@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The body of `POST /publish`, and a queued message of an imported session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMessage {
     pub(crate) topic: String,
@@ -33,6 +34,7 @@ pub(crate) struct NewMessage {
 
 /// The response to `POST /publish`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Published {
     /// Whether any subscription matched the topic.
     pub(crate) matched: bool,
@@ -40,6 +42,7 @@ pub(crate) struct Published {
 
 /// One page of `GET /retained`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct RetainedPage {
     pub(crate) retained: Vec<Retained>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,6 +51,7 @@ pub(crate) struct RetainedPage {
 
 /// A retained message without its payload and properties.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Retained {
     pub(crate) topic: String,
     pub(crate) qos: u8,
@@ -61,6 +65,7 @@ pub(crate) struct Retained {
 
 /// The response to `GET /retained/{topic}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct RetainedMessage {
     #[serde(flatten)]
     pub(crate) summary: Retained,
@@ -75,6 +80,7 @@ pub(crate) struct RetainedMessage {
 
 /// The MQTT 5.0 properties of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct MessageProperties {
     pub(crate) message_expiry_interval_s: Option<u32>,
     pub(crate) content_type: Option<String>,
@@ -85,6 +91,7 @@ pub(crate) struct MessageProperties {
 
 /// The response to `DELETE /retained` and `DELETE /retained/{topic}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Cleared {
     pub(crate) cleared: usize,
     /// Whether the request reached its limit and must be repeated.

@@ -14,6 +14,7 @@ use super::probes::Check;
 
 /// The status report of one node. Counters are totals since the process started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Node {
     pub(crate) id: u16,
     pub(crate) name: String,
@@ -65,6 +66,7 @@ impl Node {
 
 /// The progress of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DrainStage {
     /// No drain is in progress.
@@ -96,6 +98,7 @@ impl fmt::Display for DrainStage {
 
 /// A node's view of its replica of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ReplicaStatus {
     pub(crate) shard: u16,
     pub(crate) term: u64,
@@ -128,6 +131,7 @@ impl ReplicaStatus {
 
 /// The hash of a replica's tables at one log index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ReplicaHash {
     pub(crate) index: u64,
     /// `None` while the node is reading its tables, or if it could not read them at `index`.
@@ -140,6 +144,7 @@ pub(crate) struct ReplicaHash {
 
 /// A client that has recently lost messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ClientLosses {
     pub(crate) client_id: String,
     pub(crate) user: Option<String>,
@@ -151,6 +156,7 @@ pub(crate) struct ClientLosses {
 
 /// The memory use of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Memory {
     /// The resident set size of the process.
     pub(crate) used_bytes: Option<u64>,
@@ -162,6 +168,7 @@ pub(crate) struct Memory {
 
 /// The file system that holds the data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Disk {
     pub(crate) free_bytes: u64,
     pub(crate) total_bytes: u64,
@@ -174,6 +181,7 @@ pub(crate) struct Disk {
 
 /// The certificate that a listener presents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Certificate {
     pub(crate) listener: String,
     pub(crate) not_after: String,
@@ -186,6 +194,7 @@ pub(crate) struct Certificate {
 /// The response to `GET /nodes/{id}/history`. A node of a release that keeps no history sends its
 /// [`Node`] report instead, so both fields may be absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct NodeHistory {
     /// The interval between two samples.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -199,6 +208,7 @@ pub(crate) struct NodeHistory {
 
 /// A node's open connections, and its message totals since it started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Sample {
     pub(crate) connections: u64,
     pub(crate) messages_received: u64,
@@ -211,6 +221,7 @@ pub(crate) struct Sample {
 /// The response to `GET /nodes/{id}/quorum-critical` if the node may be stopped. Otherwise the
 /// response is a problem document with status 503.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct QuorumCritical {
     pub(crate) node: u16,
     pub(crate) critical: bool,
@@ -218,6 +229,7 @@ pub(crate) struct QuorumCritical {
 
 /// The body of `POST /nodes/{id}/drain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DrainRequest {
     /// The time limit for the drain; the default is `shutdown.drain_timeout`.
@@ -230,6 +242,7 @@ pub(crate) struct DrainRequest {
 
 /// The response to `POST /nodes/{id}/drain` and `POST /nodes/{id}/undrain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Draining {
     pub(crate) node: u16,
     pub(crate) draining: bool,

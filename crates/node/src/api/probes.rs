@@ -7,6 +7,7 @@ use crate::base::version;
 
 /// The response to `GET /readyz?verbose`, with status 200 or 503.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Readiness {
     pub(crate) ready: bool,
     pub(crate) checks: Vec<Check>,
@@ -14,6 +15,7 @@ pub(crate) struct Readiness {
 
 /// The state of one readiness check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Check {
     pub(crate) name: String,
     pub(crate) ok: bool,
@@ -27,6 +29,7 @@ pub(crate) struct Check {
 
 /// The response to `GET /version`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct BuildInfo {
     pub(crate) version: String,
     pub(crate) revision: String,

@@ -8,6 +8,7 @@ use super::users::Role;
 /// A problem document with Holdfast's extension members. Every field has a default, because an
 /// error may also come from a proxy; the HTTP status decides success.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub(crate) struct ProblemDetails {
     /// Always `about:blank`: use `status` and `code` to tell problems apart.
@@ -38,6 +39,7 @@ pub(crate) struct ProblemDetails {
 
 /// The machine-readable cause of a problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ProblemCode {
     /// The node does not participate in the cluster.

@@ -6,6 +6,7 @@ use super::UnknownFields;
 
 /// The response to `GET /rules`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Rules {
     /// The rules stored in the cluster, in evaluation order.
     pub(crate) rules: Vec<Rule>,
@@ -18,6 +19,7 @@ pub(crate) struct Rules {
 /// An ACL rule. Unknown fields are kept, so that a client that reads, edits and writes back the
 /// list does not change the meaning of a rule from a later release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Rule {
     /// `all`, `anonymous`, `user:PATTERN`, `client:PATTERN` or `group:NAME`.
     pub(crate) who: String,
@@ -35,6 +37,7 @@ pub(crate) struct Rule {
 /// The body of `PUT /rules`. The server parses each rule as a `config::RuleText`, which rejects
 /// unknown fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewRules<R = Rule> {
     /// The complete list, in evaluation order.
@@ -46,6 +49,7 @@ pub(crate) struct NewRules<R = Rule> {
 
 /// The response to `PUT /rules`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct RulesReplaced {
     /// The number of rules now stored.
     pub(crate) rules: usize,

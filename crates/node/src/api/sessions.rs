@@ -7,6 +7,7 @@ use super::messages::NewMessage;
 
 /// The response to `GET /sessions/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SessionDetails {
     pub(crate) client_id: String,
     /// The user that owns the session.
@@ -24,6 +25,7 @@ pub(crate) struct SessionDetails {
 
 /// The replicated state of a persistent session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Session {
     /// `None` if the session never expires.
     pub(crate) expiry_interval_s: Option<u32>,
@@ -40,6 +42,7 @@ pub(crate) struct Session {
 
 /// One page of `GET /sessions/{id}/queue`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct QueuePage {
     /// False if the session ends with its connection; its messages are then not listed.
     pub(crate) stored: bool,
@@ -50,6 +53,7 @@ pub(crate) struct QueuePage {
 
 /// One page of `GET /sessions/{id}/inflight`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct InFlightPage {
     /// False if the session ends with its connection; its messages are then not listed.
     pub(crate) stored: bool,
@@ -60,6 +64,7 @@ pub(crate) struct InFlightPage {
 
 /// A message that is queued for a client or in flight to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Delivery {
     pub(crate) position: u64,
     pub(crate) state: DeliveryState,
@@ -76,6 +81,7 @@ pub(crate) struct Delivery {
 
 /// The progress of a [`Delivery`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DeliveryState {
     Queued,
@@ -89,6 +95,7 @@ pub(crate) enum DeliveryState {
 
 /// One page of subscriptions, ordered by client ID and filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SubscriptionPage {
     pub(crate) subscriptions: Vec<Subscription>,
     #[serde(default)]
@@ -99,6 +106,7 @@ pub(crate) struct SubscriptionPage {
 
 /// A subscription and its options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Subscription {
     pub(crate) client_id: String,
     pub(crate) filter: String,
@@ -113,6 +121,7 @@ pub(crate) struct Subscription {
 
 /// The body of `PUT /sessions/{id}`: a session imported from another broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewSession {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -128,6 +137,7 @@ pub(crate) struct NewSession {
 
 /// A subscription of an imported session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewSubscription {
     pub(crate) filter: String,
@@ -142,6 +152,7 @@ pub(crate) struct NewSubscription {
 
 /// A queued message of an imported session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct QueuedMessage {
     pub(crate) message: NewMessage,
@@ -152,6 +163,7 @@ pub(crate) struct QueuedMessage {
 
 /// The response to `PUT /sessions/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SessionImported {
     /// False if the session already existed and was left unchanged.
     pub(crate) created: bool,
@@ -159,6 +171,7 @@ pub(crate) struct SessionImported {
 
 /// The response to `DELETE /sessions/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SessionEnded {
     pub(crate) ended: bool,
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `GET /shards`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Shards {
     pub(crate) shards: Vec<Shard>,
     #[serde(default)]
@@ -15,6 +16,7 @@ pub(crate) struct Shards {
 
 /// A shard as seen by the node that served the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ShardSummary {
     pub(crate) shard: u16,
     pub(crate) leader: Option<u16>,
@@ -25,6 +27,7 @@ pub(crate) struct ShardSummary {
 
 /// A shard with the replicas of all nodes that responded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Shard {
     #[serde(flatten)]
     pub(crate) summary: ShardSummary,
@@ -33,6 +36,7 @@ pub(crate) struct Shard {
 
 /// One node's replica of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Replica {
     pub(crate) node: u16,
     /// `None` if the replica has not been compared since its node started.
@@ -46,6 +50,7 @@ pub(crate) struct Replica {
 
 /// The last comparison of one replica with the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Comparison {
     /// The log index at which the tables were hashed; 0 if the replica has not yet reached its
     /// first comparison.
@@ -56,6 +61,7 @@ pub(crate) struct Comparison {
 
 /// How a replica compares with the other replicas of its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ComparisonResult {
     /// Its hash equals that of the majority.
@@ -85,6 +91,7 @@ impl fmt::Display for ComparisonResult {
 
 /// The response to `POST /shards/compare`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ComparisonStarted {
     /// The number of shards being compared.
     pub(crate) shards: u16,
@@ -92,6 +99,7 @@ pub(crate) struct ComparisonStarted {
 
 /// The body of `POST /cluster/leaders/transfer`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TransferRequest {
     /// The shard to transfer; the default is all shards.
@@ -103,12 +111,14 @@ pub(crate) struct TransferRequest {
 
 /// The response to a transfer or balance request in which every transfer succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Transfers {
     pub(crate) moved: Vec<Transfer>,
 }
 
 /// A leadership transfer that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Transfer {
     pub(crate) shard: u16,
     pub(crate) to: u16,
@@ -116,6 +126,7 @@ pub(crate) struct Transfer {
 
 /// A leadership transfer that failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct FailedTransfer {
     pub(crate) shard: u16,
     pub(crate) to: u16,

@@ -1,5 +1,8 @@
 //! Compatibility with the JSON of earlier and later releases, and report fixtures for other tests.
 
+mod openapi;
+mod shape;
+
 use std::fmt::Debug;
 use std::time::SystemTime;
 

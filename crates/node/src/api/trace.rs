@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The body of `POST /trace`. Exactly one of `client` and `topic` is required.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewTrace {
     /// The client ID to trace.
@@ -22,6 +23,7 @@ pub(crate) struct NewTrace {
 
 /// The response to `POST /trace`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct TraceStarted {
     pub(crate) id: String,
     pub(crate) until: String,
@@ -29,6 +31,7 @@ pub(crate) struct TraceStarted {
 
 /// The response to `DELETE /trace/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct TraceStopped {
     /// The ID of the trace.
     pub(crate) stopped: String,
@@ -36,6 +39,7 @@ pub(crate) struct TraceStopped {
 
 /// The response to `GET /trace/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Trace {
     pub(crate) id: String,
     pub(crate) client: Option<String>,
@@ -49,6 +53,7 @@ pub(crate) struct Trace {
 
 /// One step in the path of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct TraceStep {
     pub(crate) at: String,
     /// The timestamp in microseconds since the Unix epoch.
@@ -65,6 +70,7 @@ pub(crate) struct TraceStep {
 
 /// The event that a [`TraceStep`] records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum StepKind {
     /// The broker received the message from its publisher.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// One page of `GET /users`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserPage {
     pub(crate) users: Vec<User>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -14,6 +15,7 @@ pub(crate) struct UserPage {
 
 /// A user, without the password hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct User {
     pub(crate) name: String,
     pub(crate) groups: Vec<String>,
@@ -21,6 +23,7 @@ pub(crate) struct User {
 
 /// The body of `POST /users`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewUsers {
     pub(crate) users: Vec<NewUser>,
@@ -31,6 +34,7 @@ pub(crate) struct NewUsers {
 
 /// A user to add. Exactly one of `password` and `hash` is required.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewUser {
     pub(crate) name: String,
@@ -45,6 +49,7 @@ pub(crate) struct NewUser {
 
 /// The response to `POST /users`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UsersAdded {
     pub(crate) added: usize,
 }
@@ -52,6 +57,7 @@ pub(crate) struct UsersAdded {
 /// The body of `PUT /users/{name}`. Omitted fields are left unchanged. Unlike other requests, it
 /// ignores unknown fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) password: Option<String>,
@@ -64,12 +70,14 @@ pub(crate) struct UserChange {
 
 /// The response to `PUT /users/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserChanged {
     pub(crate) name: String,
 }
 
 /// The response to `DELETE /users/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserRemoved {
     /// The name of the user.
     pub(crate) removed: String,
@@ -77,6 +85,7 @@ pub(crate) struct UserRemoved {
 
 /// The sender of an admin request, and the response to `GET /me`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Caller {
     /// The name that appears in the audit log.
     pub(crate) name: String,
@@ -85,6 +94,7 @@ pub(crate) struct Caller {
 
 /// The permissions of an admin token. Each role includes the roles listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Role {
     /// Has read-only access to the API.
