@@ -1389,7 +1389,7 @@ paths:
       tags: [messages]
       summary: Publish a message
       description: |-
-        At QoS 1 and 2, the response is sent after a quorum has stored the message for each receiving session. After a 504, or a 503 with the code `unknown_outcome`, the message may have been delivered.
+        At QoS 1 and 2, the response is sent after a quorum has stored the message for each receiving session. After a 504, some subscribers may have received the message.
         Requires the `operator` role.
       requestBody:
         required: true
