@@ -54,6 +54,8 @@ else
 fi
 if [ "$purpose" = lint ]; then
     need "Python 3 with venv, to install cargo-deny" python3-venv has_venv
+    need "Node.js, to run Biome" nodejs has node
+    need "npm, to install Biome" npm has npm
 fi
 if [ "$purpose" = test ]; then
     need "a C compiler, for the disk fault shim and a client" gcc compiles_c

@@ -296,8 +296,8 @@ mod tests {
     /// [MQTT-4.7.1-1] [MQTT-4.7.1-2]
     #[test]
     fn wildcards_fill_a_whole_level_and_the_hash_is_last() {
-        for good in ["#", "+", "a/#", "+/+/#", "/", "/+", "a//b", "$SYS/#", " "] {
-            assert!(filter(good).is_ok(), "{good}");
+        for valid in ["#", "+", "a/#", "+/+/#", "/", "/+", "a//b", "$SYS/#", " "] {
+            assert!(filter(valid).is_ok(), "{valid}");
         }
         for bad in ["a#", "a/#/b", "#/a", "##", "a/b#", "#/"] {
             assert_eq!(

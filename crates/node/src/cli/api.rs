@@ -216,7 +216,7 @@ impl Response {
     #[cfg(test)]
     pub(super) fn new(status: u16, body: impl ToString) -> Self {
         Self {
-            url: "http://node".to_owned(),
+            url: "http://localhost".to_owned(),
             status,
             body: body.to_string(),
         }

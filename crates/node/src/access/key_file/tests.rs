@@ -101,7 +101,7 @@ fn text_and_binary_secrets_are_accepted() {
     assert!(variants.contains(&bytes));
 }
 
-/// The same check protects the cluster secret.
+/// The cluster secret is checked like a key file.
 #[test]
 fn a_private_key_may_be_a_secret_but_public_content_may_not() {
     let key = KeyPair::generate().unwrap();

@@ -80,7 +80,7 @@ fn timeouts_must_keep_the_order_that_the_lease_needs() {
     assert_rejected(
         "[cluster]\nheartbeat = \"500ms\"\n",
         "2: cluster.heartbeat",
-        "less than the shorter election_timeout",
+        "less than the minimum election_timeout",
     );
     assert_rejected(
         "[cluster]\nheartbeat = \"300ms\"\n",

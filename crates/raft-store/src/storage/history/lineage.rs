@@ -9,6 +9,7 @@ use std::fmt;
 use openraft::EntryPayload;
 
 use super::Marks;
+use crate::model::ids::ReplicaId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::storage::entry::Proposal;
 use crate::storage::type_config::{Entry, LogId};
@@ -36,7 +37,7 @@ impl EntryId {
 
 impl fmt::Display for EntryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let node = crate::ReplicaId(self.leader).node();
+        let node = ReplicaId(self.leader).node();
         write!(f, "entry {} (term {}, node {node})", self.index, self.term)
     }
 }
