@@ -26,13 +26,14 @@ pub(crate) fn run(harness: &Harness) {
     if !wanted.iter().any(|(_, name)| harness.wants(name)) {
         return;
     }
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let owner = Owner {
         cluster: "bench".to_owned(),
         node: NodeId(1),
         shards: 1,
     };
-    let (log, _state) = db::open(folder.path(), Budget::new(1 << 20), &owner).expect("a database");
+    let (log, _state) =
+        db::open(directory.path(), Budget::new(1 << 20), &owner).expect("a database");
     let log = Arc::new(log);
     let (writer, thread) = LogWriter::start(Arc::clone(&log)).expect("a thread");
     let store = LogStore::open(ShardId::ZERO, log, writer.clone(), None).expect("a log");

@@ -46,10 +46,10 @@ fn each_alert_fires_when_it_should_and_not_otherwise() {
     let (rules_head, rules) = rules.split_once(RULE).expect("there are rules");
     let (cases_head, cases) = cases.split_once(CASE).expect("there are cases");
     let passes = |rules: &[&str], case: &str| {
-        let folder = TempDir::new().expect("a temporary folder");
+        let directory = TempDir::new().expect("a temporary directory");
         let rules = [&[rules_head], rules].concat().join(RULE);
-        std::fs::write(folder.path().join("rules.yml"), rules).expect("writable");
-        let file = folder.path().join("rules_test.yml");
+        std::fs::write(directory.path().join("rules.yml"), rules).expect("writable");
+        let file = directory.path().join("rules_test.yml");
         std::fs::write(&file, [cases_head, case].join(CASE)).expect("writable");
         run(
             &promtool,
@@ -83,8 +83,8 @@ fn the_dashboard_is_one_for_grafana() {
             "no Python of scripts/setup/deploy_tools.sh, or promtool is not installed",
         );
     };
-    let folder = TempDir::new().expect("a temporary folder");
-    let metrics = folder.path().join("metrics.txt");
+    let directory = TempDir::new().expect("a temporary directory");
+    let metrics = directory.path().join("metrics.txt");
     // With all suffixes a name may have; which names there are is another test's matter.
     let types = documented()
         .into_iter()
@@ -105,7 +105,7 @@ fn the_dashboard_is_one_for_grafana() {
 struct Prometheus {
     process: std::process::Child,
     port: Port,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Drop for Prometheus {
@@ -118,7 +118,7 @@ impl Drop for Prometheus {
 impl Prometheus {
     /// Our configuration, but for the addresses and the pace.
     fn start(program: &Path, cluster: &Cluster) -> Self {
-        let folder = TempDir::new().expect("a temporary folder");
+        let directory = TempDir::new().expect("a temporary directory");
         let mut text = read("deploy/prometheus/prometheus.yml");
         for id in cluster.ids() {
             let name = format!("\"holdfast-{id}:8080\"");
@@ -126,10 +126,10 @@ impl Prometheus {
             text = text.replace(&name, &format!("\"{}\"", cluster.admin(id)));
         }
         let text = text.replace(": 15s", ": 1s");
-        let file = folder.path().join("prometheus.yml");
+        let file = directory.path().join("prometheus.yml");
         std::fs::write(&file, text).expect("it is writable");
         std::fs::write(
-            folder.path().join("rules.yml"),
+            directory.path().join("rules.yml"),
             read("deploy/prometheus/rules.yml"),
         )
         .expect("writable");
@@ -139,7 +139,7 @@ impl Prometheus {
             .arg(format!("--config.file={}", file.display()))
             .arg(format!(
                 "--storage.tsdb.path={}",
-                folder.path().join("data").display()
+                directory.path().join("data").display()
             ))
             .arg(format!("--web.listen-address={}", port.address()))
             .stdout(Stdio::null())
@@ -148,7 +148,7 @@ impl Prometheus {
         Self {
             process,
             port,
-            _folder: folder,
+            _directory: directory,
         }
     }
 
@@ -224,8 +224,8 @@ async fn lint(promtool: &Path, cluster: &Cluster) {
     let documented = documented();
     for id in cluster.ids() {
         let (_, text) = cluster.get(id, "/metrics").await.expect("it answers");
-        let folder = TempDir::new().expect("a temporary folder");
-        let file = folder.path().join("metrics.txt");
+        let directory = TempDir::new().expect("a temporary directory");
+        let file = directory.path().join("metrics.txt");
         std::fs::write(&file, &text).expect("it is writable");
         let mut command = Command::new(promtool);
         command

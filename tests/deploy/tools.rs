@@ -27,8 +27,8 @@ pub(crate) fn read(path: &str) -> String {
 
 /// A file in the directory that `scripts/setup/deploy_tools.sh` printed, if it exists.
 pub(crate) fn prepared(path: &str) -> Option<PathBuf> {
-    let folder = PathBuf::from(std::env::var_os("HOLDFAST_DEPLOY_TOOLS")?);
-    Some(folder.join(path)).filter(|path| path.exists())
+    let directory = PathBuf::from(std::env::var_os("HOLDFAST_DEPLOY_TOOLS")?);
+    Some(directory.join(path)).filter(|path| path.exists())
 }
 
 /// Python with kubernetes-validate and Grafana's dashboard model.
@@ -41,7 +41,7 @@ pub(crate) fn installed(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/sbin"].map(PathBuf::from))
-        .map(|folder| folder.join(program))
+        .map(|directory| directory.join(program))
         .find(|program| program.is_file())
 }
 

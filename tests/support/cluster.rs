@@ -95,8 +95,8 @@ pub struct ClusterOptions {
     pub proxied: bool,
     /// Nodes know each other by host name, so that IP addresses can change. Implies `proxied`.
     pub named: bool,
-    /// An archive with the initial data directories; see [`Cluster::pack_folders`].
-    pub folders: Option<PathBuf>,
+    /// An archive with the initial data directories; see [`Cluster::pack_directories`].
+    pub directories: Option<PathBuf>,
     /// The test target, for the command that reproduces a failed test.
     pub target: &'static str,
 }
@@ -132,7 +132,7 @@ impl ClusterOptions {
             unready: false,
             proxied: false,
             named: false,
-            folders: None,
+            directories: None,
             target: "process",
         }
     }
@@ -166,8 +166,8 @@ impl Cluster {
         };
         let directory = tempfile::Builder::new().prefix("holdfast-test-").tempdir();
         let directory = directory.expect("the temporary directory is writable");
-        if let Some(folders) = &options.folders {
-            tar(&["-xzf"], folders, directory.path(), &[]);
+        if let Some(directories) = &options.directories {
+            tar(&["-xzf"], directories, directory.path(), &[]);
         }
         let ids = 1..=options.nodes;
         let nodes: BTreeMap<NodeId, Node> = ids
@@ -282,7 +282,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When a node runs, or `tar` fails.
-    pub fn pack_folders(&self, archive: &Path) {
+    pub fn pack_directories(&self, archive: &Path) {
         assert!(self.running().is_empty(), "a node still writes");
         let names = self.nodes.values().map(|node| {
             let name = node.data_dir.file_name().expect("it has a name");

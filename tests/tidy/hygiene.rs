@@ -1,4 +1,4 @@
-//! Tracked files name no machine: no path of somebody's folders, no host that is not public. And no
+//! Tracked files name no machine: no path of somebody's directories, no host that is not public. And no
 //! work is left behind as a mark in the code.
 
 use crate::repository::{Repository, place};

@@ -69,7 +69,9 @@ fn resolve(repository: &Repository, from: &str, target: &str) -> Result<(), Stri
         return Err(format!("{path} does not exist"));
     }
     let Some(anchor) = anchor else { return Ok(()) };
-    let text = repository.text(&path).ok_or("a folder has no headings")?;
+    let text = repository
+        .text(&path)
+        .ok_or("a directory has no headings")?;
     if headings(text).any(|heading| heading == anchor) {
         return Ok(());
     }

@@ -7,7 +7,7 @@
 use crate::repository::{Repository, is_test_file, place};
 use crate::rust::Source;
 
-/// Pure crates and pure modules of raft-store: a file, or a folder with everything in it.
+/// Pure crates and pure modules of raft-store: a file, or a directory with everything in it.
 const PURE: [&str; 8] = [
     "crates/codec/src/",
     "crates/session/src/",

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::rust::Source;
 
-/// The repository's text files by path from its root, with `/` between folders.
+/// The repository's text files by path from its root, with `/` between directories.
 #[derive(Default)]
 pub(crate) struct Repository {
     files: BTreeMap<String, String>,
@@ -14,8 +14,8 @@ pub(crate) struct Repository {
     others: BTreeSet<String>,
 }
 
-/// Folders that hold no sources, for when git cannot be asked.
-const SKIPPED_FOLDERS: [&str; 5] = [
+/// Directories that hold no sources, for when git cannot be asked.
+const SKIPPED_DIRECTORIES: [&str; 5] = [
     ".git",
     "target",
     "holdfast-data",
@@ -79,17 +79,17 @@ impl Repository {
         self.files.get(path).map(String::as_str)
     }
 
-    /// Whether there is such a file or folder.
+    /// Whether there is such a file or directory.
     pub(crate) fn has(&self, path: &str) -> bool {
-        let folder = format!("{}/", path.trim_end_matches('/'));
+        let directory = format!("{}/", path.trim_end_matches('/'));
         path.is_empty()
             || self.files.contains_key(path)
             || self.others.contains(path)
             || self
                 .files
-                .range(folder.clone()..)
+                .range(directory.clone()..)
                 .next()
-                .is_some_and(|(file, _)| file.starts_with(&folder))
+                .is_some_and(|(file, _)| file.starts_with(&directory))
     }
 
     /// Replaces a file, here and on disk.
@@ -128,13 +128,13 @@ fn tracked(root: &Path) -> Option<Vec<String>> {
 
 fn walked(root: &Path) -> Vec<String> {
     let mut found = Vec::new();
-    let mut folders = vec![root.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).unwrap() {
+    let mut directories = vec![root.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(&directory).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            if path.is_dir() && !SKIPPED_FOLDERS.contains(&name.as_str()) {
-                folders.push(path);
+            if path.is_dir() && !SKIPPED_DIRECTORIES.contains(&name.as_str()) {
+                directories.push(path);
             } else if path.is_file() {
                 found.push(
                     path.strip_prefix(root)
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_exist_through_their_files() {
+    fn directories_exist_through_their_files() {
         let repository = Repository::of(&[("docs/decisions/0001-x.md", "")]);
         assert!(repository.has("docs"));
         assert!(repository.has("docs/decisions/"));

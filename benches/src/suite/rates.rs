@@ -49,14 +49,14 @@ impl Suite {
     pub(super) fn rates(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
         // All at once, and not by each broker: fsyncs stall for a while after large files were
         // removed.
-        let folders = bench.plan.dir.join("rates");
-        create_empty(&folders)?;
+        let directories = bench.plan.dir.join("rates");
+        create_empty(&directories)?;
         rustix::fs::sync();
         let mut rounds = Vec::new();
         let mut qos2 = Vec::new();
         let mut idle = Vec::new();
         for round in 0..bench.plan.rounds {
-            let dir = folders.join(round.to_string());
+            let dir = directories.join(round.to_string());
             let holdfast = Brokers::holdfast(&bench.plan.binary, &dir.join("holdfast"), 3)?;
             idle.push(idle_percent(&holdfast)?);
             let own = self.at_rates(bench, "holdfast", &holdfast, bench.plan.version)?;

@@ -207,7 +207,7 @@ fn usage_errors_exit_with_2_and_the_version_is_printed() {
 }
 
 #[test]
-fn a_foreign_data_folder_is_refused_and_stays_as_it_is() {
+fn a_foreign_data_directory_is_refused_and_stays_as_it_is() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("thesis.txt");
     std::fs::write(&file, "precious").unwrap();
@@ -218,7 +218,7 @@ fn a_foreign_data_folder_is_refused_and_stays_as_it_is() {
 }
 
 #[test]
-fn a_data_folder_that_cannot_be_made_is_refused() {
+fn a_data_directory_that_cannot_be_made_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = path_of(directory.path(), "file");
     std::fs::write(&file, "").unwrap();
@@ -227,7 +227,7 @@ fn a_data_folder_that_cannot_be_made_is_refused() {
 }
 
 #[test]
-fn a_folder_in_use_and_one_of_another_node_are_refused() {
+fn a_directory_in_use_and_one_of_another_node_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = path_of(directory.path(), "data");
     let flags = quiet_node(&data_dir);

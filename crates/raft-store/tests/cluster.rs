@@ -139,7 +139,7 @@ async fn a_replayed_log_gives_the_same_state_as_a_live_one() {
     let before: Vec<u64> = cluster.nodes[&node].seen.lock().unwrap()[&SHARD].clone();
     cluster.stop(node).await;
     cluster.wait_until_closed(node).await;
-    fs::remove_dir_all(cluster.folder(node).join("state")).unwrap();
+    fs::remove_dir_all(cluster.directory(node).join("state")).unwrap();
     cluster.restart(node).await;
     for shard in shards {
         cluster.check_replicas_agree(shard).await;

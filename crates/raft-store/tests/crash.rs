@@ -377,7 +377,7 @@ async fn an_appended_entry_can_be_read_before_it_is_durable_and_after_the_tail_d
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_of_another_node_cluster_or_shard_count_is_refused() {
+async fn a_directory_of_another_node_cluster_or_shard_count_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     drop(Storage::open(directory.path()).unwrap());
     let open = |owner: Owner| {
@@ -414,7 +414,7 @@ async fn a_folder_of_another_node_cluster_or_shard_count_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_in_use_is_refused() {
+async fn a_directory_in_use_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let _open = Storage::open(directory.path()).unwrap();
     let error = Storage::open(directory.path()).err().unwrap();

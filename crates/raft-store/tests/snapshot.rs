@@ -380,7 +380,7 @@ async fn the_disk_space_of_a_drained_queue_comes_back() {
     cluster.open_session(SHARD, "away").await;
     cluster.open_session(SHARD, "other").await;
     let node = NodeId(1);
-    let state = cluster.folder(node).join("state");
+    let state = cluster.directory(node).join("state");
     for entry in 0..200_u64 {
         let message = |number| publish("away", payload(entry * 100 + number, 1024));
         let messages: Vec<Command> = (0..100).map(message).collect();

@@ -262,8 +262,8 @@ async fn a_node_without_quorum_has_its_own_exit_code() {
 /// Every replica that stands for the same entry has the same digest; a directory in use is left
 /// alone, and one with a broken table is refused.
 #[tokio::test]
-async fn a_data_folder_is_verified_while_no_node_uses_it() {
-    let name = "a_data_folder_is_verified_while_no_node_uses_it";
+async fn a_data_directory_is_verified_while_no_node_uses_it() {
+    let name = "a_data_directory_is_verified_while_no_node_uses_it";
     let mut cluster = Cluster::start(name, options()).await;
     let options = ConnectOptions::persistent("kept", ProtocolVersion::V5);
     let mut client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;

@@ -163,8 +163,8 @@ fn exchange_directory(cluster: &Cluster, node: NodeId, other: &Path) -> PathBuf 
 /// Its log lacks what it has confirmed, or was replaced. The others serve on, say what is wrong,
 /// and send it next to nothing. It stops when it is asked to.
 #[tokio::test]
-async fn the_others_serve_on_while_a_node_with_an_old_folder_stays_out() {
-    let name = "the_others_serve_on_while_a_node_with_an_old_folder_stays_out";
+async fn the_others_serve_on_while_a_node_with_an_old_directory_stays_out() {
+    let name = "the_others_serve_on_while_a_node_with_an_old_directory_stays_out";
     let mut cluster = Cluster::start(name, options()).await;
     let to_3 = Link::default();
     let _proxy = reach_through_proxy(&mut cluster, 3, &to_3).await;
@@ -242,8 +242,8 @@ async fn the_others_serve_on(cluster: &Cluster, client: &mut Client, to_3: &Link
 /// A directory of another node, and one whose log is damaged: the node says so, changes nothing,
 /// and does not end, so that nobody starts it again and again.
 #[tokio::test]
-async fn a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so() {
-    let name = "a_node_with_a_foreign_or_damaged_folder_stays_up_and_says_so";
+async fn a_node_with_a_foreign_or_damaged_directory_stays_up_and_says_so() {
+    let name = "a_node_with_a_foreign_or_damaged_directory_stays_up_and_says_so";
     let mut cluster = Cluster::start(name, options()).await;
     let mut client = publisher(&cluster, 1, "client", ProtocolVersion::V5).await;
     cluster.terminate_and_wait(3).await;

@@ -214,8 +214,8 @@ async fn packet_ids_that_clients_still_know_lose_no_message_after_a_restore() {
 }
 
 #[tokio::test]
-async fn what_is_no_backup_or_no_empty_folder_is_refused() {
-    let name = "what_is_no_backup_or_no_empty_folder_is_refused";
+async fn what_is_no_backup_or_no_empty_directory_is_refused() {
+    let name = "what_is_no_backup_or_no_empty_directory_is_refused";
     let options = ClusterOptions {
         nodes: 1,
         ..options()

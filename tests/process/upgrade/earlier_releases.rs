@@ -86,7 +86,7 @@ async fn write_directories(name: &'static str, nodes: u16, end: End, archive: &P
             }
         }
     }
-    cluster.pack_folders(archive);
+    cluster.pack_directories(archive);
 }
 
 /// The remote broker of the bridge and the bridge's configuration, if the fixture has a bridge.
@@ -109,7 +109,7 @@ async fn open_directories(name: &'static str, nodes: u16, end: End) {
         let files = Files::new();
         let (remote, bridge) = remote_for(name, contents).await;
         let options = ClusterOptions {
-            folders: Some(fixtures().join(release).join(&archive)),
+            directories: Some(fixtures().join(release).join(&archive)),
             ..story_options(&files, nodes, &bridge)
         };
         let cluster = Cluster::start(name, options).await;
@@ -141,7 +141,7 @@ async fn a_member_that_died_before_it_was_upgraded_can_be_removed() {
     let name = "a_member_that_died_before_it_was_upgraded_can_be_removed";
     let files = Files::new();
     let options = ClusterOptions {
-        folders: Some(fixtures().join("5d46e09/3-killed.tar.gz")),
+        directories: Some(fixtures().join("5d46e09/3-killed.tar.gz")),
         ..story_options(&files, 3, "")
     };
     let mut cluster = Cluster::start(name, options).await;
@@ -217,25 +217,25 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
 }
 
 #[tokio::test]
-async fn the_folder_of_one_node_that_was_stopped_opens_whole() {
-    let name = "the_folder_of_one_node_that_was_stopped_opens_whole";
+async fn the_directory_of_one_node_that_was_stopped_opens_whole() {
+    let name = "the_directory_of_one_node_that_was_stopped_opens_whole";
     open_directories(name, 1, End::Stopped).await;
 }
 
 #[tokio::test]
-async fn the_folder_of_one_node_that_was_killed_opens_whole() {
-    let name = "the_folder_of_one_node_that_was_killed_opens_whole";
+async fn the_directory_of_one_node_that_was_killed_opens_whole() {
+    let name = "the_directory_of_one_node_that_was_killed_opens_whole";
     open_directories(name, 1, End::Killed).await;
 }
 
 #[tokio::test]
-async fn the_folders_of_three_nodes_that_were_stopped_open_whole() {
-    let name = "the_folders_of_three_nodes_that_were_stopped_open_whole";
+async fn the_directories_of_three_nodes_that_were_stopped_open_whole() {
+    let name = "the_directories_of_three_nodes_that_were_stopped_open_whole";
     open_directories(name, 3, End::Stopped).await;
 }
 
 #[tokio::test]
-async fn the_folders_of_three_nodes_that_were_killed_open_whole() {
-    let name = "the_folders_of_three_nodes_that_were_killed_open_whole";
+async fn the_directories_of_three_nodes_that_were_killed_open_whole() {
+    let name = "the_directories_of_three_nodes_that_were_killed_open_whole";
     open_directories(name, 3, End::Killed).await;
 }

@@ -13,7 +13,7 @@ use crate::harness::scene::options;
 async fn upgraded_from(name: &'static str, release: &str) -> Cluster {
     let fixtures = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
     let options = ClusterOptions {
-        folders: Some(fixtures.join(release).join("3-stopped.tar.gz")),
+        directories: Some(fixtures.join(release).join("3-stopped.tar.gz")),
         ..options()
     };
     Cluster::start(name, options).await

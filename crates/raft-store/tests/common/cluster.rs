@@ -51,7 +51,7 @@ pub(crate) struct Node {
 
 pub(crate) struct Cluster {
     pub(crate) addresses: BTreeMap<NodeId, SocketAddr>,
-    pub(crate) folders: BTreeMap<NodeId, TempDir>,
+    pub(crate) directories: BTreeMap<NodeId, TempDir>,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     shards: u16,
     /// Log entries after which a shard's log is cut off.
@@ -86,13 +86,13 @@ impl Cluster {
             .iter()
             .map(|(node, listener)| (*node, listener.local_addr().unwrap()))
             .collect();
-        let folders = listeners
+        let directories = listeners
             .keys()
             .map(|node| (*node, tempfile::tempdir().unwrap()))
             .collect();
         let mut cluster = Self {
             addresses,
-            folders,
+            directories,
             nodes: BTreeMap::new(),
             shards,
             snapshot_after,
@@ -114,7 +114,7 @@ impl Cluster {
                 .map(|(node, address)| (*node, address.to_string()))
                 .collect(),
             shards: self.shards,
-            data_dir: self.folders[&node].path().to_owned(),
+            data_dir: self.directories[&node].path().to_owned(),
             heartbeat: Duration::from_millis(50),
             election_timeout: (Duration::from_millis(500), Duration::from_millis(1000)),
             block_cache_bytes: 1 << 20,
@@ -187,8 +187,8 @@ impl Cluster {
         .await;
     }
 
-    pub(crate) fn folder(&self, node: NodeId) -> &Path {
-        self.folders[&node].path()
+    pub(crate) fn directory(&self, node: NodeId) -> &Path {
+        self.directories[&node].path()
     }
 
     pub(crate) fn shard(&self, node: NodeId, shard: ShardId) -> &Shard {
