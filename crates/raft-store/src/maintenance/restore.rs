@@ -134,9 +134,9 @@ async fn prepare(
 ) -> Result<(LogBatch, Vec<Recovered>), StoreError> {
     for (_, replica) in &opened.replicas {
         let aligned = replica.align_log().await;
-        aligned.map_err(|error| StoreError::Write {
-            path: opened.log.path().to_owned(),
-            reason: error.to_string(),
+        aligned.map_err(|error| StoreError::Raft {
+            shard: replica.shard(),
+            reason: format!("cannot align the log with the installed snapshot: {error}"),
         })?;
     }
     tokio::task::block_in_place(|| {
