@@ -683,7 +683,7 @@ paths:
           required: false
           description: |-
             Comma-separated conditions that must all hold, such as `client=sensor-*,user=alice,node=2,connected=false,queued=100,offline=3600`.
-            An empty `user=` selects clients without a user name. `queued` is the minimum number of queued messages, and `offline` the minimum number of seconds without a connection.
+            An empty `user=` selects clients without a username. `queued` is the minimum number of queued messages, and `offline` the minimum number of seconds without a connection.
             `client` and `user` accept any character except a comma, and `node` any number.
           schema:
             type: string
@@ -913,7 +913,7 @@ paths:
                     type: string
                   user:
                     type: [string, 'null']
-                    description: The user that owns the session; null for a client without a user name.
+                    description: The user that owns the session; null for a client without a username.
                   shard:
                     type: integer
                   connected:
@@ -1747,7 +1747,7 @@ paths:
         - name: name
           in: path
           required: true
-          description: The user name, with `/` encoded as `%2F`.
+          description: The username, with `/` encoded as `%2F`.
           schema:
             type: string
             minLength: 1
@@ -1797,7 +1797,7 @@ paths:
         - name: name
           in: path
           required: true
-          description: The user name, with `/` encoded as `%2F`.
+          description: The username, with `/` encoded as `%2F`.
           schema:
             type: string
             minLength: 1
@@ -2129,7 +2129,7 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
     Unavailable:
-      description: The node is starting, is idle or has no quorum, or a node that the request depends on is not responding.
+      description: The node is starting, is idle or has no quorum, or a node that the request depends on is unreachable.
       content:
         application/problem+json:
           schema:
@@ -2843,7 +2843,7 @@ components:
           description: Messages to the client that were dropped.
         refused:
           type: integer
-          description: Messages from the client that were refused.
+          description: Messages from the client that were rejected.
         last_reason:
           type: [string, 'null']
           description: The `reason` label of `holdfast_messages_dropped_total`.
@@ -2860,7 +2860,7 @@ components:
           type: string
         user:
           type: [string, 'null']
-          description: The user that owns the session; null for a client without a user name.
+          description: The user that owns the session; null for a client without a username.
         connected:
           type: boolean
         node:
