@@ -239,6 +239,6 @@ fn resolve_identity(
 }
 
 #[cfg(test)]
-mod mistakes;
+mod error_messages;
 #[cfg(test)]
 mod tests;

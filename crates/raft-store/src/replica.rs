@@ -7,7 +7,7 @@
 //! | `comparison.rs` | Hashes of the tables, for comparing replicas |
 //! | `consistent_view.rs` | A point-in-time view of all shards, for a backup |
 //! | `content.rs` | Reading message bodies that are only on disk |
-//! | `followed.rs` | Change notifications for other tasks |
+//! | `notifications.rs` | Change notifications for other tasks |
 //! | `saving.rs` | Saving changes to the state tables |
 //! | `snapshot.rs` | Building, reading and receiving snapshots |
 //! | `start.rs` | Loading the state at startup, and checking it against the log |
@@ -53,7 +53,7 @@ pub mod clock;
 mod comparison;
 pub(crate) mod consistent_view;
 mod content;
-mod followed;
+mod notifications;
 mod saving;
 pub mod snapshot;
 mod start;
@@ -61,7 +61,7 @@ pub(crate) mod state_machine;
 
 use comparison::Comparison;
 pub use comparison::TableHash;
-use followed::{Counters, Watches};
+use notifications::{Counters, Watches};
 use saving::{PendingChanges, Unsaved};
 use start::{Loaded, Replay, log_load, log_replay_end, replay_of};
 pub(crate) use start::{check_log, load_machine};

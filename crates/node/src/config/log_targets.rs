@@ -81,7 +81,7 @@ const KEPT: &[(&str, &str)] = &[
         "raft_store::shards::upkeep",
     ),
     (
-        "raft_store::raft::shards::introduction",
+        "raft_store::raft::shards::identify_response",
         "raft_store::shards::introduction",
     ),
     (

@@ -31,7 +31,7 @@ use crate::transport::local_history::LocalHistory;
 
 mod config;
 mod housekeeping;
-mod introduction;
+mod identify_response;
 mod reconfigure;
 mod store;
 

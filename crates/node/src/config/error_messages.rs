@@ -1,12 +1,15 @@
 //! A snapshot test of configuration errors: invalid files, and the message for each.
 //!
-//! `UPDATE=1 cargo test --release -p node --lib mistakes` regenerates `mistakes.snap`.
+//! `UPDATE=1 cargo test --release -p node --lib error_messages` regenerates `error_messages.snap`.
 
 use std::fmt::Write as _;
 
 use super::tests::problems;
 
-const SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/config/mistakes.snap");
+const SNAPSHOT: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/src/config/error_messages.snap"
+);
 
 /// Configuration files with one error each.
 const MISTAKES: &[&str] = &[
@@ -117,8 +120,8 @@ fn each_error_names_the_location_the_key_and_the_fix() {
     let mut snapshot = String::from(
         "# Test snapshot: configuration errors\n\n\
          Each case is a configuration file with one error, followed by the message that `holdfast run` and `holdfast config check` print for it.\n\
-         The test in `mistakes.rs` compares this file with the current messages.\n\
-         Do not edit it: regenerate it with `UPDATE=1 cargo test --release -p node --lib mistakes`.\n",
+         The test in `error_messages.rs` compares this file with the current messages.\n\
+         Do not edit it: regenerate it with `UPDATE=1 cargo test --release -p node --lib error_messages`.\n",
     );
     let mut failures = Vec::new();
     for text in MISTAKES {
@@ -140,7 +143,7 @@ fn each_error_names_the_location_the_key_and_the_fix() {
     let written = std::fs::read_to_string(SNAPSHOT).unwrap_or_default();
     assert!(
         written == snapshot,
-        "{SNAPSHOT} is out of date: UPDATE=1 cargo test --release -p node --lib mistakes"
+        "{SNAPSHOT} is out of date: UPDATE=1 cargo test --release -p node --lib error_messages"
     );
 }
 
