@@ -9,13 +9,13 @@ use crate::primitive::check_utf8;
 
 /// The Client Identifier of a session: 1 to 65,535 bytes of MQTT UTF-8 [MQTT-3.1.3-2].
 ///
-/// Owns its text, so that a session that lives for weeks does not pin the buffer its CONNECT was
-/// read into. A clone is one atomic increment. Compared byte by byte.
+/// Owns its text, so that a long-lived session does not pin the read buffer of its CONNECT. A clone
+/// is one atomic increment. Compared byte by byte.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(Arc<str>);
 
 impl ClientId {
-    /// Copies and checks `text`.
+    /// Validates and copies `text`.
     ///
     /// # Errors
     /// [`DecodeError::ClientIdEmpty`] if `text` is empty, or the error for an invalid string.
@@ -26,7 +26,7 @@ impl ClientId {
         Ok(Self(Arc::from(check_utf8(text.as_bytes())?)))
     }
 
-    /// The Client Identifier as text.
+    /// Returns the Client Identifier as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

@@ -1,4 +1,4 @@
-//! Bytes → packets, incrementally.
+//! Decodes bytes into packets, incrementally.
 
 use bytes::{Buf, BytesMut};
 
@@ -12,14 +12,14 @@ use crate::primitive::{Reader, read_variable_byte_integer};
 /// The limits of a decoder. Checked before anything is allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a whole packet, fixed header included. Default 1 MiB: what a CONNACK announces by
-    /// default, so that one client cannot claim much memory.
+    /// Maximum size of a packet in bytes, including the fixed header. Defaults to 1 MiB, the
+    /// default in CONNACK, which bounds the memory that one client can use.
     pub packet_bytes_max: usize,
-    /// User Properties of one packet; also Subscription Identifiers. Default 1,024: each takes 64
-    /// bytes of memory but only 5 on the wire.
+    /// Maximum number of User Properties, and of Subscription Identifiers, per packet. Defaults to
+    /// 1,024, because each takes 64 bytes of memory but only 5 on the wire.
     pub user_properties_max: usize,
-    /// Topic Filters of one SUBSCRIBE or UNSUBSCRIBE. Default 4,096: each takes 40 bytes of memory
-    /// and a route, but only 4 on the wire.
+    /// Maximum number of Topic Filters per SUBSCRIBE or UNSUBSCRIBE. Defaults to 4,096, because
+    /// each takes 40 bytes of memory and a route, but only 4 on the wire.
     pub topic_filters_max: usize,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Rules {
     pub(crate) limits: Limits,
 }
 
-/// Decodes what one side of one connection sends.
+/// Decodes the packets that one side of a connection sends.
 ///
 /// After an error, close the connection and use the decoder only for its
 /// [`version`](Self::version), which determines the form of the response. The one exception is
@@ -69,7 +69,8 @@ struct FixedHeader {
 }
 
 impl Decoder {
-    /// For a server: the first packet is CONNECT [MQTT-3.1.0-1] and settles the version.
+    /// Creates a server's decoder. The first packet must be CONNECT [MQTT-3.1.0-1], which
+    /// determines the version.
     #[must_use]
     pub const fn from_client(limits: Limits) -> Self {
         Self {
@@ -81,7 +82,7 @@ impl Decoder {
         }
     }
 
-    /// For a server that takes over a connection whose CONNECT was decoded elsewhere.
+    /// Creates a server's decoder for a connection whose CONNECT has already been decoded.
     #[must_use]
     pub const fn from_connected_client(version: ProtocolVersion, limits: Limits) -> Self {
         Self {
@@ -93,7 +94,7 @@ impl Decoder {
         }
     }
 
-    /// For a client that sent a CONNECT of `version`.
+    /// Creates the decoder of a client that sent a CONNECT of `version`.
     #[must_use]
     pub const fn from_server(version: ProtocolVersion, limits: Limits) -> Self {
         Self {
@@ -105,16 +106,15 @@ impl Decoder {
         }
     }
 
-    /// The version of the connection, known as soon as a supported protocol level has been read,
-    /// even if the rest of that CONNECT is malformed.
+    /// Returns the protocol version. It is known as soon as a supported protocol level has been
+    /// read, even if the rest of that CONNECT is malformed.
     #[must_use]
     pub const fn version(&self) -> Option<ProtocolVersion> {
         self.version
     }
 
-    /// Whether the CONNECT identified itself as a bridge by setting the highest bit of its protocol
-    /// level. This is not in any version of the standard; Mosquitto's bridges do it in 3.1 and
-    /// 3.1.1.
+    /// Returns whether the client identified itself as a bridge by setting the highest bit of the
+    /// protocol level. This is not standard; Mosquitto's bridges do it in MQTT 3.1 and 3.1.1.
     #[must_use]
     pub const fn is_bridge(&self) -> bool {
         self.is_bridge
@@ -127,7 +127,7 @@ impl Decoder {
         self.oversized.take().map(|publish| *publish)
     }
 
-    /// Takes the next packet off the front of `buffer`, whatever else that holds.
+    /// Decodes and removes the first packet in `buffer`, and leaves the bytes that follow it.
     ///
     /// `Ok(None)` means that the packet is incomplete and nothing was consumed: read more and call
     /// again. Strings and payload of the packet share the memory of `buffer`. Allocates only the
@@ -135,7 +135,7 @@ impl Decoder {
     /// soon as their bytes are available, before the body arrives.
     ///
     /// # Errors
-    /// The rule that the packet breaks. The connection must be closed [MQTT-4.13.1-1].
+    /// The rule that the packet violates. The connection must be closed [MQTT-4.13.1-1].
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Packet>, DecodeError> {
         let Some(header) = self.fixed_header(buffer)? else {
             return Ok(None);
@@ -184,7 +184,7 @@ impl Decoder {
         }))
     }
 
-    /// May this packet come from this side, in this version, now?
+    /// Checks that the packet type is valid for the sender, the version and the connection state.
     fn check_packet_type(&self, packet: PacketType) -> Result<(), DecodeError> {
         let Some(version) = self.version else {
             return match packet == PacketType::Connect {
@@ -205,8 +205,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// MQTT 3.1 has no reserved bits: it calls the flags that a packet type has no use for "not
-    /// used", and sets DUP on repeated PUBREL, SUBSCRIBE and UNSUBSCRIBE packets.
+    /// MQTT 3.1 has no reserved bits: it declares the flags that a packet type does not need "not
+    /// used", and sets DUP on retransmitted PUBREL, SUBSCRIBE and UNSUBSCRIBE packets.
     fn check_flags(&self, packet: PacketType, flags: u8) -> Result<(), DecodeError> {
         let is_v31 = self.version == Some(ProtocolVersion::V31);
         if packet == PacketType::Publish {

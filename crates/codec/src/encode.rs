@@ -1,4 +1,4 @@
-//! Packets → bytes.
+//! Encodes packets into bytes.
 
 use std::num::NonZeroU16;
 
@@ -12,7 +12,7 @@ use crate::packet_id::PacketId;
 use crate::primitive::{VARIABLE_BYTE_INTEGER_MAX, Writer};
 use crate::qos::Qos;
 
-/// Appends `packet` to `out`, in the form of `version`.
+/// Appends `packet` to `out`, encoded for `version`.
 ///
 /// Fields that an older version lacks (properties, most Reason Codes) are omitted. A CONNECT is
 /// written in its own version.
@@ -29,8 +29,8 @@ pub fn encode(
     })
 }
 
-/// Bytes of `packet` in the form of `version`, fixed header included: what is compared with a
-/// Maximum Packet Size.
+/// Returns the encoded size of `packet` for `version`, including the fixed header. This is the size
+/// that Maximum Packet Size limits.
 ///
 /// # Errors
 /// The packet is invalid.
@@ -38,10 +38,10 @@ pub fn encoded_len(packet: &Packet, version: ProtocolVersion) -> Result<usize, E
     framed_len(|writer| write_body(packet, version, writer))
 }
 
-/// How one copy of a message is sent; the rest comes from the [`Message`].
+/// The fields of a PUBLISH that differ between the copies of a [`Message`].
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct PublishHeader<'a> {
-    /// Whether this is a re-transmission [MQTT-3.3.1-3]; never with QoS 0.
+    /// The DUP flag: whether this is a retransmission [MQTT-3.3.1-3]. Never set at QoS 0.
     pub dup: bool,
     /// The lower of published and granted QoS [MQTT-3.8.4-8].
     pub qos: Qos,
@@ -49,24 +49,24 @@ pub struct PublishHeader<'a> {
     pub retain: bool,
     /// Present exactly when the QoS is 1 or 2.
     pub packet_id: Option<PacketId>,
-    /// Topic Name or alias; before MQTT 5.0 the name always.
+    /// The Topic Name or Topic Alias; always the name before MQTT 5.0.
     pub topic_form: TopicForm,
-    /// How long the message waited here, in whole seconds. Taken off its expiry interval
-    /// [MQTT-3.3.2-6].
+    /// Whole seconds that the message has waited in the server, which are subtracted from its
+    /// Message Expiry Interval [MQTT-3.3.2-6].
     pub waited_s: u32,
     /// Identifiers of the matching subscriptions [MQTT-3.3.4-3].
     pub subscription_identifiers: &'a [SubscriptionIdentifier],
 }
 
-/// How a PUBLISH names its topic.
+/// How a PUBLISH identifies its topic.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum TopicForm {
-    /// By the Topic Name.
+    /// The Topic Name alone.
     #[default]
     Name,
-    /// By the Topic Name, which the alias means from now on.
+    /// The Topic Name, together with a Topic Alias that it defines.
     DefineAlias(NonZeroU16),
-    /// By an alias that this connection has defined.
+    /// A Topic Alias that is already defined on this connection.
     Alias(NonZeroU16),
 }
 
@@ -86,8 +86,8 @@ pub fn encode_publish(
     frame(first, out, |writer| transmission.write(version, writer))
 }
 
-/// Bytes that [`encode_publish`] would append: what is compared with the client's Maximum Packet
-/// Size [MQTT-3.1.2-24].
+/// Returns the number of bytes that [`encode_publish`] would append, for comparison with the
+/// client's Maximum Packet Size [MQTT-3.1.2-24].
 ///
 /// # Errors
 /// As [`encode_publish`].
@@ -100,7 +100,7 @@ pub fn encoded_publish_len(
     framed_len(|writer| transmission.write(version, writer))
 }
 
-/// Fixed header and body; measures before it writes.
+/// Writes the fixed header and the body. Computes the length first.
 fn frame(
     first_byte: u8,
     out: &mut BytesMut,

@@ -6,14 +6,14 @@ use crate::packet::{PacketType, ProtocolVersion};
 use crate::property::PropertyId;
 use crate::reason_code::ReasonCode;
 
-/// Why bytes are not a legal packet, or a text not a legal topic or string.
+/// Why a packet, topic or string is invalid.
 ///
-/// Every one of them ends the connection [MQTT-4.13.1-1] [MQTT-4.8.0-1 of 3.1.1]. What is sent
-/// first depends on the peer's version: [`reason_code`](Self::reason_code) for 5.0,
+/// Each of these errors closes the connection [MQTT-4.13.1-1] [MQTT-4.8.0-1 of 3.1.1]. The response
+/// depends on the peer's version: [`reason_code`](Self::reason_code) for 5.0, and
 /// [`connack_return_code`](Self::connack_return_code) for 3.1 and 3.1.1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Known as soon as the fixed header is; the body was not waited for.
+    /// The packet is too large. Detected from the fixed header, before the body arrives.
     #[error("packet of {bytes} bytes is larger than the maximum of {bytes_max}")]
     PacketTooLarge {
         /// Size of the whole packet.
@@ -24,7 +24,7 @@ pub enum DecodeError {
     /// A Variable Byte Integer continues past its fourth byte.
     #[error("variable byte integer has more than four bytes")]
     VariableByteIntegerTooLong,
-    /// MQTT 5.0 only; older versions allow padding.
+    /// A Variable Byte Integer is longer than necessary. Only MQTT 5.0 forbids this.
     #[error("variable byte integer uses more bytes than its value needs")]
     VariableByteIntegerNotMinimal,
     /// Packet type 0, or 15 before MQTT 5.0.
@@ -33,7 +33,7 @@ pub enum DecodeError {
         /// The four bits of the packet type.
         packet_type: u8,
     },
-    /// Reserved bits of the first byte do not have their value.
+    /// The reserved bits of the first byte do not have their required value.
     #[error("fixed header flags of {packet} are {flags:#06b}")]
     FlagsInvalid {
         /// Packet type whose flags are invalid.
@@ -44,16 +44,16 @@ pub enum DecodeError {
     /// QoS 3, which does not exist: both QoS bits are set.
     #[error("QoS 3 does not exist")]
     QosInvalid,
-    /// A first transmission at QoS 0 cannot be repeated.
+    /// DUP is set at QoS 0, which is never retransmitted.
     #[error("DUP is set on a QoS 0 PUBLISH")]
     DupWithQos0,
-    /// Something came before CONNECT.
+    /// The first packet is not CONNECT.
     #[error("first packet is {packet}, not CONNECT")]
     NotConnect {
         /// Packet type that arrived in place of CONNECT.
         packet: PacketType,
     },
-    /// CONNECT came again on the same connection.
+    /// A second CONNECT on the same connection.
     #[error("second CONNECT on one connection")]
     SecondConnect,
     /// A packet that only the other side may send.
@@ -86,7 +86,7 @@ pub enum DecodeError {
     /// Will Flag without Will Topic.
     #[error("Will Flag without Will")]
     WillMissing,
-    /// Legal from MQTT 5.0 on.
+    /// Password Flag without User Name Flag, which only MQTT 5.0 allows.
     #[error("Password Flag without User Name Flag")]
     PasswordWithoutUserName,
     /// The payload of CONNECT has no ClientID.
@@ -98,10 +98,10 @@ pub enum DecodeError {
     /// Password Flag without Password.
     #[error("Password Flag without Password")]
     PasswordMissing,
-    /// A zero-length client identifier where one is needed.
+    /// A zero-length Client Identifier where one is required.
     #[error("client identifier is empty")]
     ClientIdEmpty,
-    /// A field reaches beyond the end of the packet.
+    /// A field extends beyond the end of the packet.
     #[error("packet ends inside a field")]
     Truncated,
     /// Bytes after the last field.
@@ -113,13 +113,13 @@ pub enum DecodeError {
     /// Ill-formed UTF-8, surrogates included.
     #[error("string is not UTF-8 after byte {valid_up_to}")]
     StringNotUtf8 {
-        /// Length of the well-formed start.
+        /// Length of the well-formed prefix.
         valid_up_to: usize,
     },
     /// U+0000 in a string, which MQTT forbids.
     #[error("string contains U+0000")]
     StringContainsNull,
-    /// Only for strings that were not read from a packet.
+    /// A string is too long. Occurs only for strings that were not read from a packet.
     #[error("string of {bytes} bytes is longer than 65,535")]
     StringTooLong {
         /// Length of the string in bytes.
@@ -154,10 +154,10 @@ pub enum DecodeError {
     /// A value outside the range of the property.
     #[error("property {property:?} has an illegal value")]
     PropertyValueInvalid {
-        /// The property whose value is illegal.
+        /// The property whose value is invalid.
         property: PropertyId,
     },
-    /// A property, or all of them, reach beyond their length.
+    /// A property, or the list of properties, extends beyond its declared length.
     #[error("property length is invalid")]
     PropertyLengthInvalid,
     /// Topic Alias 0, which MQTT forbids.
@@ -169,7 +169,7 @@ pub enum DecodeError {
     /// Only a client may set a Session Expiry Interval in DISCONNECT.
     #[error("DISCONNECT from a server has a session expiry interval")]
     SessionExpiryFromServer,
-    /// Authentication Data needs a method.
+    /// Authentication Data without an Authentication Method.
     #[error("authentication data without authentication method")]
     AuthenticationMethodMissing,
     /// Zero-length Topic Name, which MQTT forbids.
@@ -214,7 +214,7 @@ pub enum DecodeError {
         /// Packet type that has no Reason Codes.
         packet: PacketType,
     },
-    /// Reserved bits of the options byte.
+    /// A reserved bit of the Subscription Options is set.
     #[error("reserved subscription option is set")]
     SubscriptionOptionsReserved,
     /// Requested QoS 3, which does not exist.
@@ -234,31 +234,32 @@ pub enum DecodeError {
         /// The Reason Code, as it was received.
         code: u8,
     },
-    /// Reserved bits of the connect acknowledge flags.
+    /// A reserved bit of the Connect Acknowledge Flags is set.
     #[error("reserved connect acknowledge flag is set")]
     ConnackFlagsReserved,
-    /// Session Present in a refusal.
+    /// Session Present is set although the connection is rejected.
     #[error("Session Present is set in a CONNACK that refuses the connection")]
     SessionPresentOnRefusal,
-    /// More repetitions than this implementation keeps; see [`Limits`](crate::Limits).
+    /// A repeated field exceeds a limit of this implementation; see [`Limits`](crate::Limits).
     #[error("packet has more than {max} {what}")]
     TooMany {
         /// "user properties" or "topic filters".
         what: &'static str,
-        /// The greatest number that is accepted.
+        /// The maximum number.
         max: usize,
     },
 }
 
 impl DecodeError {
-    /// The Reason Code for an MQTT 5.0 peer, in CONNACK (before the session exists) or DISCONNECT.
+    /// Returns the Reason Code for an MQTT 5.0 peer, to send in CONNACK (before the session exists)
+    /// or DISCONNECT.
     #[must_use]
     pub const fn reason_code(&self) -> ReasonCode {
         rule::of(self).reason_code
     }
 
-    /// The statement that is broken, in the numbering of `version`: `MQTT-x.y.z-n`, or
-    /// `section x.y.z` where the standard gives no number.
+    /// Returns the violated statement in the numbering of `version`: `MQTT-x.y.z-n`, or `section
+    /// x.y.z` if the standard does not number it.
     #[must_use]
     pub const fn rule(&self, version: ProtocolVersion) -> &'static str {
         match version {
@@ -267,9 +268,9 @@ impl DecodeError {
         }
     }
 
-    /// The CONNACK return code for a 3.1 or 3.1.1 client, sent before the connection closes.
+    /// Returns the CONNACK return code to send to a 3.1 or 3.1.1 client before closing.
     ///
-    /// `None`: close without a CONNACK; also for everything after CONNECT.
+    /// `None` means to close without a CONNACK, as for every error after CONNECT.
     #[must_use]
     pub const fn connack_return_code(&self) -> Option<u8> {
         if matches!(
@@ -284,7 +285,7 @@ impl DecodeError {
 
 /// Why a packet cannot be encoded. Nothing was written.
 ///
-/// Each is a bug in the caller, except the first two, which data can cause.
+/// The first two can be caused by input data; the others indicate a bug in the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The packet is longer than the fixed header can express.

@@ -1,17 +1,17 @@
-//! The MQTT vocabulary and wire format, versions 3.1, 3.1.1 and 5.0.
+//! The MQTT types and wire format, versions 3.1, 3.1.1 and 5.0.
 //!
-//! Pure: no sockets, no clock, nothing of sessions.
+//! Pure: no sockets, clock or session state.
 //!
-//! - In: [`Decoder::decode`] takes one packet at a time off a read buffer, and validates everything
-//!   that depends only on the packet, its sender and the version. Checks that depend on the session
-//!   (aliases above the maximum, quotas, identifiers in use) are left to the caller.
-//! - Out: [`encode`] for any packet; [`encode_publish`] for a message to a subscriber.
-//! - Errors: each [`DecodeError`] knows its Reason Code and the statement it breaks.
+//! - Decoding: [`Decoder::decode`] consumes one packet at a time from a read buffer, and validates
+//!   everything that depends only on the packet, its sender and the version. Checks that depend on
+//!   the session (aliases above the maximum, quotas, identifiers in use) are left to the caller.
+//! - Encoding: [`encode`] for any packet; [`encode_publish`] for a message to a subscriber.
+//! - Errors: each [`DecodeError`] provides its Reason Code and the statement that is violated.
 //!
 //! Invariants:
-//! - **Whatever arrives is a packet or an error, never a panic.**
-//! - **Nothing is allocated for bytes that did not arrive**, and what is allocated for those that
-//!   did is bounded by [`Limits`].
+//! - **Any input yields a packet or an error, never a panic.**
+//! - **Nothing is allocated for bytes that have not arrived**, and all allocations are bounded by
+//!   [`Limits`].
 //! - **Strings and payloads borrow from the read buffer**; long-lived values must be `detached`
 //!   first.
 //! - One packet model for all versions: fields that a version lacks are absent after decoding and

@@ -1,4 +1,4 @@
-//! The Application Message: what a publisher sent, independent of the packet that carried it.
+//! The Application Message, independent of the packet that carried it.
 
 use bytes::Bytes;
 
@@ -6,12 +6,12 @@ use crate::primitive::Utf8;
 use crate::qos::Qos;
 use crate::topic::TopicName;
 
-/// An Application Message: no packet identifier, no DUP, no Topic Alias.
+/// An Application Message. Unlike a PUBLISH, it has no Packet Identifier, DUP flag or Topic Alias.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Where it was published.
+    /// The Topic Name.
     pub topic: TopicName,
-    /// What was published; borrows from the read buffer unless [`detached`](Self::detached).
+    /// The payload. Borrows from the read buffer unless [`detached`](Self::detached).
     pub payload: Bytes,
     /// The QoS it was published with.
     pub qos: Qos,
@@ -22,14 +22,14 @@ pub struct Message {
 }
 
 impl Message {
-    /// Bytes of topic, payload and properties, for accounting. Does not count fixed overhead.
+    /// Returns the size of the topic, payload and properties in bytes, excluding fixed overhead.
     #[must_use]
     pub fn size(&self) -> usize {
         self.topic.as_bytes().len() + self.payload.len() + self.properties.size()
     }
 
-    /// A copy that does not pin the read buffer: one allocation for topic and payload, and one per
-    /// property that is there.
+    /// Returns a copy that does not pin the read buffer. Allocates once for the topic and payload,
+    /// and once for each property that is present.
     #[must_use]
     pub fn detached(&self) -> Self {
         self.detached_by(Bytes::from)
@@ -55,13 +55,13 @@ impl Message {
     }
 }
 
-/// The properties of a message that a server forwards unaltered (section 3.3.2.3); the expiry
-/// interval alone is lowered by the time the message waited [MQTT-3.3.2-6].
+/// The properties of a message that a server forwards unaltered (section 3.3.2.3), except that it
+/// reduces the expiry interval by the time that the message has waited [MQTT-3.3.2-6].
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct MessageProperties {
-    /// Whether the payload claims to be text [MQTT-3.3.2-4]; not checked against the payload.
+    /// Payload Format Indicator [MQTT-3.3.2-4]; not validated against the payload.
     pub payload_format_indicator: Option<PayloadFormat>,
-    /// Lifetime in seconds from publication; `None`: does not expire.
+    /// Message Expiry Interval in seconds from publication; `None` if the message does not expire.
     pub message_expiry_interval: Option<u32>,
     /// Content Type: the publisher's description of the payload.
     pub content_type: Option<Utf8>,
@@ -69,18 +69,18 @@ pub struct MessageProperties {
     pub response_topic: Option<TopicName>,
     /// Correlation Data that a response echoes, at most 65,535 bytes.
     pub correlation_data: Option<Bytes>,
-    /// Name and value pairs; order and repetition are kept [MQTT-3.3.2-17].
+    /// User Properties; their order and duplicates are preserved [MQTT-3.3.2-17].
     pub user_properties: Vec<(Utf8, Utf8)>,
 }
 
 impl MessageProperties {
-    /// Whether nothing is set.
+    /// Returns whether no property is set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Bytes of all strings and data.
+    /// Returns the total size of all strings and binary data in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         let pairs: usize = self
@@ -97,7 +97,7 @@ impl MessageProperties {
             + pairs
     }
 
-    /// A copy that does not pin the read buffer.
+    /// Returns a copy that does not pin the read buffer.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self {
@@ -129,7 +129,7 @@ pub enum PayloadFormat {
 }
 
 impl PayloadFormat {
-    /// The value on the wire.
+    /// Returns the encoded value.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8

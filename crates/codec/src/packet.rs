@@ -1,4 +1,4 @@
-//! The one packet model of all three protocol versions, and the fixed header.
+//! The packet model that all three protocol versions share, and the fixed header.
 
 mod ack;
 mod auth;
@@ -24,7 +24,7 @@ pub use subscribe::{
 };
 pub use unsubscribe::{Unsuback, Unsubscribe};
 
-/// A version of the protocol. Ordered by age.
+/// A protocol version. Older versions compare as less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProtocolVersion {
     /// MQTT 3.1: protocol name MQIsdp, level 3.
@@ -36,7 +36,7 @@ pub enum ProtocolVersion {
 }
 
 impl ProtocolVersion {
-    /// The protocol level in CONNECT.
+    /// Returns the protocol level in CONNECT.
     #[must_use]
     pub const fn level(self) -> u8 {
         match self {
@@ -46,7 +46,7 @@ impl ProtocolVersion {
         }
     }
 
-    /// The protocol name in CONNECT.
+    /// Returns the protocol name in CONNECT.
     pub(crate) const fn name(self) -> &'static [u8] {
         match self {
             Self::V31 => b"MQIsdp",
@@ -55,13 +55,12 @@ impl ProtocolVersion {
     }
 }
 
-/// Which side of the connection a packet comes from. Some packets, properties and Reason Codes
-/// belong to one side only.
+/// The sender of a packet. Some packets, properties and Reason Codes are valid from only one side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Sender {
-    /// The side that connected.
+    /// The client, which opened the connection.
     Client,
-    /// The side that accepted.
+    /// The server, which accepted the connection.
     Server,
 }
 
@@ -88,7 +87,7 @@ pub enum PacketType {
 }
 
 impl PacketType {
-    /// Every packet type, in the order of its number.
+    /// All packet types, in numeric order.
     pub const ALL: [Self; 15] = [
         Self::Connect,
         Self::Connack,
@@ -107,13 +106,13 @@ impl PacketType {
         Self::Auth,
     ];
 
-    /// The number on the wire.
+    /// Returns the encoded value.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8
     }
 
-    /// The name in the standard.
+    /// Returns the name that the standard uses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -135,7 +134,7 @@ impl PacketType {
         }
     }
 
-    /// The lower four bits of the first byte. PUBLISH has its own [MQTT-2.1.3-1].
+    /// Returns the lower four bits of the first byte. In a PUBLISH, they vary [MQTT-2.1.3-1].
     pub(crate) const fn flags(self) -> u8 {
         match self {
             Self::Pubrel | Self::Subscribe | Self::Unsubscribe => 0b0010,
@@ -154,7 +153,7 @@ impl PacketType {
         }
     }
 
-    /// Whether `sender` may send such a packet (table 2-1).
+    /// Returns whether `sender` may send this packet type (table 2-1).
     pub(crate) const fn is_sent_by(self, sender: Sender) -> bool {
         match self {
             Self::Connect | Self::Subscribe | Self::Unsubscribe | Self::Pingreq => {
@@ -195,8 +194,8 @@ impl TryFrom<u8> for PacketType {
 
 /// An MQTT Control Packet of any version.
 ///
-/// PUBLISH is not boxed: it is the most frequent, and a box is an allocation per message.
-/// Fields that a version lacks are empty after decoding and left out in encoding.
+/// PUBLISH is not boxed, because it is the most frequent packet and a box would cost one allocation
+/// per message. Fields that a version lacks are empty after decoding and omitted in encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are those of table 2-1")]
 pub enum Packet {
@@ -218,7 +217,7 @@ pub enum Packet {
 }
 
 impl Packet {
-    /// Which type of packet this is.
+    /// Returns the packet type.
     #[must_use]
     pub const fn packet_type(&self) -> PacketType {
         match self {

@@ -17,7 +17,7 @@ impl PacketId {
     /// The largest identifier, 65,535.
     pub const MAX: Self = Self(NonZeroU16::MAX);
 
-    /// `None` for 0, which is no legal identifier.
+    /// Returns `None` for 0, which is not a valid identifier.
     #[must_use]
     pub const fn new(value: u16) -> Option<Self> {
         match NonZeroU16::new(value) {
@@ -26,7 +26,7 @@ impl PacketId {
         }
     }
 
-    /// The number on the wire.
+    /// Returns the encoded value.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0.get()

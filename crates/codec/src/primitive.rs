@@ -1,8 +1,8 @@
 //! The data types of the wire (section 1.5): integers, Variable Byte Integer, UTF-8 string,
 //! binary data, with a [`Reader`] and a [`Writer`] for them.
 //!
-//! Invariants: a [`Reader`] never yields bytes beyond its packet; what it yields are slices of the
-//! packet, never copies. A [`Writer`] that counts and a [`Writer`] that writes agree on the length.
+//! Invariants: a [`Reader`] returns only slices of its packet, never copies or bytes beyond its
+//! end. A [`Writer`] computes the same length whether it counts or writes.
 
 use std::fmt;
 
@@ -24,41 +24,41 @@ impl Utf8 {
     /// Returns the text. Validates it again, because it is stored as plain bytes.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        // `try_from` is the only way to get here and the bytes are immutable since.
+        // `try_from` is the only constructor, and the bytes are immutable.
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// The text as bytes, at no cost.
+    /// Returns the text as bytes, without validation.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The text as bytes that share the buffer, at the cost of one atomic increment.
+    /// Returns the text as bytes that share the buffer, at the cost of one atomic increment.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone()
     }
 
-    /// Whether the string has no bytes.
+    /// Returns whether the string is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// This text in another buffer, of which `bytes` must be a slice that equals it.
+    /// Returns this text backed by another buffer. `bytes` must equal the text.
     pub(crate) fn moved_to(&self, bytes: Bytes) -> Self {
         debug_assert_eq!(self.0, bytes);
         Self(bytes)
     }
 
-    /// A copy that does not pin the read buffer.
+    /// Returns a copy that does not pin the read buffer.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }
 
-    /// `part`, which is a slice of this string, sharing the bytes.
+    /// Returns `part`, which must be a slice of this string, without copying it.
     pub(crate) fn subset(&self, part: &str) -> Self {
         Self(self.0.slice_ref(part.as_bytes()))
     }
@@ -94,7 +94,7 @@ impl fmt::Debug for Utf8 {
     }
 }
 
-/// `bytes` as text if they are a legal UTF-8 Encoded String.
+/// Returns `bytes` as a string if they are a valid UTF-8 Encoded String.
 pub(crate) fn check_utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     if bytes.len() > usize::from(u16::MAX) {
         return Err(DecodeError::StringTooLong { bytes: bytes.len() });
@@ -108,7 +108,7 @@ pub(crate) fn check_utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     Ok(text)
 }
 
-/// A Variable Byte Integer as read: its value, its bytes, and whether fewer would have done.
+/// A decoded Variable Byte Integer: its value, its length, and whether its encoding is minimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VariableByteInteger {
     pub(crate) value: u32,
@@ -116,7 +116,7 @@ pub(crate) struct VariableByteInteger {
     pub(crate) is_minimal: bool,
 }
 
-/// Reads a Variable Byte Integer; `None` when `bytes` end before it does.
+/// Reads a Variable Byte Integer. Returns `None` if it is incomplete.
 pub(crate) fn read_variable_byte_integer(
     bytes: &[u8],
 ) -> Result<Option<VariableByteInteger>, DecodeError> {
@@ -137,7 +137,7 @@ pub(crate) fn read_variable_byte_integer(
     Ok(None)
 }
 
-/// The rest of one packet, taken field by field.
+/// Reads the remaining bytes of a packet, field by field.
 #[derive(Debug)]
 pub(crate) struct Reader(Bytes);
 
@@ -162,7 +162,7 @@ impl Reader {
         self.0.try_get_u32().or(Err(DecodeError::Truncated))
     }
 
-    /// A Variable Byte Integer of MQTT 5.0, which is as short as it can be [MQTT-1.5.5-1].
+    /// Reads a Variable Byte Integer, whose encoding must be minimal in MQTT 5.0 [MQTT-1.5.5-1].
     pub(crate) fn variable_byte_integer(&mut self) -> Result<u32, DecodeError> {
         let Some(integer) = read_variable_byte_integer(&self.0)? else {
             return Err(DecodeError::Truncated);
@@ -174,7 +174,7 @@ impl Reader {
         Ok(integer.value)
     }
 
-    /// The next `length` bytes.
+    /// Reads the next `length` bytes.
     pub(crate) fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.0.len() {
             return Err(DecodeError::Truncated);
@@ -182,7 +182,7 @@ impl Reader {
         Ok(self.0.split_to(length))
     }
 
-    /// Two bytes of length and as many bytes of data.
+    /// Reads Binary Data: a two-byte length, followed by the data.
     pub(crate) fn binary(&mut self) -> Result<Bytes, DecodeError> {
         let length = self.u16()?;
         self.take(usize::from(length))
@@ -192,7 +192,7 @@ impl Reader {
         Utf8::try_from(self.binary()?)
     }
 
-    /// All that is left.
+    /// Reads all remaining bytes.
     pub(crate) fn take_rest(&mut self) -> Bytes {
         std::mem::take(&mut self.0)
     }
@@ -200,8 +200,8 @@ impl Reader {
 
 /// Writes fields, or only counts the bytes they would take.
 ///
-/// Each packet is walked twice by the same code, first to learn its length, then to write it, so
-/// length fields are never patched afterwards and nothing is written when the packet is refused.
+/// The same code runs twice for each packet, first to compute its length and then to write it.
+/// Length fields are therefore never patched, and nothing is written for an invalid packet.
 #[derive(Debug)]
 pub(crate) struct Writer<'a> {
     out: Option<&'a mut BytesMut>,
@@ -226,7 +226,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Number of bytes written, or only counted.
+    /// Returns the number of bytes written or counted.
     ///
     /// # Errors
     /// The first error that was recorded.
@@ -234,7 +234,7 @@ impl<'a> Writer<'a> {
         self.error.map_or(Ok(self.length), Err)
     }
 
-    /// Bytes so far, whether legal or not.
+    /// Returns the number of bytes so far, even after an error.
     pub(crate) const fn written(&self) -> usize {
         self.length
     }
@@ -263,7 +263,7 @@ impl<'a> Writer<'a> {
         self.bytes(&value.to_be_bytes());
     }
 
-    /// As few bytes as possible [MQTT-1.5.5-1].
+    /// Writes a Variable Byte Integer in its minimal encoding [MQTT-1.5.5-1].
     pub(crate) fn variable_byte_integer(&mut self, value: usize) {
         if value > VARIABLE_BYTE_INTEGER_MAX as usize {
             return self.refuse(EncodeError::PacketTooLarge { bytes: value });

@@ -1,4 +1,5 @@
-//! The properties of MQTT 5.0 (section 2.2.2): identifier, type, allowed packets, may it repeat.
+//! The properties of MQTT 5.0 (section 2.2.2): their identifiers and types, the packets that allow
+//! them, and whether they may repeat.
 //!
 //! Only this file knows all properties. A packet decodes the [`Properties`] of its [`Location`] and
 //! takes the fields that it needs; properties that are not allowed there are rejected during
@@ -51,7 +52,7 @@ pub enum PropertyId {
 }
 
 impl PropertyId {
-    /// Every property, in the order of its identifier.
+    /// All properties, ordered by identifier.
     pub const ALL: [Self; 27] = [
         Self::PayloadFormatIndicator,
         Self::MessageExpiryInterval,
@@ -82,13 +83,13 @@ impl PropertyId {
         Self::SharedSubscriptionAvailable,
     ];
 
-    /// The identifier on the wire.
+    /// Returns the encoded identifier.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8
     }
 
-    /// Table 2-4, last column.
+    /// Implements the last column of table 2-4.
     const fn is_allowed_in(self, location: Location) -> bool {
         use PacketType as P;
         match (self, location) {
@@ -142,7 +143,7 @@ impl PropertyId {
         }
     }
 
-    /// User Property may repeat everywhere, Subscription Identifier in PUBLISH.
+    /// A User Property may repeat in any packet, and a Subscription Identifier in PUBLISH.
     const fn may_repeat_in(self, location: Location) -> bool {
         matches!(
             (self, location),
@@ -189,7 +190,7 @@ impl Location {
 #[derive(Debug, Default)]
 pub(crate) struct Properties {
     pub(crate) message: MessageProperties,
-    /// There were more User Properties than may be kept; in a PUBLISH only.
+    /// Whether the number of User Properties exceeded the limit. Set only for a PUBLISH.
     pub(crate) has_left_out: bool,
     pub(crate) subscription_identifiers: Vec<SubscriptionIdentifier>,
     pub(crate) session_expiry_interval: Option<u32>,
@@ -215,7 +216,7 @@ pub(crate) struct Properties {
 }
 
 impl Properties {
-    /// Reads Property Length and properties.
+    /// Reads the Property Length and the properties.
     pub(crate) fn decode(
         reader: &mut Reader,
         location: Location,
@@ -400,9 +401,9 @@ fn check_count<T>(list: &[T], what: &'static str, limits: &Limits) -> Result<(),
     Ok(())
 }
 
-/// Writes properties that are there; nothing for absent ones.
+/// Writes the properties that are present, and skips absent ones.
 impl Writer<'_> {
-    /// Property Length, then what `properties` writes. Calls it twice.
+    /// Writes the Property Length, followed by the output of `properties`, which is called twice.
     pub(crate) fn properties(&mut self, properties: impl Fn(&mut Writer<'_>)) {
         let mut counter = Writer::counting();
         properties(&mut counter);
@@ -461,7 +462,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The properties of a message, its expiry interval replaced by `expiry_interval`.
+    /// Writes the properties of a message, with `expiry_interval` as its Message Expiry Interval.
     pub(crate) fn message_properties(
         &mut self,
         properties: &MessageProperties,

@@ -16,7 +16,7 @@ pub enum Qos {
 }
 
 impl Qos {
-    /// The two-bit value on the wire.
+    /// Returns the encoded two-bit value.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8

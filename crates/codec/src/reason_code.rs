@@ -106,19 +106,19 @@ impl ReasonCode {
         Self::WildcardSubscriptionsNotSupported,
     ];
 
-    /// The number on the wire.
+    /// Returns the encoded value.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8
     }
 
-    /// Whether the operation failed: 0x80 and above.
+    /// Returns whether the code indicates a failure (0x80 and above).
     #[must_use]
     pub const fn is_error(self) -> bool {
         self.as_u8() >= 0x80
     }
 
-    /// Whether `sender` may put this code into a `packet` of MQTT 5.0 (tables 3-1 to 3-11).
+    /// Returns whether `sender` may use this code in an MQTT 5.0 `packet` (tables 3-1 to 3-11).
     #[must_use]
     pub fn is_allowed_in(self, packet: PacketType, sender: Sender) -> bool {
         let code = self.as_u8();
@@ -166,8 +166,8 @@ impl ReasonCode {
         }
     }
 
-    /// The CONNACK return code of 3.1 and 3.1.1 with this meaning. `None` if there is no
-    /// equivalent: close the connection without a CONNACK [MQTT-3.2.2-6 of 3.1.1].
+    /// Returns the equivalent CONNACK return code of 3.1 and 3.1.1. If there is none, close the
+    /// connection without a CONNACK [MQTT-3.2.2-6 of 3.1.1].
     #[must_use]
     pub const fn as_connack_return_code(self) -> Option<u8> {
         match self.as_u8() {
@@ -181,7 +181,7 @@ impl ReasonCode {
         }
     }
 
-    /// The code with the meaning of a CONNACK return code of 3.1 and 3.1.1; `None` above 5.
+    /// Converts a CONNACK return code of 3.1 and 3.1.1. Returns `None` above 5.
     #[must_use]
     pub const fn from_connack_return_code(code: u8) -> Option<Self> {
         match code {

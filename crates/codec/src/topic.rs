@@ -1,4 +1,4 @@
-//! Topic Names and Topic Filters: validated once, then trusted (section 4.7).
+//! Topic Names and Topic Filters, validated on construction (section 4.7).
 //!
 //! All of them borrow from the buffer they were read from; long-lived values must be
 //! [`detached`](TopicFilter::detached) first.
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::error::DecodeError;
 use crate::primitive::Utf8;
 
-/// Start of the Topic Filter of a shared subscription [MQTT-4.8.2-1].
+/// The prefix of a shared subscription's Topic Filter [MQTT-4.8.2-1].
 const SHARE_PREFIX: &str = "$share/";
 
 /// A Topic Name: at least one byte [MQTT-4.7.3-1], no wildcard [MQTT-3.3.2-2].
@@ -19,44 +19,45 @@ const SHARE_PREFIX: &str = "$share/";
 pub struct TopicName(Utf8);
 
 impl TopicName {
-    /// The Topic Name as text.
+    /// Returns the Topic Name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
-    /// The text as bytes; cheaper than [`as_str`](Self::as_str).
+    /// Returns the text as bytes; cheaper than [`as_str`](Self::as_str).
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// The text as bytes that share the buffer, at the cost of one atomic increment.
+    /// Returns the text as bytes that share the buffer, at the cost of one atomic increment.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.0.to_bytes()
     }
 
-    /// The topic levels, in order; `a//b` has an empty one in the middle. A name has up to 65,536
-    /// levels: do not recurse over them.
+    /// Returns the topic levels in order; `a//b` has an empty level. A name has up to 65,536
+    /// levels, so do not recurse over them.
     #[must_use]
     pub fn levels(&self) -> Split<'_, char> {
         self.as_str().split('/')
     }
 
-    /// Whether filters that start with a wildcard do not match it [MQTT-4.7.2-1].
+    /// Returns whether the name starts with `$`, so that filters starting with a wildcard do not
+    /// match it [MQTT-4.7.2-1].
     #[must_use]
     pub fn starts_with_dollar(&self) -> bool {
         self.as_bytes().first() == Some(&b'$')
     }
 
-    /// A copy that does not pin the read buffer.
+    /// Returns a copy that does not pin the read buffer.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(self.0.detached())
     }
 
-    /// This name in another buffer, of which `bytes` must be a slice that equals it.
+    /// Returns this name backed by another buffer. `bytes` must equal the name.
     pub(crate) fn moved_to(&self, bytes: Bytes) -> Self {
         Self(self.0.moved_to(bytes))
     }
@@ -106,56 +107,57 @@ impl fmt::Debug for TopicName {
 
 /// A Topic Filter: at least one byte, wildcards only as whole levels, `#` only last.
 ///
-/// A filter that starts with `$share/` is a shared subscription and is checked as such in every
-/// protocol version: one without a legal ShareName and filter cannot be built [MQTT-4.8.2-2].
+/// A filter that starts with `$share/` is a shared subscription in every protocol version, and must
+/// have a valid ShareName and filter [MQTT-4.8.2-2].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicFilter(Utf8);
 
 impl TopicFilter {
-    /// The text, with `$share/…/` if it has that.
+    /// Returns the filter as a string, including any `$share/…/` prefix.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
-    /// The text as bytes; cheaper than [`as_str`](Self::as_str).
+    /// Returns the text as bytes; cheaper than [`as_str`](Self::as_str).
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// The text as bytes that share the buffer, at the cost of one atomic increment.
+    /// Returns the text as bytes that share the buffer, at the cost of one atomic increment.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.0.to_bytes()
     }
 
-    /// The levels of the whole text. Take [`share`](Self::share) apart first.
+    /// Returns the levels, including any `$share/…/` prefix; [`share`](Self::share) removes it.
     #[must_use]
     pub fn levels(&self) -> Split<'_, char> {
         self.as_str().split('/')
     }
 
-    /// Whether a level is `+` or `#`.
+    /// Returns whether any level is `+` or `#`.
     #[must_use]
     pub fn has_wildcards(&self) -> bool {
         self.as_bytes().iter().any(|&byte| is_wildcard(byte))
     }
 
-    /// Whether this is a shared subscription.
+    /// Returns whether this is a shared subscription.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.as_bytes().starts_with(SHARE_PREFIX.as_bytes())
     }
 
-    /// ShareName and filter of a shared subscription; `None` for any other. Copies nothing.
+    /// Returns the ShareName and filter without copying, or `None` if the subscription is not
+    /// shared.
     #[must_use]
     pub fn share(&self) -> Option<(ShareName, Self)> {
         let (name, filter) = split_share(self.as_str())?;
         Some((ShareName(self.0.subset(name)), Self(self.0.subset(filter?))))
     }
 
-    /// A copy that does not pin the read buffer.
+    /// Returns a copy that does not pin the read buffer.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(self.0.detached())
@@ -212,13 +214,13 @@ impl fmt::Debug for TopicFilter {
 pub struct ShareName(Utf8);
 
 impl ShareName {
-    /// The ShareName as text.
+    /// Returns the ShareName as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
-    /// A copy that does not pin the read buffer.
+    /// Returns a copy that does not pin the read buffer.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(self.0.detached())
@@ -250,7 +252,8 @@ const fn is_wildcard(byte: u8) -> bool {
     matches!(byte, b'+' | b'#')
 }
 
-/// `$share/name/filter` as name and filter; the filter is `None` when its separator is missing.
+/// Splits `$share/name/filter` into name and filter. The filter is `None` if its separator is
+/// missing.
 fn split_share(text: &str) -> Option<(&str, Option<&str>)> {
     let rest = text.strip_prefix(SHARE_PREFIX)?;
     match rest.split_once('/') {

@@ -12,7 +12,7 @@ use codec::{Message, Qos, SubscriptionIdentifier, Timestamp, TopicFilter};
 /// fan-out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// Id of the body in its owner's store; 0 if it is not stored.
+    /// ID of the body in its owner's store; 0 if it is not stored.
     pub id: u64,
     /// The message as published.
     pub message: Message,
@@ -50,7 +50,7 @@ impl StoredMessage {
 /// A reference to a body in its owner's store, with all the metadata that a session needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyRef {
-    /// Id of the body in its owner's store: [`StoredMessage::id`].
+    /// ID of the body in its owner's store: [`StoredMessage::id`].
     pub id: u64,
     /// `Message::size`, which a copy counts toward the queue limits.
     pub size_bytes: u32,
@@ -76,7 +76,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// Returns the id of the body in its owner's store: [`StoredMessage::id`].
+    /// Returns the ID of the body in its owner's store: [`StoredMessage::id`].
     #[must_use]
     pub fn id(&self) -> u64 {
         match self {
@@ -85,13 +85,13 @@ impl Body {
         }
     }
 
-    /// `Message::size`, at most `u32::MAX`.
+    /// Returns `Message::size`, at most `u32::MAX`.
     #[must_use]
     pub fn size_bytes(&self) -> u32 {
         self.reference().size_bytes
     }
 
-    /// When the message expires, by its owner's clock: [`StoredMessage::expires_at`].
+    /// Returns when the message expires, by its owner's clock: [`StoredMessage::expires_at`].
     #[must_use]
     pub fn expires_at(&self) -> Option<Timestamp> {
         match self {
@@ -122,7 +122,8 @@ impl From<Arc<StoredMessage>> for Body {
     }
 }
 
-/// One copy of a message for one session: overlap is resolved, the QoS is the effective one.
+/// One copy of a message for one session, with overlapping subscriptions merged and the effective
+/// QoS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// The message, which all its copies share.
@@ -181,7 +182,7 @@ mod tests {
         }
     }
 
-    /// A queue of 100,000 messages is meant to cost less than 8 MB.
+    /// A queue of 100,000 messages must take less than 8 MB.
     #[test]
     fn what_waits_is_small() {
         assert!(size_of::<Body>() <= 32);
@@ -228,7 +229,7 @@ mod tests {
     /// restart.
     #[test]
     fn time_spent_elsewhere_counts() {
-        // 60 s when published; 20 s were left when it got here at 1,000 s.
+        // Published with 60 s, of which 20 s remained when it arrived at 1,000 s.
         let stored = stored(Some(60), Some(1_020_000));
         assert_eq!(stored.waited_s(at(1_000_000)), 40);
         assert_eq!(stored.waited_s(at(1_015_000)), 55);

@@ -27,7 +27,8 @@ pub enum Input {
         /// The limits that the accepting node sets for this session.
         limits: SessionLimits,
     },
-    /// The connection is gone; expiry starts. `session_expiry_interval_s` overrides CONNECT's.
+    /// The connection closed, and expiry starts. `session_expiry_interval_s` overrides the value in
+    /// CONNECT.
     Disconnect {
         /// From a DISCONNECT packet (v5), already checked by the caller.
         session_expiry_interval_s: Option<u32>,
@@ -44,7 +45,7 @@ pub enum Input {
         /// The Topic Filter to unsubscribe from.
         filter: TopicFilter,
     },
-    /// A message that matched.
+    /// A message that matches a subscription.
     Deliver(Delivery),
     /// PUBACK from the client.
     Puback {
@@ -63,12 +64,12 @@ pub enum Input {
         /// Packet Identifier of the QoS 2 exchange that is complete.
         packet_id: PacketId,
     },
-    /// A QoS 2 PUBLISH from the client: store its id until PUBREL.
+    /// A QoS 2 PUBLISH from the client: store its ID until PUBREL.
     ReceiveExactlyOnce {
         /// Packet Identifier that the client chose.
         packet_id: PacketId,
     },
-    /// PUBREL from the client: release the id.
+    /// PUBREL from the client: release the ID.
     Pubrel {
         /// Packet Identifier that the client releases.
         packet_id: PacketId,
@@ -79,10 +80,10 @@ pub enum Input {
     End,
 }
 
-/// Why a message never reached the client.
+/// Why a message was not delivered to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DropCause {
-    /// The queue was full: this, the newest, message was dropped.
+    /// The queue was full, and the new message was dropped.
     QueueFullNewest,
     /// The queue was full: the oldest queued message was dropped to free space.
     QueueFullOldest,
@@ -112,13 +113,13 @@ pub enum Output {
     /// Write PUBREL: the PUBREC is recorded. The body is released (see `Released`) in the same
     /// call.
     SendPubrel {
-        /// Position of the delivery, `None` for an unknown id.
+        /// Position of the delivery, `None` for an unknown ID.
         position: Option<u64>,
-        /// Position in PUBREC order; `None` for an unknown id.
+        /// Position in PUBREC order; `None` for an unknown ID.
         pubrec_position: Option<u64>,
         /// Packet Identifier of the PUBREL.
         packet_id: PacketId,
-        /// 0x00, or 0x92 for an id that is not in flight.
+        /// 0x00, or 0x92 for an ID that is not in flight.
         reason_code: ReasonCode,
     },
     /// The delivery waits in the queue at this position.
@@ -133,14 +134,14 @@ pub enum Output {
     },
     /// The session no longer refers to this body (one reference).
     Released {
-        /// Id of the body: its `StoredMessage::id`.
+        /// ID of the body: its `StoredMessage::id`.
         body: u64,
     },
     /// The session ended without receiving this message, so its owner must find another member of
     /// `delivery.share` (section 4.8.2). The delivery is removed, and its reference to the body
     /// passes to the owner.
     Reassign {
-        /// Position that it had.
+        /// Position that the delivery had in the session's order.
         position: u64,
         /// The copy; QoS 1, or QoS 2 and never sent [MQTT-4.8.2-5].
         delivery: Delivery,
@@ -159,11 +160,12 @@ pub enum Output {
         /// False for a duplicate, which must not be forwarded again [MQTT-4.3.3-10].
         first: bool,
     },
-    /// More unreleased QoS 2 ids than our Receive Maximum allows [MQTT-3.3.4-7] (0x93).
+    /// The client has more unreleased QoS 2 IDs than the broker's Receive Maximum allows
+    /// [MQTT-3.3.4-7] (0x93).
     ReceiveMaximumExceeded,
     /// Result of `Pubrel`: the reason code for the PUBCOMP.
     PubrelAnswered {
-        /// 0x00, or 0x92 when the id was unknown.
+        /// 0x00, or 0x92 when the ID was unknown.
         reason_code: ReasonCode,
     },
     /// Result of `Subscribe`: the subscription is active.
@@ -183,13 +185,13 @@ pub enum Output {
 /// A packet that a resumed connection must send first, in original order [MQTT-4.4.0-1].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resend {
-    /// PUBLISH with DUP=1 and its original packet id.
+    /// PUBLISH with DUP=1 and its original packet ID.
     Publish {
         /// Position in the session's order.
         position: u64,
         /// Packet Identifier of the first transmission.
         packet_id: PacketId,
-        /// The copy as it was.
+        /// The copy that was originally sent.
         delivery: Delivery,
     },
     /// PUBREL: a PUBREC was recorded.

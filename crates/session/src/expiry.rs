@@ -1,4 +1,4 @@
-//! Session expiry: runs from the end of the connection, ends the session [MQTT-4.1.0-2].
+//! Session expiry, which starts when the connection closes [MQTT-4.1.0-2].
 
 use std::time::Duration;
 
@@ -7,20 +7,21 @@ use codec::Timestamp;
 /// Session Expiry Interval of a session that never expires (section 3.1.2.11.2).
 pub(crate) const NEVER_S: u32 = u32::MAX;
 
-/// Whether a connection serves the session.
+/// Whether the session is connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionState {
-    /// The session has a connection, and does not end while it lasts [MQTT-4.1.0-1].
+    /// The session is connected, and cannot expire [MQTT-4.1.0-1].
     Connected,
-    /// No connection serves the session.
+    /// The session is disconnected.
     Disconnected {
-        /// When the session ends. `None`: never, or it had no connection yet.
+        /// When the session expires; `None` if it never does, or has not been connected yet.
         ends_at: Option<Timestamp>,
     },
 }
 
 impl ConnectionState {
-    /// The state after the connection ended; `None` if the session ends with it [MQTT-3.1.2-23].
+    /// Returns the state after the connection closes, or `None` if the session ends with it
+    /// [MQTT-3.1.2-23].
     pub(crate) fn after_disconnect(now: Timestamp, session_expiry_interval_s: u32) -> Option<Self> {
         let ends_at = match session_expiry_interval_s {
             0 => return None,

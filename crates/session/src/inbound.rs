@@ -1,10 +1,10 @@
-//! Client → broker: the QoS 2 receiver's packet ids that wait for PUBREL (method B of figure 4.3:
-//! the message is forwarded at PUBLISH, and the id is kept).
+//! Client → broker: the QoS 2 receiver's packet IDs that wait for PUBREL (method B of figure 4.3:
+//! the message is forwarded at PUBLISH, and the ID is kept).
 //!
-//! QoS 1 needs no state: after PUBACK, the id denotes a new message [MQTT-4.3.2-5].
+//! QoS 1 needs no state: after PUBACK, the ID denotes a new message [MQTT-4.3.2-5].
 //!
-//! Invariant: the number of ids is at most those present at the last `Connect` plus the broker's
-//! Receive Maximum, and at most 65,535. Ids from earlier connections do not count against the
+//! Invariant: the number of IDs is at most those present at the last `Connect` plus the broker's
+//! Receive Maximum, and at most 65,535. IDs from earlier connections do not count against the
 //! client, whose quota resets with each connection (section 4.9): it may publish before it resends
 //! its PUBRELs.
 
@@ -15,7 +15,7 @@ use codec::{PacketId, ReasonCode};
 use crate::event::Output;
 use crate::limits::SessionLimits;
 
-/// The ids of received QoS 2 messages that are not yet released.
+/// The IDs of received QoS 2 messages that are not yet released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inbound {
     awaiting_pubrel: BTreeSet<PacketId>,
@@ -30,7 +30,7 @@ impl Inbound {
         }
     }
 
-    /// Restores the stored ids; `None` if there are more than `ids_max`.
+    /// Restores the stored IDs; `None` if there are more than `ids_max`.
     pub(crate) fn restore(awaiting_pubrel: BTreeSet<PacketId>, ids_max: u16) -> Option<Self> {
         let inbound = Self {
             awaiting_pubrel,
@@ -47,12 +47,12 @@ impl Inbound {
         self.ids_max
     }
 
-    /// Resets the quota for a new connection: the Receive Maximum is in addition to the open ids.
+    /// Resets the quota for a new connection: the Receive Maximum is in addition to the open IDs.
     pub(crate) fn on_connect(&mut self, limits: &SessionLimits) {
         self.ids_max = self.len().saturating_add(limits.receive_maximum);
     }
 
-    /// Handles a QoS 2 PUBLISH: stores its id until PUBREL [MQTT-4.3.3-10].
+    /// Handles a QoS 2 PUBLISH: stores its ID until PUBREL [MQTT-4.3.3-10].
     pub(crate) fn on_publish(&mut self, packet_id: PacketId) -> Output {
         if self.awaiting_pubrel.contains(&packet_id) {
             return Output::Received { first: false };
@@ -64,7 +64,7 @@ impl Inbound {
         Output::Received { first: true }
     }
 
-    /// Handles PUBREL, after which the id denotes a new message [MQTT-4.3.3-12]. An unknown id is
+    /// Handles PUBREL, after which the ID denotes a new message [MQTT-4.3.3-12]. An unknown ID is
     /// normal after a lost PUBCOMP [MQTT-4.3.3-11].
     pub(crate) fn on_pubrel(&mut self, packet_id: PacketId) -> Output {
         let reason_code = if self.awaiting_pubrel.remove(&packet_id) {

@@ -3,18 +3,18 @@
 //! [`Session::apply`] takes the time and one [`Input`] and appends every [`Output`] that follows,
 //! in order. There is no clock, no I/O, no randomness and no hash iteration: equal sessions, times
 //! and inputs give equal sessions and outputs. The same code therefore runs inside a replicated
-//! shard (persistent sessions: every replica computes the same packet ids before anything is sent)
+//! shard (persistent sessions: every replica computes the same packet IDs before anything is sent)
 //! and in the memory of one node (transient sessions).
 //!
 //! # Contract
 //! - `apply` never fails and never panics; a client's protocol error is an output or is ignored.
 //! - **Positions.** Each QoS 1 or 2 delivery that the session accepts gets the next position,
-//!   starting at 1. The position identifies the delivery permanently; a packet id does so only
+//!   starting at 1. The position identifies the delivery permanently; a packet ID does so only
 //!   while it is in flight.
 //! - **Storage.** [`Output::Queued`], [`Output::Send`], [`Output::SendPubrel`],
 //!   [`Output::Completed`] and [`Output::Reassign`] report each position whose
 //!   [`Session::delivery_record`] may have changed. `Subscribed`, `Unsubscribed`, `Received` and
-//!   `PubrelAnswered` do so for subscriptions and inbound ids. Everything else that is stored is
+//!   `PubrelAnswered` do so for subscriptions and inbound IDs. Everything else that is stored is
 //!   [`Session::meta`], which is small and `Copy`: compare it.
 //! - **Bodies.** The output of an `Input::Deliver` that carries a position for it (`Queued` or
 //!   `Send`) takes one reference to its body; one `Released` gives it back, or `Reassign` hands it
@@ -22,7 +22,7 @@
 //!   the fields of [`BodyRef`], and never compares or copies content.
 //! - **Message expiry.** A message is dropped (`Dropped`, cause `Expired`) instead of sent or
 //!   queued once its deadline has passed [MQTT-3.3.2-5]. A message in flight stays regardless of
-//!   its deadline, because its packet id awaits an acknowledgement [MQTT-4.4.0-1] [MQTT-4.3.3-7].
+//!   its deadline, because its packet ID awaits an acknowledgement [MQTT-4.4.0-1] [MQTT-4.3.3-7].
 //!   There is no timer: an expired message leaves the queue when another enters it, or when its
 //!   turn comes.
 //! - **Resumption.** Read [`Session::resume`] *before* applying `Input::Connect`, whose outputs are
@@ -33,13 +33,13 @@
 //! # Invariants
 //! - While connected, messages wait in the queue only if the window is full.
 //! - Positions in flight are below all queued ones; queued positions have no gap.
-//! - A packet id in flight maps to one position; there are at most 65,535.
-//! - After PUBREC, a delivery keeps only its packet id and position, not its body.
+//! - A packet ID in flight maps to one position; there are at most 65,535.
+//! - After PUBREC, a delivery keeps only its packet ID and position, not its body.
 //! - No sequence of inputs makes the outputs send a message twice. The owner resends, once per new
 //!   connection and never within one [MQTT-4.4.0-1].
 //!
 //! Cost: every input is O(log n) in what is in flight, plus the messages it moves or drops; taking
-//! a packet id also skips the ids in use that follow the last one given.
+//! a packet ID also skips the IDs in use that follow the last one given.
 
 mod delivery;
 mod event;

@@ -7,8 +7,8 @@ pub struct SessionLimits {
     /// 65,535. The default keeps resends after a lost connection small, and still fills a wide-area
     /// link.
     pub inflight_max: u16,
-    /// The Receive Maximum that we advertise: QoS 2 packet ids of the client that wait for PUBREL;
-    /// 1 to 65,535. Default as `inflight_max`.
+    /// The broker's Receive Maximum, which limits the client's QoS 2 packet IDs that await PUBREL;
+    /// 1 to 65,535. The default is the same as for `inflight_max`.
     pub receive_maximum: u16,
     /// Maximum messages queued behind the window; 0 disables the queue. The default holds a day of
     /// one message per second.
@@ -21,7 +21,8 @@ pub struct SessionLimits {
 }
 
 impl SessionLimits {
-    /// Messages that may be in flight to a client with this Receive Maximum [MQTT-3.3.4-9].
+    /// Returns the maximum number of in-flight messages for a client with this Receive Maximum
+    /// [MQTT-3.3.4-9].
     ///
     /// At least 1: a window of 0 would never deliver anything [MQTT-4.9.0-1].
     #[must_use]
@@ -49,7 +50,7 @@ pub enum QueueOverflow {
     /// default, and the only policy that loses no acknowledged message.
     #[default]
     Reject,
-    /// The message that does not fit is lost.
+    /// The new message is dropped.
     DropNewest,
     /// The oldest queued messages are dropped until the new one fits.
     DropOldest,

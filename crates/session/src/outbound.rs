@@ -1,7 +1,7 @@
-//! Broker → client: window, packet ids, the QoS 1 and 2 sender, re-send on resumption.
+//! Broker → client: the window, packet IDs, the QoS 1 and 2 sender, and resends on resumption.
 //!
 //! A delivery gets its position when it is accepted, and waits in the queue while the window is
-//! full or the client is offline. It then gets a packet id, and is in flight until PUBACK, PUBCOMP
+//! full or the client is offline. It then gets a packet ID, and is in flight until PUBACK, PUBCOMP
 //! or a PUBREC with an error. For the invariants, see the crate documentation.
 
 mod storage;
@@ -21,7 +21,7 @@ use crate::queue::{self, Queue};
 pub(crate) struct Terms {
     /// The time of this input.
     pub(crate) now: Timestamp,
-    /// Messages that may be in flight; `None` without a connection.
+    /// Maximum number of in-flight messages; `None` if disconnected.
     pub(crate) window: Option<u16>,
     /// The bounds of the queue.
     pub(crate) limits: SessionLimits,
@@ -34,7 +34,7 @@ impl Terms {
     }
 }
 
-/// One delivery that has a packet id.
+/// One delivery that has a packet ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct InFlight {
     packet_id: PacketId,
@@ -124,7 +124,7 @@ impl Outbound {
                 },
             });
         } else if terms.has_room(self.in_flight.len()) {
-            // The queue is empty: it holds something only while the window is full.
+            // The queue is empty, because messages are queued only while the window is full.
             let position = self.take_position();
             self.send(position, delivery, out);
         } else {
@@ -150,7 +150,7 @@ impl Outbound {
         self.assert_invariants(terms);
     }
 
-    /// PUBACK: ends a QoS 1 delivery, whatever its reason code [MQTT-4.4.0-2]. An id that is not in
+    /// PUBACK: ends a QoS 1 delivery, whatever its reason code [MQTT-4.4.0-2]. An ID that is not in
     /// flight or belongs to a QoS 2 delivery changes nothing.
     pub(crate) fn on_puback(&mut self, packet_id: PacketId, terms: &Terms, out: &mut Vec<Output>) {
         let Some((position, in_flight)) = self.find(packet_id) else {
@@ -162,7 +162,7 @@ impl Outbound {
         }
     }
 
-    /// PUBREC: keeps only the delivery's id, and responds with PUBREL [MQTT-4.3.3-4], also to a
+    /// PUBREC: keeps only the delivery's ID, and responds with PUBREL [MQTT-4.3.3-4], also to a
     /// duplicate. A PUBREC with an error ends the delivery and gets no response.
     pub(crate) fn on_pubrec(
         &mut self,
@@ -292,7 +292,7 @@ impl Outbound {
         position
     }
 
-    /// Position of the oldest queued delivery; `next_position` if there is none.
+    /// Returns the position of the oldest queued delivery, or `next_position` if there is none.
     fn first_queued_position(&self) -> u64 {
         let queued = u64::try_from(self.queue.len()).unwrap_or(u64::MAX);
         self.next_position.saturating_sub(queued)
@@ -300,7 +300,7 @@ impl Outbound {
 
     /// Puts a delivery in flight. The caller has checked that the window is not full.
     fn send(&mut self, position: u64, delivery: Delivery, out: &mut Vec<Output>) {
-        // A window is at most 65,535, so there is a free id unless it is full.
+        // A window is at most 65,535, so there is a free ID unless it is full.
         let Some(packet_id) = self.packet_ids.assign(position) else {
             return;
         };
@@ -382,7 +382,7 @@ impl Outbound {
         true
     }
 
-    /// Removes a delivery, frees its id, and refills the window.
+    /// Removes a delivery, frees its ID, and refills the window.
     fn complete(&mut self, position: u64, terms: &Terms, out: &mut Vec<Output>) {
         let Some(in_flight) = self.in_flight.remove(&position) else {
             return;
@@ -426,7 +426,7 @@ impl Owed {
         }
     }
 
-    /// The copy to re-send; `None` once PUBREC was recorded.
+    /// Returns the copy to resend, or `None` once PUBREC has been recorded.
     fn delivery(&self) -> Option<&Delivery> {
         match self {
             Self::Puback(delivery) | Self::Pubrec(delivery) => Some(delivery),

@@ -1,14 +1,14 @@
-//! Allocation of packet ids for messages to the client. `outbound.rs` enforces the Receive Maximum.
+//! Allocation of packet IDs for messages to the client. `outbound.rs` enforces the Receive Maximum.
 //!
-//! Invariants: an id in flight maps to one position, and is not assigned again while in flight
-//! [MQTT-2.2.1-4]. Ids are assigned cyclically, so each is reused as late as possible. This
+//! Invariants: an ID in flight maps to one position, and is not assigned again while in flight
+//! [MQTT-2.2.1-4]. IDs are assigned cyclically, so each is reused as late as possible. This
 //! protects clients that confuse old and new exchanges.
 
 use std::collections::BTreeMap;
 
 use codec::PacketId;
 
-/// Packet id → position, and the last id assigned.
+/// Packet ID → position, and the last ID assigned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PacketIds {
     in_flight: BTreeMap<PacketId, u64>,
@@ -16,7 +16,7 @@ pub(crate) struct PacketIds {
 }
 
 impl PacketIds {
-    /// No id in flight; the next one follows `last`.
+    /// Creates a state with no ID in flight. The next ID follows `last`.
     pub(crate) fn starting_after(last: Option<PacketId>) -> Self {
         Self {
             in_flight: BTreeMap::new(),
@@ -32,13 +32,13 @@ impl PacketIds {
         self.last
     }
 
-    /// The position in flight under this id.
+    /// Returns the position of the in-flight delivery with this ID.
     pub(crate) fn position(&self, packet_id: PacketId) -> Option<u64> {
         self.in_flight.get(&packet_id).copied()
     }
 
-    /// Assigns the next free id to `position`. Returns `None` if all 65,535 are in flight, which
-    /// the window prevents. O(ids in use directly after the last one assigned).
+    /// Assigns the next free ID to `position`. Returns `None` if all 65,535 are in flight, which
+    /// the window prevents. O(IDs in use directly after the last one assigned).
     pub(crate) fn assign(&mut self, position: u64) -> Option<PacketId> {
         let first = self.last.map_or(PacketId::MIN, successor);
         let id = self
@@ -49,17 +49,17 @@ impl PacketIds {
         Some(id)
     }
 
-    /// Restores a stored in-flight id. Returns `false` if it is already in flight.
+    /// Restores a stored in-flight ID. Returns `false` if it is already in flight.
     pub(crate) fn restore(&mut self, packet_id: PacketId, position: u64) -> bool {
         self.in_flight.insert(packet_id, position).is_none()
     }
 
-    /// Frees an id for reuse.
+    /// Frees an ID for reuse.
     pub(crate) fn release(&mut self, packet_id: PacketId) {
         self.in_flight.remove(&packet_id);
     }
 
-    /// The first free id from `first` up to 65,535.
+    /// Returns the first free ID from `first` up to 65,535.
     fn free_from(&self, first: PacketId) -> Option<PacketId> {
         let mut candidate = first;
         for &taken in self.in_flight.range(first..).map(|(id, _)| id) {
@@ -72,7 +72,7 @@ impl PacketIds {
     }
 }
 
-/// Returns the next id, wrapping around and skipping 0.
+/// Returns the next ID, wrapping around and skipping 0.
 fn successor(id: PacketId) -> PacketId {
     PacketId::new(id.get().wrapping_add(1)).unwrap_or(PacketId::MIN)
 }

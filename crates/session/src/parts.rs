@@ -22,20 +22,20 @@ const COUNTER_MAX: u64 = 1 << 63;
 /// The complete state of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionParts {
-    /// The small part of fixed size.
+    /// The fixed-size fields.
     pub meta: SessionMeta,
     /// The session's subscriptions by Topic Filter.
     pub subscriptions: BTreeMap<TopicFilter, Subscription>,
     /// Position → delivery, in flight or queued.
     pub deliveries: BTreeMap<u64, DeliveryParts>,
-    /// Ids of QoS 2 messages from the client that wait for PUBREL.
+    /// IDs of the client's QoS 2 messages that await PUBREL.
     pub awaiting_pubrel: BTreeSet<PacketId>,
 }
 
-/// The part of a session that has a fixed size; changes with almost every input.
+/// The fixed-size fields of a session, which change with almost every input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionMeta {
-    /// Whether a connection serves it, and when it ends otherwise.
+    /// Whether the session is connected, or when it expires.
     pub connection: ConnectionState,
     /// Seconds the session outlives its connection; `u32::MAX` means that it never expires.
     pub session_expiry_interval_s: u32,
@@ -43,14 +43,14 @@ pub struct SessionMeta {
     pub client_receive_maximum: u16,
     /// The limits set at the last `Connect`.
     pub limits: SessionLimits,
-    /// Maximum ids awaiting PUBREL on this connection: those open at `Connect`, plus the broker's
+    /// Maximum IDs awaiting PUBREL on this connection: those open at `Connect`, plus the broker's
     /// Receive Maximum.
     pub awaiting_pubrel_max: u16,
-    /// Position of the next QoS 1 or 2 delivery; from 1.
+    /// Position of the next QoS 1 or 2 delivery, starting at 1.
     pub next_position: u64,
-    /// Position of the next recorded PUBREC; from 1.
+    /// Position of the next recorded PUBREC, starting at 1.
     pub next_pubrec_position: u64,
-    /// The last packet id assigned.
+    /// The last packet ID assigned.
     pub last_packet_id: Option<PacketId>,
 }
 
@@ -59,7 +59,7 @@ pub struct SessionMeta {
 pub struct DeliveryParts {
     /// The delivery as it is stored.
     pub record: DeliveryRecord,
-    /// The body; `None` exactly in `AwaitPubcomp`.
+    /// The body; `None` if and only if the phase is `AwaitPubcomp`.
     pub body: Option<BodyRef>,
 }
 
@@ -69,7 +69,7 @@ pub struct DeliveryParts {
 /// there are no identifiers and no share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryRecord {
-    /// Id of the body: its `StoredMessage::id`.
+    /// ID of the body: its `StoredMessage::id`.
     pub body: u64,
     /// The effective QoS, 1 or 2.
     pub qos: Qos,
@@ -77,7 +77,7 @@ pub struct DeliveryRecord {
     pub retain: bool,
     /// Identifiers of all matching subscriptions.
     pub identifiers: Vec<SubscriptionIdentifier>,
-    /// The shared subscription that it was assigned by.
+    /// The shared subscription that assigned the delivery, if any.
     pub share: Option<Arc<TopicFilter>>,
     /// The current phase of the delivery.
     pub phase: DeliveryPhase,
@@ -86,7 +86,7 @@ pub struct DeliveryRecord {
 /// The progress of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryPhase {
-    /// Waits in the queue, without packet id.
+    /// Queued, and not yet assigned a packet ID.
     Queued,
     /// QoS 1: PUBLISH was sent, and PUBACK is pending.
     AwaitPuback {
@@ -98,7 +98,7 @@ pub enum DeliveryPhase {
         /// Packet Identifier of the PUBLISH.
         packet_id: PacketId,
     },
-    /// QoS 2, PUBREC recorded: only the id is left.
+    /// QoS 2: PUBREC was recorded, and only the packet ID remains.
     AwaitPubcomp {
         /// Packet Identifier of the PUBREL.
         packet_id: PacketId,
@@ -108,7 +108,7 @@ pub enum DeliveryPhase {
 }
 
 impl DeliveryRecord {
-    /// `delivery`: `None` exactly in `AwaitPubcomp`.
+    /// `delivery` is `None` if and only if the phase is `AwaitPubcomp`.
     pub(crate) fn new(delivery: Option<&Delivery>, phase: DeliveryPhase) -> Self {
         let identifiers = delivery.map(|delivery| delivery.identifiers.clone());
         Self {
@@ -187,22 +187,22 @@ pub enum PartsError {
         /// Position of the delivery whose PUBREC position is invalid.
         position: u64,
     },
-    /// Two deliveries in flight under one id.
+    /// Two in-flight deliveries have the same packet ID.
     #[error("delivery {position} has the same packet id as another in-flight delivery")]
     PacketIdTwice {
-        /// Position of the second delivery under the id.
+        /// Position of the second delivery with that packet ID.
         position: u64,
     },
     /// The session is connected and has queued messages, but its window is not full.
     #[error("messages are queued although the in-flight window is not full")]
     WindowHasRoom,
-    /// More inbound ids than the session accepts.
+    /// More inbound IDs than the session accepts.
     #[error("more packet ids wait for PUBREL than the session accepts")]
     TooManyAwaitingPubrel,
 }
 
 impl SessionMeta {
-    /// Messages that may be in flight; `None` without a connection.
+    /// Returns the maximum number of in-flight messages, or `None` if disconnected.
     pub(crate) fn window(&self) -> Option<u16> {
         let window = self.limits.window(self.client_receive_maximum);
         self.connection.is_connected().then_some(window)
@@ -222,7 +222,7 @@ impl SessionMeta {
     }
 }
 
-/// Builds both directions from parts, with all invariants checked.
+/// Builds the inbound and outbound state from parts, and checks all invariants.
 pub(crate) fn restore(
     meta: &SessionMeta,
     deliveries: BTreeMap<u64, DeliveryParts>,
@@ -526,7 +526,7 @@ mod tests {
                 packet_id,
                 pubrec_position,
             };
-            // 1 belongs to position 4, which is met second.
+            // Packet ID 1 belongs to position 4, which is restored second.
             let position = if pubrec_position == 1 { 4 } else { 3 };
             let error = PartsError::PubrecPositionInvalid { position };
             assert_eq!(Session::from_parts(parts), Err(error));

@@ -1,4 +1,4 @@
-//! The messages that wait behind the window, oldest first; bounded in messages and bytes.
+//! The messages that are waiting to be sent, oldest first. Bounded in count and in bytes.
 //!
 //! Invariants: `bytes` is the total size of the queued messages; positions have no gaps, so a
 //! position is an index. In-flight messages do not count, because the window limits them.
@@ -13,7 +13,7 @@ use crate::limits::SessionLimits;
 /// Capacity that an emptied queue may keep; a larger allocation is freed.
 const CAPACITY_KEPT: usize = 32;
 
-/// FIFO of deliveries without packet id.
+/// A FIFO queue of deliveries that have no packet ID yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Queue {
     waiting: VecDeque<Delivery>,
@@ -38,23 +38,23 @@ impl Queue {
         self.waiting.get(index)
     }
 
-    /// Takes the oldest if it has expired.
+    /// Removes and returns the oldest delivery if it has expired.
     pub(crate) fn pop_expired(&mut self, now: Timestamp) -> Option<Delivery> {
         let is_expired = self.waiting.front()?.body.is_expired(now);
         is_expired.then(|| self.pop()).flatten()
     }
 
-    /// The waiting deliveries, oldest first.
+    /// Returns the queued deliveries, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Delivery> {
         self.waiting.iter()
     }
 
-    /// Oldest first; sizes must stay as they are.
+    /// Returns the deliveries, oldest first. The caller must not change their sizes.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Delivery> {
         self.waiting.iter_mut()
     }
 
-    /// Whether a further message of this size stays within the limits.
+    /// Returns whether another message of this size is within the limits.
     pub(crate) fn has_room(&self, size_bytes: u64, limits: &SessionLimits) -> bool {
         // Counted as u64, so that neither a 32-bit `usize` nor the sum can wrap.
         let messages = u64::try_from(self.len()).unwrap_or(u64::MAX);
@@ -62,7 +62,7 @@ impl Queue {
             && self.bytes.saturating_add(size_bytes) <= limits.queue_bytes_max
     }
 
-    /// Whether a message of this size fits an empty queue.
+    /// Returns whether a message of this size fits in an empty queue.
     pub(crate) fn could_fit(size_bytes: u64, limits: &SessionLimits) -> bool {
         Self::default().has_room(size_bytes, limits)
     }
@@ -73,7 +73,7 @@ impl Queue {
         self.waiting.push_back(delivery);
     }
 
-    /// Takes the oldest delivery out of the queue.
+    /// Removes and returns the oldest delivery.
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
         let delivery = self.waiting.pop_front()?;
         self.bytes = self.bytes.saturating_sub(size_bytes(&delivery));
@@ -107,7 +107,8 @@ mod tests {
     use super::*;
     use crate::delivery::{Body, StoredMessage};
 
-    /// Topic and payload are `size` bytes; expires after `id` milliseconds, 0 never.
+    /// Creates a delivery of `size` bytes that expires after `id` milliseconds, or never if `id` is
+    /// 0.
     fn delivery(id: u64, size: usize) -> Delivery {
         let message = Message {
             topic: TopicName::try_from("t").unwrap(),

@@ -1,4 +1,4 @@
-//! The session: the one place that matches on `Input`.
+//! The session, which dispatches each `Input`.
 
 use codec::{PacketId, Timestamp, TopicFilter};
 
@@ -38,12 +38,11 @@ impl Session {
         }
     }
 
-    /// Advances the session by one input. Everything to be done as a result is appended to `out`,
-    /// in order.
+    /// Applies one input, and appends the resulting outputs to `out` in order.
     ///
     /// Never fails and never panics. Deterministic: equal sessions, `now` and input give equal
-    /// sessions and outputs. `now` is shard time and never goes back. After [`Output::Ended`] the
-    /// session is as new.
+    /// sessions and outputs. `now` is shard time and never decreases. After [`Output::Ended`], the
+    /// session is in its initial state.
     pub fn apply(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
         let terms = self.terms(now);
         match input {
@@ -100,37 +99,37 @@ impl Session {
         self.outbound.resume()
     }
 
-    /// When `Input::Deadline` is due. `None`: nothing is pending.
+    /// Returns when `Input::Deadline` is due, or `None` if no deadline is pending.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.connection.deadline()
     }
 
-    /// Whether a connection serves the session.
+    /// Returns whether the session is connected.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.connection.is_connected()
     }
 
-    /// Seconds the session outlives its connection: 0 for a transient session, `u32::MAX` for one
-    /// that never expires.
+    /// Returns the Session Expiry Interval in seconds: 0 for a transient session, and `u32::MAX`
+    /// for one that never expires.
     #[must_use]
     pub fn session_expiry_interval_s(&self) -> u32 {
         self.session_expiry_interval_s
     }
 
-    /// All subscriptions, ordered by filter.
+    /// Returns all subscriptions, ordered by filter.
     pub fn subscriptions(&self) -> impl ExactSizeIterator<Item = (&TopicFilter, &Subscription)> {
         self.subscriptions.as_map().iter()
     }
 
-    /// The subscription with the identical filter.
+    /// Returns the subscription with exactly this filter.
     #[must_use]
     pub fn subscription(&self, filter: &TopicFilter) -> Option<&Subscription> {
         self.subscriptions.as_map().get(filter)
     }
 
-    /// Number of the session's subscriptions.
+    /// Returns the number of subscriptions.
     #[must_use]
     pub fn subscription_count(&self) -> usize {
         self.subscriptions.as_map().len()
@@ -147,42 +146,42 @@ impl Session {
         self.outbound.positions_from(from)
     }
 
-    /// Ids of QoS 2 messages from the client that wait for PUBREL, ascending.
+    /// Returns the IDs of the client's QoS 2 messages that await PUBREL, in ascending order.
     pub fn awaiting_pubrel(&self) -> impl ExactSizeIterator<Item = PacketId> {
         self.inbound.ids().iter().copied()
     }
 
-    /// Messages that wait behind the window.
+    /// Returns the number of queued messages, excluding those in flight.
     #[must_use]
     pub fn queue_len(&self) -> usize {
         self.outbound.queue().len()
     }
 
-    /// Bytes (`Message::size`) that wait behind the window.
+    /// Returns the total size (`Message::size`) of the queued messages.
     #[must_use]
     pub fn queue_bytes(&self) -> u64 {
         self.outbound.queue().bytes()
     }
 
-    /// Deliveries that have a packet id.
+    /// Returns the number of in-flight deliveries.
     #[must_use]
     pub fn inflight_len(&self) -> usize {
         self.outbound.in_flight_len()
     }
 
-    /// Number of QoS 2 deliveries whose PUBREC has been received. O(in flight).
+    /// Returns the number of QoS 2 deliveries whose PUBREC has been received. O(in flight).
     #[must_use]
     pub fn awaiting_pubcomp_len(&self) -> usize {
         self.outbound.awaiting_pubcomp_len()
     }
 
-    /// Position of the oldest in-flight delivery.
+    /// Returns the position of the oldest in-flight delivery.
     #[must_use]
     pub fn oldest_in_flight(&self) -> Option<u64> {
         self.outbound.oldest_in_flight()
     }
 
-    /// The small part of fixed size alone. O(1).
+    /// Returns the fixed-size fields. O(1).
     #[must_use]
     pub fn meta(&self) -> SessionMeta {
         SessionMeta {
@@ -197,7 +196,7 @@ impl Session {
         }
     }
 
-    /// The whole session as plain values. O(everything in it).
+    /// Returns the whole session as plain values. O(size of the session).
     #[must_use]
     pub fn parts(&self) -> SessionParts {
         SessionParts {
@@ -211,7 +210,7 @@ impl Session {
     /// Rebuilds a session from its parts. It holds every body by reference.
     ///
     /// # Errors
-    /// The first invariant that the parts break.
+    /// The first invariant that the parts violate.
     pub fn from_parts(parts: SessionParts) -> Result<Self, PartsError> {
         let SessionParts {
             meta,
@@ -231,7 +230,7 @@ impl Session {
         })
     }
 
-    /// Checks every invariant of the crate documentation; for tests, since it is O(everything).
+    /// Checks every invariant in the crate documentation. For tests: O(size of the session).
     ///
     /// # Errors
     /// A description of the first violated invariant.
@@ -246,7 +245,7 @@ impl Session {
         Ok(())
     }
 
-    /// A connection opens; one that was open before is taken over.
+    /// Handles a new connection, which takes over any existing one.
     fn connect(
         &mut self,
         now: Timestamp,

@@ -6,7 +6,7 @@ use codec::{Qos, TopicFilter};
 
 use crate::event::{Output, Subscription};
 
-/// The QoS of a delivery: the lower of the published and the granted one [MQTT-3.8.4-8].
+/// Returns the QoS of a delivery: the lower of the published and granted QoS [MQTT-3.8.4-8].
 #[must_use]
 pub fn effective_qos(published: Qos, granted: Qos) -> Qos {
     published.min(granted)
@@ -31,8 +31,7 @@ impl Subscriptions {
             *current = subscription;
             return Output::Subscribed { existed: true };
         }
-        // A subscription may live for weeks: it must not pin the buffer that SUBSCRIBE was read
-        // into.
+        // A subscription is long-lived, so it must not pin the read buffer of its SUBSCRIBE.
         self.0.insert(filter.detached(), subscription);
         Output::Subscribed { existed: false }
     }

@@ -1,4 +1,4 @@
-//! When the will of a connection that did not end normally is published (section 3.1.3.2.2).
+//! Determines when to publish the will of a connection that closed abnormally (section 3.1.3.2.2).
 //!
 //! The session's owner stores and cancels the will. A DISCONNECT with reason 0x00 cancels it
 //! [MQTT-3.14.4-3], as does a new connection that resumes the session in time [MQTT-3.1.3-9]. If
@@ -13,16 +13,16 @@ use crate::expiry::ConnectionState;
 /// When a session ends after its connection has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEnd {
-    /// With its connection: a Session Expiry Interval of 0.
+    /// The session ends with its connection: the Session Expiry Interval is 0.
     WithConnection,
-    /// At this time, unless the client reconnects first.
+    /// The session ends at this time, unless the client reconnects first.
     At(Timestamp),
     /// The session never expires.
     Never,
 }
 
 impl SessionEnd {
-    /// The end of a session whose connection closed at `closed_at` (section 3.1.2.11.2).
+    /// Returns the end of a session whose connection closed at `closed_at` (section 3.1.2.11.2).
     #[must_use]
     pub fn after(closed_at: Timestamp, session_expiry_interval_s: u32) -> Self {
         match ConnectionState::after_disconnect(closed_at, session_expiry_interval_s) {
@@ -32,8 +32,8 @@ impl SessionEnd {
     }
 }
 
-/// When the will is published if nothing cancels it: after the Will Delay Interval or when the
-/// session ends, whichever comes first [MQTT-3.1.2-8].
+/// Returns when the will is published unless it is canceled: after the Will Delay Interval or when
+/// the session ends, whichever comes first [MQTT-3.1.2-8].
 #[must_use]
 pub fn due_at(closed_at: Timestamp, delay_interval_s: u32, session_ends: SessionEnd) -> Timestamp {
     let delayed = closed_at.plus(Duration::from_secs(u64::from(delay_interval_s)));

@@ -1,4 +1,5 @@
-//! The table of broken rules: variant → Reason Code and statement, per version of the standard.
+//! Maps each decoding error to its Reason Code and to the statement that it violates in each
+//! version of the standard.
 
 use crate::error::DecodeError;
 use crate::packet::PacketType;
@@ -34,7 +35,7 @@ const fn rule(reason_code: ReasonCode, v5: &'static str, v311: &'static str) -> 
 /// A rule that only MQTT 5.0 has; the error does not occur in other versions.
 const ONLY_V5: &str = "none";
 
-/// A rule that 5.0 dropped.
+/// A rule that MQTT 5.0 removed.
 const ONLY_V311: &str = "none";
 
 /// Looks up the rule that `error` violates.
@@ -85,7 +86,7 @@ pub(super) const fn of(error: &DecodeError) -> Rule {
         E::TopicFilterEmpty => bad_filter("MQTT-4.7.3-1", "MQTT-4.7.3-1"),
         E::MultiLevelWildcardMisplaced => bad_filter("MQTT-4.7.1-1", "MQTT-4.7.1-2"),
         E::SingleLevelWildcardMisplaced => bad_filter("MQTT-4.7.1-2", "MQTT-4.7.1-3"),
-        // Before 5.0 shared subscriptions are an extension, with the rules of 5.0.
+        // Before MQTT 5.0, shared subscriptions are an extension that follows the rules of 5.0.
         E::ShareNameEmpty => bad_filter("MQTT-4.8.2-1", "section 4.7.2"),
         E::ShareNameInvalid | E::ShareFilterMissing => bad_filter("MQTT-4.8.2-2", "section 4.7.2"),
         E::SubscribeEmpty => protocol_error("MQTT-3.8.3-2", "MQTT-3.8.3-3"),

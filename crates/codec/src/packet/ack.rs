@@ -1,4 +1,4 @@
-//! PUBACK, PUBREC, PUBREL and PUBCOMP: one shape (sections 3.4 to 3.7).
+//! PUBACK, PUBREC, PUBREL and PUBCOMP, which share one layout (sections 3.4 to 3.7).
 
 use crate::decode::Rules;
 use crate::error::{DecodeError, EncodeError};
@@ -10,16 +10,16 @@ use crate::reason_code::ReasonCode;
 
 /// The response to a PUBLISH or to another acknowledgement.
 ///
-/// Before MQTT 5.0 only the packet identifier is on the wire.
+/// Before MQTT 5.0, only the Packet Identifier is encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ack {
     /// The identifier of the PUBLISH that started the exchange.
     pub packet_id: PacketId,
     /// Success, or why the exchange failed.
     pub reason_code: ReasonCode,
-    /// Human-readable text; not to be parsed.
+    /// Reason String: human-readable, and not meant to be parsed.
     pub reason_string: Option<Utf8>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
 }
 
@@ -94,7 +94,7 @@ impl Writer<'_> {
         self.u8(code.as_u8());
     }
 
-    /// Property Length, Reason String and User Properties.
+    /// Writes the Property Length, Reason String and User Properties.
     pub(crate) fn reason_properties(
         &mut self,
         reason_string: Option<&Utf8>,

@@ -9,18 +9,18 @@ use crate::primitive::{Reader, Utf8, Writer};
 use crate::property::{Location, Properties, PropertyId};
 use crate::reason_code::ReasonCode;
 
-/// A step of an extended authentication.
+/// One step of an enhanced authentication exchange.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Auth {
-    /// Success, continue, or re-authenticate.
+    /// Success, Continue authentication or Re-authenticate.
     pub reason_code: ReasonCode,
-    /// The method; always there unless the reason is success.
+    /// Authentication Method; required unless the Reason Code is Success.
     pub authentication_method: Option<Utf8>,
-    /// What the method exchanges, at most 65,535 bytes.
+    /// Authentication Data, at most 65,535 bytes.
     pub authentication_data: Option<Bytes>,
-    /// Human-readable text; not to be parsed.
+    /// Reason String: human-readable, and not meant to be parsed.
     pub reason_string: Option<Utf8>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
 }
 
@@ -71,7 +71,7 @@ impl Auth {
         });
     }
 
-    /// Every step but a bare success names its method (section 3.15.2.2.2).
+    /// Every AUTH except a bare Success must have an Authentication Method (section 3.15.2.2.2).
     const fn has_method_if_needed(&self) -> bool {
         self.authentication_method.is_some()
             || (matches!(self.reason_code, ReasonCode::Success)

@@ -14,51 +14,52 @@ use crate::reason_code::ReasonCode;
 
 /// The response to CONNECT. `Connack::default()` is a plain success.
 ///
-/// `None` means that the property is absent, and then the default of the standard holds.
+/// `None` means that the property is absent, so the standard's default applies.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Connack {
-    /// Whether the session existed; `false` on every refusal [MQTT-3.2.2-6].
+    /// Session Present; always `false` if the connection is rejected [MQTT-3.2.2-6].
     pub session_present: bool,
-    /// Success or why not; in 3.1.1 the return code of the same meaning.
+    /// The Reason Code; encoded as the equivalent return code before MQTT 5.0.
     pub reason_code: ReasonCode,
-    /// In seconds, if it differs from what the client requested.
+    /// Session Expiry Interval in seconds, if it differs from the requested one.
     pub session_expiry_interval: Option<u32>,
-    /// How many QoS 1 and 2 publications the client may have in flight; default 65,535.
+    /// Receive Maximum: the QoS 1 and 2 messages that the client may have in flight; default
+    /// 65,535.
     pub receive_maximum: Option<NonZeroU16>,
-    /// The highest QoS for publications; default 2. `ExactlyOnce` is encoded as absence.
+    /// Maximum QoS; default 2. `ExactlyOnce` is encoded by omitting the property.
     pub maximum_qos: Option<Qos>,
-    /// Whether retained messages are supported; default yes.
+    /// Whether retained messages are supported; default `true`.
     pub retain_available: Option<bool>,
-    /// The largest packet the server accepts, in bytes; default none.
+    /// Maximum Packet Size that the server accepts, in bytes; unlimited by default.
     pub maximum_packet_size: Option<NonZeroU32>,
-    /// The client identifier the server chose [MQTT-3.1.3-7].
+    /// Assigned Client Identifier [MQTT-3.1.3-7].
     pub assigned_client_identifier: Option<Utf8>,
-    /// The highest alias the client may use; default 0.
+    /// Topic Alias Maximum: the highest alias that the client may use; default 0.
     pub topic_alias_maximum: Option<u16>,
-    /// Human-readable text; not to be parsed.
+    /// Reason String: human-readable, and not meant to be parsed.
     pub reason_string: Option<Utf8>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// Whether wildcards are supported; default yes.
+    /// Whether wildcards are supported; default `true`.
     pub wildcard_subscription_available: Option<bool>,
-    /// Whether Subscription Identifiers are supported; default yes.
+    /// Whether Subscription Identifiers are supported; default `true`.
     pub subscription_identifiers_available: Option<bool>,
-    /// Whether shared subscriptions are supported; default yes.
+    /// Whether shared subscriptions are supported; default `true`.
     pub shared_subscription_available: Option<bool>,
-    /// In seconds; replaces the value of the client [MQTT-3.2.2-21].
+    /// Server Keep Alive in seconds, which overrides the client's value [MQTT-3.2.2-21].
     pub server_keep_alive: Option<u16>,
-    /// Basis for response topics.
+    /// Response Information, from which the client builds response topics.
     pub response_information: Option<Utf8>,
-    /// Another server to use.
+    /// Server Reference: another server to use.
     pub server_reference: Option<Utf8>,
-    /// The method of the CONNECT.
+    /// Authentication Method, the same as in CONNECT.
     pub authentication_method: Option<Utf8>,
-    /// What the method exchanges, at most 65,535 bytes.
+    /// Authentication Data, at most 65,535 bytes.
     pub authentication_data: Option<Bytes>,
 }
 
 impl Connack {
-    /// A CONNACK that refuses, without properties.
+    /// Creates a CONNACK without properties that rejects the connection.
     #[must_use]
     pub fn refusal(reason_code: ReasonCode) -> Self {
         Self {
@@ -127,7 +128,7 @@ impl Connack {
 
     pub(crate) fn write(&self, version: ProtocolVersion, writer: &mut Writer<'_>) {
         let packet = PacketType::Connack;
-        // Session Present is 0 in a refusal [MQTT-3.2.2-6], and always in 3.1.
+        // Session Present is 0 in a rejection [MQTT-3.2.2-6], and always in MQTT 3.1.
         let session_present =
             self.session_present && !self.reason_code.is_error() && version != ProtocolVersion::V31;
         writer.u8(u8::from(session_present));

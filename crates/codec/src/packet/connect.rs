@@ -14,7 +14,7 @@ use crate::property::{Location, Properties, PropertyId};
 use crate::qos::Qos;
 use crate::topic::TopicName;
 
-/// In the protocol level: see [`crate::Decoder::is_bridge`].
+/// The bit in the protocol level that marks a bridge; see [`crate::Decoder::is_bridge`].
 const BRIDGE: u8 = 0x80;
 const RESERVED: u8 = 0x01;
 const CLEAN_START: u8 = 0x02;
@@ -25,53 +25,55 @@ const WILL_RETAIN: u8 = 0x20;
 const PASSWORD: u8 = 0x40;
 const USER_NAME: u8 = 0x80;
 
-/// The first packet of a client.
+/// The first packet that a client sends.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Connect {
-    /// The version spoken on this connection from now on.
+    /// The protocol version of the connection.
     pub version: ProtocolVersion,
     /// Clean Start; Clean Session before MQTT 5.0, which also ends the session with the connection.
     pub clean_start: bool,
-    /// In seconds; 0: none.
+    /// Keep Alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
-    /// May be empty, then the server chooses one [MQTT-3.1.3-6].
+    /// The Client Identifier. If it is empty, the server assigns one [MQTT-3.1.3-6].
     pub client_id: Utf8,
-    /// What to publish when the client is lost.
+    /// The Will Message.
     pub will: Option<Will>,
-    /// User Name; `None`: the client sends none.
+    /// User Name, if the client sent one.
     pub username: Option<Utf8>,
     /// Password, at most 65,535 bytes; before MQTT 5.0 only with a user name.
     pub password: Option<Bytes>,
-    /// In seconds; default 0, `u32::MAX`: never.
+    /// Session Expiry Interval in seconds; defaults to 0. `u32::MAX` means that it never expires.
     pub session_expiry_interval: Option<u32>,
-    /// How many QoS 1 and 2 publications the server may have in flight; default 65,535.
+    /// Receive Maximum: the QoS 1 and 2 messages that the server may have in flight; default
+    /// 65,535.
     pub receive_maximum: Option<NonZeroU16>,
-    /// The largest packet the client accepts, in bytes; default none.
+    /// Maximum Packet Size that the client accepts, in bytes; unlimited by default.
     pub maximum_packet_size: Option<NonZeroU32>,
-    /// The highest alias the server may use; default 0.
+    /// Topic Alias Maximum: the highest alias that the server may use; default 0.
     pub topic_alias_maximum: Option<u16>,
-    /// Whether the client requests Response Information; default no.
+    /// Whether the client requests Response Information; default `false`.
     pub request_response_information: Option<bool>,
-    /// Whether the server may add Reason String and User Properties to all packets; default yes.
+    /// Whether the server may add a Reason String and User Properties to any packet; default
+    /// `true`.
     pub request_problem_information: Option<bool>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// Requests extended authentication with this method.
+    /// Authentication Method, which requests enhanced authentication.
     pub authentication_method: Option<Utf8>,
-    /// What the method exchanges, at most 65,535 bytes; only with a method.
+    /// Authentication Data, at most 65,535 bytes; requires an Authentication Method.
     pub authentication_data: Option<Bytes>,
 }
 
-/// The Will Message, and how long it waits after the connection is lost.
+/// The Will Message and its delay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Will {
-    /// What is published. The payload is at most 65,535 bytes.
+    /// The message to publish. The payload is at most 65,535 bytes.
     pub message: Message,
     /// Will Delay Interval in seconds; 0 is the same as absent.
     pub delay_interval_s: u32,
 }
 
-/// Without the secrets, and without what may be large: for a log.
+/// Omits secrets and potentially large fields, so that the output can be logged.
 impl fmt::Debug for Connect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connect")
@@ -93,7 +95,7 @@ impl fmt::Debug for Connect {
 }
 
 impl Connect {
-    /// A CONNECT with Clean Start, a keep alive of 60 seconds, and nothing else.
+    /// Creates a CONNECT with Clean Start, a Keep Alive of 60 seconds, and no optional fields.
     #[must_use]
     pub const fn new(version: ProtocolVersion, client_id: Utf8) -> Self {
         Self {
@@ -118,8 +120,8 @@ impl Connect {
 }
 
 impl Connect {
-    /// Reads protocol name and level, before which nothing else can be understood; and whether the
-    /// client is the bridge of another broker.
+    /// Reads the protocol name and level, which determine how the rest is decoded. Also returns
+    /// whether the client is a bridge.
     pub(crate) fn decode_version(
         reader: &mut Reader,
     ) -> Result<(ProtocolVersion, bool), DecodeError> {
@@ -151,7 +153,7 @@ impl Connect {
         }
     }
 
-    /// Whether a CONNECT whose body starts with these bytes may be an MQTT 3.1 CONNECT.
+    /// Returns whether a body that starts with these bytes may belong to an MQTT 3.1 CONNECT.
     pub(crate) fn may_be_v31(body: &[u8]) -> bool {
         let start = b"\0\x06MQIsdp";
         start
@@ -160,7 +162,7 @@ impl Connect {
             .all(|(expected, found)| expected == found)
     }
 
-    /// Reads what follows the protocol level.
+    /// Reads the fields that follow the protocol level.
     pub(crate) fn decode(reader: &mut Reader, rules: &Rules) -> Result<Self, DecodeError> {
         let version = rules.version;
         let flags = meaningful_flags(reader.u8()?, version);
@@ -320,7 +322,7 @@ fn meaningful_flags(flags: u8, version: ProtocolVersion) -> u8 {
     flags & !free
 }
 
-/// The connect flags agree with each other.
+/// Checks that the connect flags are consistent.
 fn check_flags(flags: u8, version: ProtocolVersion) -> Result<(), DecodeError> {
     let has_will = flags & WILL != 0;
     if flags & RESERVED != 0 {
@@ -341,7 +343,7 @@ fn check_flags(flags: u8, version: ProtocolVersion) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Before MQTT 5.0, only a client with Clean Session may let the server assign its id [MQTT-3.1.3-8
+/// Before MQTT 5.0, only a client with Clean Session may let the server assign its ID [MQTT-3.1.3-8
 /// of 3.1.1]; in 3.1 no client may. The 23-byte limit of 3.1 is not enforced.
 fn decode_client_id(
     reader: &mut Reader,

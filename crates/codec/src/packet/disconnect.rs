@@ -10,20 +10,20 @@ use crate::reason_code::ReasonCode;
 /// The last packet on a connection. Before MQTT 5.0 only a client sends it, and it has no fields.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Disconnect {
-    /// Why; `Success` is "Normal disconnection".
+    /// The Reason Code; `Success` means "Normal disconnection".
     pub reason_code: ReasonCode,
-    /// In seconds; only from a client.
+    /// Session Expiry Interval in seconds; sent only by a client.
     pub session_expiry_interval: Option<u32>,
-    /// Human-readable text; not to be parsed.
+    /// Reason String: human-readable, and not meant to be parsed.
     pub reason_string: Option<Utf8>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// Another server to use; only from a server.
+    /// Server Reference: another server to use; sent only by a server.
     pub server_reference: Option<Utf8>,
 }
 
 impl Disconnect {
-    /// A DISCONNECT without properties.
+    /// Creates a DISCONNECT without properties.
     #[must_use]
     pub const fn new(reason_code: ReasonCode) -> Self {
         Self {

@@ -23,7 +23,7 @@ const DUP: u8 = 0x08;
 /// One transmission of an Application Message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Publish {
-    /// Whether it may have been sent before; never with QoS 0.
+    /// The DUP flag: whether the packet may have been sent before. Never set at QoS 0.
     pub dup: bool,
     /// Quality of Service of this transmission.
     pub qos: Qos,
@@ -33,18 +33,18 @@ pub struct Publish {
     pub packet_id: Option<PacketId>,
     /// The Topic Name; `None` if the Topic Alias replaces it.
     pub topic: Option<TopicName>,
-    /// Defines the alias if there is a topic, and otherwise refers to it.
+    /// Topic Alias. With a Topic Name, it defines the alias; without one, it refers to the alias.
     pub topic_alias: Option<NonZeroU16>,
     /// The payload, a slice of the read buffer.
     pub payload: Bytes,
     /// The properties of the Application Message.
     pub properties: MessageProperties,
-    /// Which subscriptions matched; only from a server.
+    /// Subscription Identifiers of the matching subscriptions; sent only by a server.
     pub subscription_identifiers: Vec<SubscriptionIdentifier>,
 }
 
 impl Publish {
-    /// The message, given the topic that this packet or its alias names.
+    /// Converts the packet into a message, given its resolved topic.
     #[must_use]
     pub fn into_message(self, topic: TopicName) -> Message {
         Message {
@@ -115,7 +115,7 @@ fn decode_qos(flags: u8) -> Result<Qos, DecodeError> {
     Qos::try_from((flags & QOS) >> QOS_SHIFT)
 }
 
-/// A PUBLISH about to be written, from whatever holds its parts.
+/// A PUBLISH with borrowed fields, for encoding.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Transmission<'a> {
     dup: bool,
@@ -167,7 +167,7 @@ impl<'a> Transmission<'a> {
         }
     }
 
-    /// The lower four bits of the first byte.
+    /// Returns the lower four bits of the first byte.
     pub(crate) const fn flags(&self) -> u8 {
         let dup = if self.dup { DUP } else { 0 };
         let retain = if self.retain { RETAIN } else { 0 };

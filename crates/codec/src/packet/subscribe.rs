@@ -22,40 +22,40 @@ const RESERVED: u8 = 0xC0;
 /// SUBSCRIBE: requests one or more subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscribe {
-    /// Echoed by the SUBACK [MQTT-3.8.4-2].
+    /// Packet Identifier, which the SUBACK echoes [MQTT-3.8.4-2].
     pub packet_id: PacketId,
-    /// For all subscriptions of this packet.
+    /// Subscription Identifier, which applies to all subscriptions in this packet.
     pub subscription_identifier: Option<SubscriptionIdentifier>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// At least one [MQTT-3.8.3-2].
+    /// The subscriptions; at least one [MQTT-3.8.3-2].
     pub subscriptions: Vec<Subscription>,
 }
 
 /// One Topic Filter with its options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// What to subscribe to.
+    /// The Topic Filter.
     pub filter: TopicFilter,
-    /// Subscription Options: the highest QoS wanted, and what to send.
+    /// Subscription Options.
     pub options: SubscriptionOptions,
 }
 
 /// Subscription Options (section 3.8.3.1). Before MQTT 5.0 there is only the QoS.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionOptions {
-    /// The highest QoS wanted.
+    /// Maximum QoS.
     pub qos: Qos,
-    /// Leave out what this client publishes itself [MQTT-3.8.3-3].
+    /// No Local: do not deliver the client's own messages to it [MQTT-3.8.3-3].
     pub no_local: bool,
-    /// Keep the RETAIN flag as published [MQTT-3.3.1-13].
+    /// Retain As Published: preserve the RETAIN flag [MQTT-3.3.1-13].
     pub retain_as_published: bool,
-    /// Which retained messages to send.
+    /// Retain Handling: when to send retained messages.
     pub retain_handling: RetainHandling,
 }
 
 impl SubscriptionOptions {
-    /// The options of a 3.1.1 subscription.
+    /// Creates the options of an MQTT 3.1.1 subscription.
     #[must_use]
     pub const fn new(qos: Qos) -> Self {
         Self {
@@ -71,17 +71,17 @@ impl SubscriptionOptions {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum RetainHandling {
-    /// At every SUBSCRIBE [MQTT-3.3.1-9].
+    /// Send them on every SUBSCRIBE [MQTT-3.3.1-9].
     #[default]
     Send = 0,
-    /// Only if the subscription is new [MQTT-3.3.1-10].
+    /// Send them only if the subscription is new [MQTT-3.3.1-10].
     SendIfNew = 1,
     /// Never send retained messages for the subscription [MQTT-3.3.1-11].
     DoNotSend = 2,
 }
 
 impl RetainHandling {
-    /// The two-bit value on the wire.
+    /// Returns the encoded two-bit value.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8
@@ -93,7 +93,7 @@ impl RetainHandling {
 pub struct SubscriptionIdentifier(NonZeroU32);
 
 impl SubscriptionIdentifier {
-    /// `None` outside of 1 to 268,435,455.
+    /// Returns `None` unless the value is between 1 and 268,435,455.
     #[must_use]
     pub const fn new(value: u32) -> Option<Self> {
         match NonZeroU32::new(value) {
@@ -102,7 +102,7 @@ impl SubscriptionIdentifier {
         }
     }
 
-    /// The identifier as a number, at least 1.
+    /// Returns the identifier as a number, which is at least 1.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0.get()
@@ -114,9 +114,9 @@ impl SubscriptionIdentifier {
 pub struct Suback {
     /// The identifier of the SUBSCRIBE.
     pub packet_id: PacketId,
-    /// Human-readable text; not to be parsed.
+    /// Reason String: human-readable, and not meant to be parsed.
     pub reason_string: Option<Utf8>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
     /// Granted QoS or failure; before MQTT 5.0 every failure is 0x80.
     pub reason_codes: Vec<ReasonCode>,
@@ -248,7 +248,7 @@ impl Suback {
         }
         for &code in &self.reason_codes {
             match version < ProtocolVersion::V5 && code.is_error() {
-                // The only failure that older versions know [MQTT-3.9.3-2 of 3.1.1].
+                // The only failure code in older versions [MQTT-3.9.3-2 of 3.1.1].
                 true => writer.reason_code(packet, ReasonCode::UnspecifiedError),
                 false => writer.reason_code(packet, code),
             }
@@ -256,7 +256,7 @@ impl Suback {
     }
 }
 
-/// The codes of a SUBACK or UNSUBACK: all that is left, at least one.
+/// Reads the rest of a SUBACK or UNSUBACK as Reason Codes; there must be at least one.
 pub(crate) fn decode_reason_codes(
     packet: PacketType,
     reader: &mut Reader,

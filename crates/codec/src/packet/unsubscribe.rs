@@ -13,11 +13,11 @@ use crate::topic::TopicFilter;
 /// UNSUBSCRIBE: ends one or more subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsubscribe {
-    /// Echoed by the UNSUBACK [MQTT-3.10.4-5].
+    /// Packet Identifier, which the UNSUBACK echoes [MQTT-3.10.4-5].
     pub packet_id: PacketId,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// At least one [MQTT-3.10.3-2].
+    /// The Topic Filters; at least one [MQTT-3.10.3-2].
     pub filters: Vec<TopicFilter>,
 }
 
@@ -26,11 +26,11 @@ pub struct Unsubscribe {
 pub struct Unsuback {
     /// The identifier of the UNSUBSCRIBE.
     pub packet_id: PacketId,
-    /// Human-readable text; not to be parsed.
+    /// Reason String: human-readable, and not meant to be parsed.
     pub reason_string: Option<Utf8>,
-    /// Name and value pairs.
+    /// User Properties.
     pub user_properties: Vec<(Utf8, Utf8)>,
-    /// One per filter, in order; before MQTT 5.0 not on the wire, so empty after decoding.
+    /// One Reason Code per filter, in order. Not encoded before MQTT 5.0, so empty after decoding.
     pub reason_codes: Vec<ReasonCode>,
 }
 

@@ -71,7 +71,7 @@ impl Outbound {
         self.queue.push(delivery);
     }
 
-    /// Restores a QoS 1 or 2 message that was sent. Returns `false` if its packet id is in use.
+    /// Restores a QoS 1 or 2 message that was sent. Returns `false` if its packet ID is in use.
     pub(crate) fn restore_sent(
         &mut self,
         position: u64,
@@ -84,7 +84,7 @@ impl Outbound {
         self.packet_ids.restore(packet_id, position)
     }
 
-    /// Restores a QoS 2 delivery whose PUBREC was recorded. Returns `false` if its packet id is in
+    /// Restores a QoS 2 delivery whose PUBREC was recorded. Returns `false` if its packet ID is in
     /// use.
     pub(crate) fn restore_received(
         &mut self,
