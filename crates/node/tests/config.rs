@@ -131,6 +131,22 @@ fn a_right_configuration_is_confirmed() {
 }
 
 #[test]
+fn a_check_without_a_file_reports_that_none_was_checked() {
+    let output = output(&["config", "check"]);
+    let expected = "ok: a single node (no file was checked: specify one with --config)\n";
+    assert_eq!(
+        (output.status.code(), stdout(&output).as_str()),
+        (Some(0), expected)
+    );
+}
+
+#[test]
+fn an_admin_url_without_a_scheme_is_reported_as_invalid() {
+    let message = "invalid --url \"127.0.0.1:1\": expected http://HOST:PORT";
+    refused(&["status", "--url", "127.0.0.1:1"], 3, &[message]);
+}
+
+#[test]
 fn the_example_serves_every_member() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/example/node.toml");
     let example = example.to_str().expect("a UTF-8 path");

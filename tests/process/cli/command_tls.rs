@@ -87,7 +87,7 @@ async fn commands_reach_a_node_over_tls_and_websocket() {
     assert_eq!(ask(&["log", "level"]).await, "info\n");
     assert_eq!(ask(&["log", "level", "debug"]).await, "debug\n");
     let reloaded = ask(&["config", "reload"]).await;
-    assert_eq!(reloaded, "reloaded: no changed keys applied\n");
+    assert_eq!(reloaded, "reloaded: no settings changed\n");
     ask(&["alerts"]).await;
 
     let pid = rustix::process::Pid::from_raw(node.id().unwrap().cast_signed()).unwrap();

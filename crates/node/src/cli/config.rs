@@ -95,7 +95,12 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             } else {
                 format!("node {} of {}", config.node.id, config.cluster.peers.len())
             };
-            print_result(format, &Checked { ok: true }, &format!("ok: {kind}"));
+            let scope = if sources.has_file() {
+                ""
+            } else {
+                " (no file was checked: specify one with --config)"
+            };
+            print_result(format, &Checked { ok: true }, &format!("ok: {kind}{scope}"));
         }
         ConfigCommand::Reload { api } => {
             let reloaded: Document<ConfigReloaded> =
@@ -121,8 +126,10 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
 }
 
 fn describe_reload(reloaded: &ConfigReloaded) -> String {
-    let mut text = if reloaded.changed.is_empty() {
-        "reloaded: no changed keys applied".to_owned()
+    let mut text = if reloaded.changed.is_empty() && reloaded.needs_restart.is_empty() {
+        "reloaded: no settings changed".to_owned()
+    } else if reloaded.changed.is_empty() {
+        "reloaded: no settings applied".to_owned()
     } else {
         format!("applied: {}", reloaded.changed.join(", "))
     };

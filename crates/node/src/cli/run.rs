@@ -88,6 +88,11 @@ fn stop_when_stdin_ends() {
 }
 
 impl SourceArguments {
+    /// Returns whether `--config` was specified.
+    pub(super) fn has_file(&self) -> bool {
+        self.config.is_some()
+    }
+
     pub(super) fn load(&self) -> Result<Loaded, StartError> {
         let mut overrides: Vec<Override> = self
             .set

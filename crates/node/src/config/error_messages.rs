@@ -12,11 +12,12 @@ const SNAPSHOT: &str = concat!(
 );
 
 /// Configuration files with one error each.
-const MISTAKES: &[&str] = &[
+const INVALID_FILES: &[&str] = &[
     // Spelling.
     "[mqtt]\nrecieve_maximum = 10",
     "[mqtt]\nmax_packetsize = \"1MiB\"",
     "[mqt]\nmax_qos = 1",
+    "[log]\nbad = 1",
     "[listener]\nbind = \"127.0.0.1:1883\"",
     "[[listeners]]\nbind = \"127.0.0.1:1883\"",
     "[[listener]]\nadress = \"127.0.0.1:1883\"",
@@ -116,6 +117,22 @@ const MISTAKES: &[&str] = &[
 ];
 
 #[test]
+fn a_conflict_lists_the_related_settings() {
+    let messages = INVALID_FILES.iter().flat_map(|text| problems(text));
+    let related: Vec<String> = messages
+        .filter_map(|message| Some(message.split_once("; related settings: ")?.1.to_owned()))
+        .collect();
+    assert!(
+        related.iter().any(|list| list.contains("), cluster.")),
+        "{related:?}"
+    );
+    assert!(
+        related.iter().all(|list| !list.contains("{}")),
+        "{related:?}"
+    );
+}
+
+#[test]
 fn each_error_names_the_location_the_key_and_the_fix() {
     let mut snapshot = String::from(
         "# Test snapshot: configuration errors\n\n\
@@ -124,7 +141,7 @@ fn each_error_names_the_location_the_key_and_the_fix() {
          Do not edit it: regenerate it with `UPDATE=1 cargo test --release -p node --lib error_messages`.\n",
     );
     let mut failures = Vec::new();
-    for text in MISTAKES {
+    for text in INVALID_FILES {
         let errors = problems(text);
         let [line] = errors.as_slice() else {
             failures.push(format!("{text}\n{errors:#?}"));

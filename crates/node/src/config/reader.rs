@@ -142,7 +142,7 @@ impl Reader {
         let with = if others.is_empty() {
             String::new()
         } else {
-            format!("; here {}", others.join("; related settings: {}"))
+            format!("; related settings: {}", others.join(", "))
         };
         self.problems.push(Problem {
             origin: blamed.origin.clone(),

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 const SIMILARITY_MIN: f64 = 0.75;
 
 /// Returns the known name most similar to `key`. In order of preference, that is a similar key in
-/// the same section, the same key in another section, a similar section, or any similar key.
+/// the same section, the same key in another section, a similar section at the same level, or any
+/// similar key.
 pub(super) fn nearest(
     key: &str,
     known: &BTreeSet<String>,
@@ -17,6 +18,10 @@ pub(super) fn nearest(
         name.rsplit_once('.')
             .is_some_and(|(head, _)| head == section)
     });
+    // Full names would be similar merely because they share the name of the enclosing section.
+    let sibling_sections = groups
+        .iter()
+        .filter(|name| name.rsplit_once('.').map_or("", |(head, _)| head) == section);
     let by_similarity = |name: &&String| {
         let tail = name
             .rsplit_once('.')
@@ -30,7 +35,7 @@ pub(super) fn nearest(
                 .find(|name| name.rsplit_once('.').is_some_and(|(_, tail)| tail == last))
                 .cloned()
         })
-        .or_else(|| best(groups.iter(), |name| similarity(key, name)))
+        .or_else(|| best(sibling_sections, by_similarity))
         .or_else(|| best(known.iter(), by_similarity))
 }
 
@@ -48,4 +53,20 @@ fn best<'k>(
 fn similarity(written: &str, known: &str) -> f64 {
     strsim::jaro_winkler(&written.to_lowercase(), known)
         .max(strsim::normalized_damerau_levenshtein(written, known))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_section_is_suggested_only_for_a_key_at_the_same_level() {
+        let known = ["log.level", "cluster.tls.cert"].map(str::to_owned).into();
+        let groups = ["log", "cluster", "cluster.tls"].map(str::to_owned).into();
+        let suggestion = |key| nearest(key, &known, &groups);
+        assert_eq!(suggestion("log.bad"), None);
+        assert_eq!(suggestion("cluster.bad"), None);
+        assert_eq!(suggestion("logs").as_deref(), Some("log"));
+        assert_eq!(suggestion("cluster.tlss").as_deref(), Some("cluster.tls"));
+    }
 }
