@@ -1,5 +1,7 @@
 //! `holdfast compare`: verifies that all replicas of each shard hold the same data.
 
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -49,15 +51,17 @@ struct ReplicaResult {
 /// A request fails, the comparison times out, or the replicas differ.
 pub(super) fn compare(arguments: &CompareArguments, format: OutputFormat) -> Result<(), CliError> {
     let api = arguments.api.api()?;
-    let fetch = || api.get("/api/v1/shards").map(replica_results);
-    let before = fetch()?;
+    let fetch = || api.get::<Shards>("/api/v1/shards");
+    let before = replica_results(fetch()?);
     api.post::<ComparisonStarted>("/api/v1/shards/compare", &Empty {})?;
     let timeout_s = arguments.wait;
     let deadline = Instant::now() + Duration::from_secs(timeout_s.into());
-    let results = loop {
-        let results = fetch()?;
+    let (results, skipped) = loop {
+        let response = fetch()?;
+        let skipped = skipped_members(&response);
+        let results = replica_results(response);
         if is_complete(&before, &results) {
-            break results;
+            break (results, skipped);
         }
         if Instant::now() >= deadline {
             return Err(Failure::ComparisonTimeout { timeout_s }.into());
@@ -65,7 +69,30 @@ pub(super) fn compare(arguments: &CompareArguments, format: OutputFormat) -> Res
         sleep(POLL_INTERVAL);
     };
     print_result(format, &Report { copies: &results }, &describe(&results));
+    for node in skipped {
+        let warning = format!("node {node} was not compared: check it with `holdfast status`");
+        writeln!(io::stderr(), "holdfast: warning: {warning}").ok();
+    }
     Ok(verdict(&results)?)
+}
+
+/// Returns the members that lack a result for at least one shard, because they are unreachable or
+/// idle, or missed the comparison.
+fn skipped_members(response: &Shards) -> BTreeSet<u16> {
+    let mut skipped: BTreeSet<u16> = response.incomplete.iter().copied().collect();
+    for shard in &response.shards {
+        let mut members: BTreeSet<u16> = shard.summary.voters.iter().copied().collect();
+        for replica in &shard.replicas {
+            let checked = replica.checked.as_ref();
+            if checked.is_some_and(|checked| checked.result != ComparisonResult::Missed) {
+                members.remove(&replica.node);
+            } else {
+                members.insert(replica.node);
+            }
+        }
+        skipped.extend(members);
+    }
+    skipped
 }
 
 /// Returns whether a new comparison has finished on every replica, including all that responded
@@ -137,7 +164,7 @@ mod tests {
     use crate::cli::api::Response;
 
     /// Parses a `GET /shards` response with one shard, and one replica per `checked` value.
-    fn parse(checked: impl IntoIterator<Item = Value>) -> Result<Vec<ReplicaResult>, CliError> {
+    fn response(checked: impl IntoIterator<Item = Value>) -> Result<Shards, CliError> {
         let replica = |(node, checked): (u16, Value)| {
             json!({
                 "node": node, "checked": checked, "applied_index": 9, "commit_index": 9,
@@ -145,20 +172,19 @@ mod tests {
             })
         };
         let replicas: Vec<Value> = (1..).zip(checked).map(replica).collect();
-        let shard = json!({ "shard": 0, "term": 1, "voters": [1], "replicas": replicas });
-        let response = Response::new(200, json!({ "shards": [shard] }));
-        response.parse().map(replica_results)
+        let shard = json!({ "shard": 0, "term": 1, "voters": [1, 2, 3], "replicas": replicas });
+        Response::new(200, json!({ "shards": [shard] })).parse()
     }
 
     fn shard(index: u64, results: &[&str]) -> Vec<ReplicaResult> {
         let checked = |result| json!({ "index": index, "hash": null, "result": result });
-        parse(results.iter().map(checked)).unwrap()
+        replica_results(response(results.iter().map(checked)).unwrap())
     }
 
     #[test]
     fn a_response_with_a_renamed_result_field_is_an_error() {
         let checked = json!({ "index": 9, "hash": "00", "outcome": "different" });
-        let error = parse([checked]).unwrap_err();
+        let error = response([checked]).unwrap_err();
         assert!(matches!(error, CliError::InvalidResponse { .. }), "{error}");
         assert_eq!(error.exit_code(), 1);
     }
@@ -184,5 +210,18 @@ mod tests {
     fn a_node_that_missed_the_first_request_does_not_block_the_comparison() {
         let before = shard(5, &["same"; 2]);
         assert!(is_complete(&before, &shard(9, &["same"; 3])));
+    }
+
+    #[test]
+    fn members_without_a_result_are_reported_as_skipped() {
+        let shards = |results: &[&str]| {
+            let checked = |result| json!({ "index": 9, "hash": null, "result": result });
+            response(results.iter().map(checked)).unwrap()
+        };
+        assert!(skipped_members(&shards(&["same", "same", "different"])).is_empty());
+        let mut partial = shards(&["same", "missed"]);
+        assert_eq!(skipped_members(&partial), BTreeSet::from([2, 3]));
+        partial.incomplete = vec![4];
+        assert_eq!(skipped_members(&partial), BTreeSet::from([2, 3, 4]));
     }
 }
