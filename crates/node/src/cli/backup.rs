@@ -27,8 +27,8 @@ use crate::server::configured_store;
 
 /// The consequences of a restore.
 const RESTORE_WARNING: &str = "Anything acknowledged after the backup is lost. Messages that were \
-    queued or in flight at that time are delivered again, even at QoS 2, and each client is \
-    instructed once to discard its packet IDs.";
+    queued or in flight at that time may be delivered again, even at QoS 2, and each persistent \
+    client receives Session Present 0 once.";
 
 /// Arguments of `holdfast backup`.
 #[derive(Debug, Args)]
@@ -142,10 +142,14 @@ pub(super) async fn backup(
             let verified = create(&api.api()?, file).await?;
             match file {
                 Location::File(path) => {
-                    print_line(&summary(&verified, &path.display().to_string(), format));
+                    print_line(&summary(
+                        &verified,
+                        Some(&path.display().to_string()),
+                        format,
+                    ));
                 }
                 Location::Standard => {
-                    let summary = summary(&verified, "standard output", format);
+                    let summary = summary(&verified, None, format);
                     writeln!(io::stderr(), "{summary}").ok();
                 }
             }
@@ -153,7 +157,7 @@ pub(super) async fn backup(
         BackupCommand::Verify { file } => {
             let input = Input::open(file)?;
             let verified = block_in_place(|| input.verify())?;
-            print_line(&summary(&verified, &input.name, format));
+            print_line(&summary(&verified, Some(&input.name), format));
         }
         BackupCommand::Restore {
             file,
@@ -236,7 +240,8 @@ fn created(manifest: &Manifest) -> String {
     rfc_3339(UNIX_EPOCH + Duration::from_secs(manifest.created_unix_s))
 }
 
-fn summary(verified: &Verified, name: &str, format: OutputFormat) -> String {
+/// Describes a verified backup. `name` is `None` if it was written to standard output.
+fn summary(verified: &Verified, name: Option<&str>, format: OutputFormat) -> String {
     let contents = &verified.contents;
     let manifest = &contents.manifest;
     let summary = Summary {
@@ -260,12 +265,19 @@ fn summary(verified: &Verified, name: &str, format: OutputFormat) -> String {
         summary.retained_messages.to_string(),
         size(summary.file_bytes),
     ];
-    let headings = ["CREATED", "SESSIONS", "QUEUED MESSAGES", "RETAINED", "SIZE"];
-    format!(
-        "ok: {name} contains a backup of cluster {}\n{}",
-        manifest.cluster,
-        table(&headings, &[row])
-    )
+    let headings = [
+        "CREATED",
+        "SESSIONS",
+        "QUEUED MESSAGES",
+        "RETAINED (INCL. $SYS)",
+        "SIZE",
+    ];
+    let cluster = &manifest.cluster;
+    let result = match name {
+        Some(name) => format!("{name} contains a backup of cluster {cluster}"),
+        None => format!("wrote a backup of cluster {cluster} to standard output"),
+    };
+    format!("ok: {result}\n{}", table(&headings, &[row]))
 }
 
 fn print_restored(

@@ -67,6 +67,9 @@ pub enum BackupError {
     /// The file cannot be written or read.
     #[error("{0}")]
     Io(#[from] io::Error),
+    /// The input is not a Zstandard stream.
+    #[error("not a Holdfast backup: expected a .tar.zst file from `holdfast backup create`")]
+    NotABackup,
     /// The backup failed verification.
     #[error("the backup is damaged: {0}; use another copy, or take a new backup")]
     Damaged(#[from] BackupDamage),
@@ -87,6 +90,9 @@ pub enum BackupDamage {
     /// The archive contains no files.
     #[error("the archive is empty")]
     Empty,
+    /// The compressed stream or the archive in it cannot be decoded.
+    #[error("cannot unpack the archive: {0}")]
+    Unpack(io::Error),
     /// The archive does not start with the manifest.
     #[error("the first file is {name}, expected {MANIFEST}")]
     ManifestMissing {

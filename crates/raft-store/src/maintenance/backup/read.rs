@@ -15,6 +15,8 @@ use crate::replica::snapshot::incoming::{ChunkVerifier, SnapshotHead, head_from_
 
 /// Maximum size of a part: a chunk whose last row may be as large as an MQTT packet.
 const PART_BYTES_MAX: u64 = 512 << 20;
+/// The first bytes of a Zstandard frame (RFC 8878, section 3.1.1).
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xB5, 0x2F, 0xFD];
 
 /// A summary of the contents of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +44,7 @@ pub fn verify_backup(from: impl Read) -> Result<Contents, BackupError> {
 /// # Errors
 /// [`BackupError`]: the input cannot be read, or does not start with a manifest.
 pub fn read_backup_manifest(from: impl Read) -> Result<Manifest, BackupError> {
-    let mut archive = tar::Archive::new(zstd::Decoder::new(from)?);
+    let mut archive = open_archive(from)?;
     read_manifest(&mut archive.entries()?)
 }
 
@@ -96,7 +98,7 @@ pub(crate) fn read(
     from: impl Read,
     mut visit: impl FnMut(ShardId, Part) -> Result<(), BackupError>,
 ) -> Result<Contents, BackupError> {
-    let mut archive = tar::Archive::new(zstd::Decoder::new(from)?);
+    let mut archive = open_archive(from)?;
     let mut entries = archive.entries()?;
     let mut contents = Contents {
         manifest: read_manifest(&mut entries)?,
@@ -108,7 +110,7 @@ pub(crate) fn read(
     let mut order = Order::default();
     let mut verifier = ChunkVerifier::default();
     for entry in entries {
-        let (name, content) = read_entry(entry?)?;
+        let (name, content) = read_entry(entry.map_err(unpack_error)?)?;
         let part = match wire::SnapshotPart::decode(Bytes::from(content)) {
             Ok(part) => part.part,
             Err(source) => return Err(BackupDamage::PartInvalid { name, source }.into()),
@@ -122,11 +124,35 @@ pub(crate) fn read(
         visit(shard, part)?;
     }
     // The checksum of the whole file follows the last part.
-    io::copy(&mut archive.into_inner(), &mut io::sink())?;
+    io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(unpack_error)?;
     if order.is_in_shard || order.ended != shards {
         return Err(BackupDamage::Truncated.into());
     }
     Ok(contents)
+}
+
+/// Opens the archive, after checking that the input starts like a Zstandard stream.
+fn open_archive(mut from: impl Read) -> Result<tar::Archive<impl Read>, BackupError> {
+    let mut magic = Vec::new();
+    from.by_ref().take(4).read_to_end(&mut magic)?;
+    // A tool that recompresses the backup, such as pzstd, may start with a skippable frame.
+    let is_skippable = matches!(magic.as_slice(), [0x50..=0x5F, 0x2A, 0x4D, 0x18]);
+    if !ZSTD_MAGIC.starts_with(&magic) && !is_skippable {
+        return Err(BackupError::NotABackup);
+    }
+    let decoder = zstd::Decoder::new(io::Cursor::new(magic).chain(from))?;
+    Ok(tar::Archive::new(decoder))
+}
+
+/// Distinguishes a failure to read the input from damage that zstd or tar detected.
+fn unpack_error(error: io::Error) -> BackupError {
+    if error.raw_os_error().is_some() {
+        BackupError::Io(error)
+    } else if error.kind() == io::ErrorKind::UnexpectedEof {
+        BackupDamage::Truncated.into()
+    } else {
+        BackupDamage::Unpack(error).into()
+    }
 }
 
 /// Reads the name and content of a file in the archive.
@@ -137,7 +163,7 @@ fn read_entry(mut entry: tar::Entry<'_, impl Read>) -> Result<(String, Vec<u8>),
     }
     let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
     let mut content = Vec::new();
-    entry.read_to_end(&mut content)?;
+    entry.read_to_end(&mut content).map_err(unpack_error)?;
     Ok((name, content))
 }
 
@@ -147,7 +173,7 @@ fn read_manifest(entries: &mut tar::Entries<'_, impl Read>) -> Result<Manifest, 
         format: u32,
     }
     let first = entries.next().ok_or(BackupDamage::Empty)?;
-    let (name, content) = read_entry(first?)?;
+    let (name, content) = read_entry(first.map_err(unpack_error)?)?;
     if name != MANIFEST {
         return Err(BackupDamage::ManifestMissing { name }.into());
     }
@@ -181,5 +207,47 @@ impl Order {
             self.ended = shard.saturating_add(1);
         }
         (is_next && shard < shards).then_some(ShardId(shard))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a backup that has a manifest and no shards.
+    fn backup() -> Vec<u8> {
+        let manifest =
+            br#"{"format":1,"cluster":"c","shards":0,"node":1,"created_unix_s":0,"members":{}}"#;
+        let mut header = tar::Header::new_gnu();
+        header.set_size(u64::try_from(manifest.len()).unwrap());
+        let mut archive = tar::Builder::new(Vec::new());
+        archive
+            .append_data(&mut header, MANIFEST, manifest.as_slice())
+            .unwrap();
+        zstd::encode_all(archive.into_inner().unwrap().as_slice(), 0).unwrap()
+    }
+
+    #[test]
+    fn a_backup_that_ends_early_is_reported_as_truncated() {
+        let mut backup = backup();
+        verify_backup(backup.as_slice()).unwrap();
+        while backup.len() > 1 {
+            backup.pop();
+            let error = verify_backup(backup.as_slice()).unwrap_err();
+            let is_truncated = matches!(error, BackupError::Damaged(BackupDamage::Truncated));
+            assert!(is_truncated, "{} bytes: {error}", backup.len());
+        }
+    }
+
+    #[test]
+    fn another_kind_of_file_is_not_a_backup() {
+        let error = verify_backup(b"PATH=/usr/bin".as_slice()).unwrap_err();
+        assert!(matches!(error, BackupError::NotABackup), "{error}");
+    }
+
+    #[test]
+    fn a_read_error_is_not_reported_as_damage() {
+        let error = unpack_error(io::Error::from_raw_os_error(5));
+        assert!(matches!(error, BackupError::Io(_)), "{error}");
     }
 }
