@@ -188,10 +188,10 @@ pub enum DecodeError {
     #[error("topic filter is empty")]
     TopicFilterEmpty,
     /// `#` that is not a whole level or not the last.
-    #[error("# in a topic filter is not alone in the last level")]
+    #[error("# must be the entire last level of a topic filter")]
     MultiLevelWildcardMisplaced,
     /// `+` that is not a whole level.
-    #[error("+ in a topic filter is not alone in its level")]
+    #[error("+ must be an entire level of a topic filter")]
     SingleLevelWildcardMisplaced,
     /// `$share//…`: the ShareName is empty.
     #[error("share name is empty")]

@@ -10,6 +10,7 @@ pub(crate) mod pattern;
 pub(crate) mod pem;
 pub(crate) mod proto;
 pub(crate) mod public_key;
+pub(crate) mod reason_code;
 pub(crate) mod text_file;
 pub(crate) mod ticks;
 pub(crate) mod timestamp;

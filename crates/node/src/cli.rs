@@ -284,4 +284,27 @@ mod tests {
         );
         assert!(Arguments::try_parse_from(["holdfast", "demo", "--ephemeral"]).is_ok());
     }
+
+    #[test]
+    fn exactly_one_of_two_alternative_options_is_required() {
+        for (command, first, second) in [
+            ("trace start", "--client a", "--topic a"),
+            ("rules add a --who all", "--allow publish", "--deny publish"),
+        ] {
+            let parse = |options: &str| {
+                let line = format!("holdfast {command} {options}");
+                Arguments::try_parse_from(line.split_whitespace())
+            };
+            assert!(parse(first).is_ok() && parse(second).is_ok(), "{command}");
+            assert!(parse(&format!("{first} {second}")).is_err(), "{command}");
+            let missing = parse("").unwrap_err();
+            assert_eq!(missing.exit_code(), 2);
+            let message = missing.to_string();
+            let (required, _usage) = message.split_once("Usage:").unwrap();
+            for option in [first, second] {
+                let (name, _value) = option.split_once(' ').unwrap();
+                assert!(required.contains(name), "{message}");
+            }
+        }
+    }
 }

@@ -36,7 +36,7 @@ mod sys_topics;
 pub(crate) mod units;
 pub(crate) mod value;
 
-pub(crate) use acl::{AclRule, Actions, Permission, RuleText, Who};
+pub(crate) use acl::{AclRule, Actions, Permission, RuleError, RuleText, WHO, Who};
 pub(crate) use admin::AdminConfig;
 pub(crate) use auth::{AnonymousAccess, AuthConfig, FirstUser, HttpAuthConfig, JwtConfig};
 pub(crate) use bridge::{BridgeConfig, BridgeTopic, Direction};

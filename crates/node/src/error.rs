@@ -18,7 +18,7 @@ const USAGE: u8 = 2;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialsError {
     /// The file cannot be read.
-    #[error("{key}: cannot read {}: {source}", .path.display())]
+    #[error("{}cannot read {}: {source}", key_prefix(.key), .path.display())]
     Unreadable {
         /// The configuration key that names the file.
         key: &'static str,
@@ -28,7 +28,7 @@ pub(crate) enum CredentialsError {
         source: std::io::Error,
     },
     /// A line of the file is invalid.
-    #[error("{key}: {}:{line}: {problem}", .path.display())]
+    #[error("{}{}:{line}: {problem}", key_prefix(.key), .path.display())]
     Line {
         /// The configuration key that names the file.
         key: &'static str,
@@ -40,7 +40,7 @@ pub(crate) enum CredentialsError {
         problem: String,
     },
     /// The file as a whole is invalid.
-    #[error("{key}: {}: {problem}", .path.display())]
+    #[error("{}{}: {problem}", key_prefix(.key), .path.display())]
     Content {
         /// The configuration key that names the file.
         key: &'static str,
@@ -49,6 +49,16 @@ pub(crate) enum CredentialsError {
         /// The problem, and what is expected instead.
         problem: String,
     },
+}
+
+/// Formats the configuration key that starts a message. The key is empty for a file that was
+/// specified on the command line.
+fn key_prefix(key: &str) -> String {
+    if key.is_empty() {
+        String::new()
+    } else {
+        format!("{key}: ")
+    }
 }
 
 /// An error that makes the process exit with a non-zero code.

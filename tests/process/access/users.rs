@@ -155,7 +155,9 @@ async fn rules_hold_for_connected_clients_on_all_nodes() {
         "rules", "add", "--who", "role:x", "--allow", "publish", "a", "--url", &url,
     ];
     let wrong = run(&wrong).await;
-    assert!(wrong.error.contains("rules.3.who"), "{}", wrong.error);
+    assert_eq!(wrong.code, 1, "{}", wrong.error);
+    let expected = "invalid --who \"role:x\": expected";
+    assert!(wrong.error.contains(expected), "{}", wrong.error);
 }
 
 /// A container brings its first user along, once.

@@ -139,16 +139,14 @@ async fn a_node_says_whether_it_may_be_stopped() {
     .await;
     let refused = check("2").await.error;
     assert!(
-        refused.contains(
-            "node 2 must not be stopped now: stopping node 2 would lose the quorum: 1 of 3"
-        ),
+        refused.contains("holdfast: stopping node 2 would lose the quorum: 1 of 3"),
         "{refused}"
     );
     // Nothing was done: it serves on once the dead node's shards have other leaders.
     cluster.wait_node_ready(2).await;
     let status = ask(cluster.admin(1), &["status"]).await;
     assert!(
-        status.starts_with("cluster test: degraded: no response from node 3"),
+        status.starts_with("cluster test: degraded: node 3 is unreachable"),
         "{status}"
     );
 }

@@ -56,7 +56,7 @@ async fn one_node_goes_on_alone_and_the_others_join_it_again() {
     cluster.kill(1);
     let refused = run(&recover).await;
     assert!(
-        refused.error.contains("that is a majority of 3"),
+        refused.error.contains("form a majority of the 3 members"),
         "{}",
         refused.error
     );

@@ -26,6 +26,7 @@ impl Fingerprint {
 /// A credential file, and the config key that specifies it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CredentialsFile<'a> {
+    /// Empty for a file that was specified on the command line.
     pub(crate) key: &'static str,
     pub(crate) path: &'a Path,
 }
@@ -64,7 +65,7 @@ pub(crate) enum LineError {
     #[error("expected client:ID, user:NAME or net:CIDR")]
     BanSyntax,
     #[error(
-        "invalid network after net: expected an IP address, or a CIDR such as 203.0.113.0/24 or 2001:db8::/32"
+        "invalid address in a net: entry: expected an IP address, or a CIDR such as 203.0.113.0/24 or 2001:db8::/32"
     )]
     BanNetwork,
 }

@@ -199,7 +199,7 @@ impl Hash {
 /// # Errors
 /// The file cannot be read, or a line is invalid. The error has the number of the first such line.
 pub(crate) fn read_entries(path: &Path) -> Result<Vec<(String, String)>, CredentialsError> {
-    let file = CredentialsFile { key: "FILE", path };
+    let file = CredentialsFile { key: "", path };
     let mut lines = Vec::new();
     file.each_line(|line| {
         let (name, hash) = split(line)?;

@@ -247,7 +247,11 @@ pub(super) async fn kick(
     let cluster = state.cluster()?;
     let (_, view) = find(cluster, &name)?;
     let Some(holder) = view.holder else {
-        return Err(Problem::conflict("the client is not connected"));
+        return Err(Problem::conflict(format!(
+            "client {:?} is not connected; to delete its session, use --purge (API: DELETE \
+             /sessions/{{id}})",
+            name.0
+        )));
     };
     let closed = close(cluster, &view, holder).await?;
     ok(Kicked {

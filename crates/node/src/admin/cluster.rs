@@ -192,7 +192,8 @@ pub(super) async fn drain(
             draining: true,
         }),
         Some(reason) => {
-            let detail = format!("{reason}; use force to drain the node anyway");
+            let detail =
+                format!("{reason}; to drain it anyway, use --force (API: \"force\": true)");
             Err(Problem::conflict(detail).code(ProblemCode::QuorumCritical))
         }
     }
@@ -231,8 +232,9 @@ pub(super) async fn transfer(
         .map(|shard| (shard, to))
         .collect();
     if let Some(shard) = body.shard.filter(|_| targets.is_empty()) {
+        let last = cluster.broker.config.cluster.shards.saturating_sub(1);
         return Err(Problem::bad_request(format!(
-            "shard {shard} does not exist"
+            "shard {shard} does not exist: the highest shard number is {last}"
         )));
     }
     transfer_all(cluster, targets).await

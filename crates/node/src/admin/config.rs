@@ -59,8 +59,7 @@ pub(super) async fn set_level(
     _: Params<NoParams>,
     Json(body): Json<NewLogLevel>,
 ) -> Reply<LogLevel> {
-    logging::set_level(&body.level)
-        .map_err(|error| Problem::bad_request(format!("cannot set the log level: {error}")))?;
+    logging::set_level(&body.level).map_err(|error| Problem::bad_request(error.to_string()))?;
     ok(LogLevel { level: body.level })
 }
 

@@ -24,7 +24,7 @@ pub(super) async fn add(
         let peer = config::peer(member);
         peers.push(peer.ok_or_else(|| {
             Problem::bad_request(format!(
-                "invalid members entry {member:?}: expected ID@HOST:PORT, such as 4@node-4:7400"
+                "invalid member {member:?}: expected ID@HOST:PORT, such as 4@node-4:7400"
             ))
         })?);
     }

@@ -62,7 +62,7 @@ impl Problem {
 
     /// A node that the request depends on did not respond.
     pub(super) fn unreachable(node: NodeId) -> Self {
-        let mut problem = Self::unavailable(format!("node {node} is not responding"));
+        let mut problem = Self::unavailable(format!("node {node} is unreachable"));
         problem.0.body.node = Some(node.0);
         problem
     }

@@ -45,7 +45,7 @@ pub(super) async fn start(
     let seconds = body.for_s.unwrap_or(DURATION_DEFAULT_S);
     if !(1..=DURATION_MAX_S).contains(&seconds) {
         return Err(Problem::bad_request(format!(
-            "invalid for_s {seconds}: expected 1 to {DURATION_MAX_S} seconds"
+            "invalid --for (API: for_s) of {seconds} seconds: expected 1 to {DURATION_MAX_S} seconds (24h)"
         )));
     }
     let until = SystemTime::now() + Duration::from_secs(seconds);
@@ -117,7 +117,7 @@ fn find(settings: &Settings, name: &Name) -> Result<TraceFilter, Problem> {
     let id = &name.0;
     TraceFilter::find(settings, id).ok_or_else(|| {
         Problem::not_found(format!(
-            "trace {id:?} not found: start one with POST /trace"
+            "trace {id:?} not found: it may have expired or been stopped"
         ))
     })
 }

@@ -5,6 +5,7 @@ use std::{fmt, io};
 
 use codec::{DecodeError, EncodeError, PacketType, ReasonCode};
 
+use crate::base::reason_code;
 use crate::transport::dial::DialError;
 
 /// One of the two brokers, by its role in one direction of a bridge.
@@ -31,17 +32,17 @@ pub(super) enum BridgeError {
     InvalidFilter { filter: String, source: DecodeError },
     #[error("timed out waiting for CONNACK")]
     ConnackTimeout,
-    #[error("expected CONNACK, received {0:?}")]
+    #[error("expected CONNACK, received {0}")]
     ExpectedConnack(PacketType),
-    #[error("the broker refused the connection: {0:?}")]
+    #[error("the broker rejected the connection: {}", reason_code::describe(*.0))]
     ConnectRefused(ReasonCode),
     #[error("the source broker rejected all subscriptions")]
     SubscriptionsRejected,
     #[error("the target broker rejected a message: quota exceeded")]
     QuotaExceeded,
-    #[error("the {side} broker sent DISCONNECT: {reason:?}")]
+    #[error("the {side} broker sent DISCONNECT: {}", reason_code::describe(*.reason))]
     Disconnected { side: Side, reason: ReasonCode },
-    #[error("the {side} broker sent an unexpected {packet_type:?} packet")]
+    #[error("the {side} broker sent an unexpected {packet_type} packet")]
     UnexpectedPacket { side: Side, packet_type: PacketType },
     #[error("keep alive timeout: a broker stopped responding")]
     KeepAliveTimeout,

@@ -83,7 +83,14 @@ pub(super) fn check(arguments: &CheckArguments, format: OutputFormat) -> Result<
         })
         .collect();
     let headings = [
-        "SHARD", "APPLIED", "DIGEST", "SESSIONS", "ROWS", "SIZE", "LOG FROM", "LOG TO",
+        "SHARD",
+        "APPLIED",
+        "HASH",
+        "SESSIONS",
+        "ROWS",
+        "SIZE",
+        "FIRST INDEX",
+        "LAST INDEX",
     ];
     let report = Report {
         ok: true,

@@ -119,14 +119,14 @@ fn check(api: &Api, node: u16, format: OutputFormat) -> Result<(), CliError> {
             );
             return Ok(());
         }
-        Ok(QuorumCritical { critical: true, .. }) => "it is needed for a quorum".to_owned(),
+        Ok(QuorumCritical { critical: true, .. }) => format!("node {node} is needed for a quorum"),
         Err(
             CliError::Rejected(Rejection { problem, .. })
             | CliError::NoQuorum(Rejection { problem, .. }),
         ) if problem.critical == Some(true) => problem.detail,
         Err(error) => return Err(error),
     };
-    Err(Failure::QuorumCritical { node, reason }.into())
+    Err(Failure::QuorumCritical { reason }.into())
 }
 
 /// Runs `holdfast undrain`.

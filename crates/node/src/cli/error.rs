@@ -14,12 +14,13 @@ use crate::api::cluster::Membership;
 use crate::api::nodes::DrainStage;
 use crate::api::problem::ProblemDetails;
 use crate::base::data_dir::DataDirError;
+use crate::base::reason_code;
 use crate::cluster::listed;
-use crate::config::ConfigError;
+use crate::config::{ConfigError, WHO};
 use crate::demo::DemoError;
 use crate::error::{CredentialsError, StartError};
 use crate::transport::dial::DialError;
-use crate::transport::trust::{TrustError, advice};
+use crate::transport::trust::{TrustError, advice, is_not_tls};
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
@@ -59,7 +60,7 @@ pub(crate) enum CliError {
         target: String,
         source: io::Error,
     },
-    #[error("cannot reach the admin API at {url}: {source}{}", advice(.source))]
+    #[error("{}", describe_unreachable(.url, .source))]
     Unreachable { url: String, source: ureq::Error },
     /// The admin API responded with an error.
     #[error(transparent)]
@@ -154,7 +155,7 @@ pub(crate) enum UsageError {
     #[error(
         "the last log index of this node is {}\n\
          recovery turns this node into a single-node cluster: data that only the other nodes had \
-         is lost, and in-flight messages are delivered again, even at QoS 2\n\
+         is lost, and in-flight messages may be delivered again, even at QoS 2\n\
          afterwards, start the other nodes with empty data directories, never with their old ones\n\
          to proceed, add --force-new-cluster",
         describe_indexes(.last_indexes)
@@ -167,8 +168,10 @@ pub(crate) enum UsageError {
 pub(crate) enum Failure {
     #[error("health check failed: {reason}")]
     Unhealthy { reason: String },
-    #[error("node {node} must not be stopped now: {reason}")]
-    QuorumCritical { node: u16, reason: String },
+    #[error("{reason}")]
+    QuorumCritical { reason: String },
+    #[error("invalid --who {who:?}: expected {WHO}")]
+    InvalidWho { who: String },
     #[error("the drain of node {node} was canceled")]
     DrainCanceled { node: u16 },
     #[error("timed out waiting for node {node} to drain (stage: {stage})")]
@@ -196,8 +199,9 @@ pub(crate) enum Failure {
     ReplicasDiffer,
     #[error("unknown comparison result {result:?}: use the same version of holdfast as the nodes")]
     UnknownComparisonResult { result: String },
-    #[error("failed for {}; last error: {client_id}: {source}", counted(.failed, "client"))]
+    #[error("failed to {action} {}; last error: {client_id}: {source}", counted(.failed, "client"))]
     Kick {
+        action: &'static str,
         failed: usize,
         client_id: String,
         source: Box<CliError>,
@@ -222,9 +226,9 @@ pub(crate) enum Failure {
     #[error("the response ended early: {0}")]
     DownloadInterrupted(io::Error),
     #[error(
-        "recovery is not needed: the data of {} is intact, and with node {node} that is a majority \
-         of {voters}; start node {node} normally, and no data is lost",
-        listed(.intact)
+        "recovery is not needed: {} have intact data and form a majority of the {voters} members; \
+         start node {node} normally, and no data is lost",
+        listed_with(.intact, *.node)
     )]
     MajorityIntact {
         node: NodeId,
@@ -236,9 +240,9 @@ pub(crate) enum Failure {
          this command again if the quorum was lost only seconds ago"
     )]
     QuorumReported { node: NodeId, peer: NodeId },
-    #[error("malformed packet from the broker: {0}")]
+    #[error("malformed packet from the broker: {0}; check that --url is an MQTT listener")]
     MalformedPacket(DecodeError),
-    #[error("unexpected {0:?} packet from the broker")]
+    #[error("unexpected {0} packet from the broker")]
     UnexpectedPacket(PacketType),
 }
 
@@ -329,8 +333,32 @@ impl Display for Rejection {
     }
 }
 
+fn describe_unreachable(url: &str, source: &ureq::Error) -> String {
+    if matches!(source, ureq::Error::Http(_) | ureq::Error::BadUri(_)) {
+        return format!("invalid --url {url:?}: expected http://HOST:PORT or https://HOST:PORT");
+    }
+    let cause = if is_not_tls(source) {
+        "the port does not use TLS: use http://".to_owned()
+    } else if let ureq::Error::Io(error) = source {
+        let hint = if error.kind() == io::ErrorKind::ConnectionRefused {
+            "; check that the node is running, or set --url"
+        } else {
+            advice(source)
+        };
+        format!("{error}{hint}")
+    } else {
+        format!("{source}{}", advice(source))
+    };
+    format!("cannot reach the admin API at {url}: {cause}")
+}
+
+/// Lists `others` and `node` in ascending order.
+fn listed_with(others: &BTreeSet<NodeId>, node: NodeId) -> String {
+    listed(others.union(&BTreeSet::from([node])))
+}
+
 fn describe_reason(code: ReasonCode, reason: Option<&Utf8>) -> String {
-    let described = format!("{code:?} (0x{:02x})", code.as_u8());
+    let described = reason_code::describe(code);
     match reason.map_or("", Utf8::as_str) {
         "" => described,
         reason => format!("{described}: {reason}"),
@@ -345,6 +373,8 @@ fn describe_indexes(last_indexes: &[u64]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio_rustls::rustls;
+
     use super::*;
 
     #[test]
@@ -369,5 +399,20 @@ mod tests {
         ] {
             assert_eq!(error.exit_code(), expected, "{error}");
         }
+    }
+
+    #[test]
+    fn a_connection_error_names_the_fix() {
+        let describe = |error: io::Error| describe_unreachable("URL", &ureq::Error::Io(error));
+        assert_eq!(
+            describe(io::ErrorKind::ConnectionRefused.into()),
+            "cannot reach the admin API at URL: connection refused; check that the node is \
+             running, or set --url"
+        );
+        let not_tls = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
+        assert_eq!(
+            describe(io::Error::new(io::ErrorKind::InvalidData, not_tls)),
+            "cannot reach the admin API at URL: the port does not use TLS: use http://"
+        );
     }
 }

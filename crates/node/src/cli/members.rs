@@ -106,7 +106,16 @@ pub(super) fn members(arguments: &MembersArguments, format: OutputFormat) -> Res
             let node = *node;
             let membership = membership(&api.api()?, node)?;
             let membership = membership.ok_or(Failure::NoSuchMember { node })?;
-            let text = membership.to_string();
+            let text = match &membership {
+                Membership::Joining => format!(
+                    "node {node} is joining; it becomes a voter automatically when it has caught up"
+                ),
+                Membership::Member => format!("node {node} is a member"),
+                Membership::Removed => format!("node {node} was removed"),
+                Membership::Leaving | Membership::Unknown(_) => {
+                    format!("node {node} is {membership}")
+                }
+            };
             print_result(format, &MemberReport { node, membership }, &text);
             Ok(())
         }
@@ -148,7 +157,7 @@ fn remove(api: &Api, nodes: &[u16], wait_s: u32, format: OutputFormat) -> Result
             (Membership::Leaving, format!("node {node} is leaving"))
         } else {
             wait_for(api, node, None, wait_s)?;
-            let text = format!("node {node} was removed: stop it and empty its data directory");
+            let text = format!("node {node} was removed: stop it and delete its data directory");
             (Membership::Removed, text)
         };
         print_result(format, &MemberReport { node, membership }, &text);

@@ -91,7 +91,12 @@ impl Definition {
 
     fn of_argument(argument: &Arg) -> Self {
         let help = argument.get_long_help().or_else(|| argument.get_help());
-        let mut sentences = paragraphs(help);
+        let mut sentences = if matches!(argument.get_action(), ArgAction::Help) {
+            // The text that clap generates assumes that it is read in the output of `--help`.
+            vec!["Print help; `-h` prints a summary.".to_owned()]
+        } else {
+            paragraphs(help)
+        };
         if argument.get_action().takes_values() {
             sentences.extend(possible_values(argument));
             let defaults = argument.get_default_values().iter();

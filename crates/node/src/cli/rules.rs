@@ -1,11 +1,12 @@
 //! `holdfast rules`: manages the ACL rules stored in the cluster.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 use super::api::{Api, ApiArguments, Document};
 use super::output::{MISSING, OutputFormat, counted, print_result, table, words};
-use super::{CliError, UsageError, example};
+use super::{CliError, Failure, UsageError, example};
 use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
+use crate::config::{AclRule, RuleError, RuleText};
 
 const PATH: &str = "/api/v1/rules";
 
@@ -29,6 +30,7 @@ enum RulesCommand {
     },
     /// Add an ACL rule, by default at the end of the list.
     #[command(after_help = example("holdfast rules add --who 'user:sensor-*' --allow publish 'sensors/%u/#'"))]
+    #[command(group(ArgGroup::new("permission").args(["allow", "deny"]).required(true)))]
     Add {
         #[command(flatten)]
         api: ApiArguments,
@@ -37,13 +39,7 @@ enum RulesCommand {
         #[arg(long)]
         who: String,
         /// Comma-separated actions to allow.
-        #[arg(
-            long,
-            value_name = "ACTIONS",
-            value_delimiter = ',',
-            required_unless_present = "deny",
-            conflicts_with = "deny"
-        )]
+        #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
         allow: Vec<Action>,
         /// Comma-separated actions to deny.
         #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
@@ -115,6 +111,7 @@ pub(super) fn rules(arguments: &RulesArguments, format: OutputFormat) -> Result<
                 topics: topics.clone(),
                 ..Rule::default()
             };
+            check_who(&rule)?;
             current.rules.insert(index, rule);
             store(&api, current, format)
         }
@@ -135,6 +132,20 @@ pub(super) fn rules(arguments: &RulesArguments, format: OutputFormat) -> Result<
             store(&api, current, format)
         }
     }
+}
+
+/// Validates `--who`. The node would report it by its index in the request instead.
+fn check_who(rule: &Rule) -> Result<(), Failure> {
+    let text = RuleText {
+        who: rule.who.clone(),
+        allow: rule.allow.clone(),
+        deny: rule.deny.clone(),
+        topics: rule.topics.clone(),
+    };
+    if let Err(RuleError::Who { who }) = AclRule::parse(&text) {
+        return Err(Failure::InvalidWho { who });
+    }
+    Ok(())
 }
 
 /// Stores the edited rules. The node rejects the request if they have changed since they were read.

@@ -197,7 +197,7 @@ impl Page for ClientPage {
 impl Page for SubscriptionPage {
     type Entry = Subscription;
     const FIELD: &str = "subscriptions";
-    const HEADINGS: &[&str] = &["CLIENT", "FILTER", "QOS", "STORED"];
+    const HEADINGS: &[&str] = &["CLIENT", "FILTER", "QOS", "PERSISTENT"];
 
     fn split(self) -> (Vec<Subscription>, Remainder) {
         let remainder = Remainder {
@@ -329,6 +329,11 @@ fn kick_all(
     match last_error {
         None => Ok(()),
         Some((client_id, source)) => Err(CliError::Failed(Failure::Kick {
+            action: if purge {
+                "delete the session of"
+            } else {
+                "disconnect"
+            },
             failed,
             client_id,
             source,

@@ -57,7 +57,7 @@ enum LeaderCommand {
     /// Transfer shard leadership to a node.
     ///
     /// The preferred leader of a shard takes the leadership back after a few seconds.
-    #[command(after_help = example("holdfast leader transfer --shard 2 --to 3"))]
+    #[command(after_help = example("holdfast leader transfer --to 3"))]
     Transfer {
         #[command(flatten)]
         api: ApiArguments,
@@ -111,7 +111,7 @@ fn describe(cluster: &Cluster) -> String {
     let mut lines = vec![
         format!("cluster {}: {}", cluster.name, health(cluster)),
         format!(
-            "sessions {} ({} offline), retained messages {}",
+            "sessions {} ({} offline), retained messages {} (including $SYS)",
             cluster.sessions, cluster.sessions_disconnected, cluster.retained_messages
         ),
     ];
@@ -142,9 +142,8 @@ fn health(cluster: &Cluster) -> String {
         };
     }
     let mut problems = Vec::new();
-    if !cluster.incomplete.is_empty() {
-        let nodes: Vec<String> = cluster.incomplete.iter().map(ToString::to_string).collect();
-        problems.push(format!("no response from node {}", nodes.join(", ")));
+    for node in &cluster.incomplete {
+        problems.push(format!("node {node} is unreachable"));
     }
     problems.extend(cluster.nodes.iter().filter_map(node_problem));
     for conflict in &cluster.history_conflicts {
@@ -359,7 +358,7 @@ mod tests {
         );
         assert!(text.contains("3      2       1          4"), "{text}");
         cluster.incomplete = vec![2];
-        assert!(describe(&cluster).starts_with("cluster c: degraded: no response from node 2"));
+        assert!(describe(&cluster).starts_with("cluster c: degraded: node 2 is unreachable"));
         cluster.has_quorum = false;
         assert!(describe(&cluster).starts_with("cluster c: no quorum"));
     }

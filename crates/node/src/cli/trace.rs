@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::api::{ApiArguments, Document, escaped};
 use super::duration::seconds;
@@ -11,7 +11,15 @@ use super::{CliError, example};
 use crate::api::trace::{NewTrace, Trace, TraceStarted, TraceStep, TraceStopped};
 use crate::base::timestamp::rfc_3339;
 
-const HEADINGS: [&str; 7] = ["AT", "NODE", "STEP", "CLIENT", "PACKET", "TOPIC", "DETAIL"];
+const HEADINGS: [&str; 7] = [
+    "TIME",
+    "NODE",
+    "STEP",
+    "CLIENT",
+    "PACKET ID",
+    "TOPIC",
+    "DETAIL",
+];
 
 /// Arguments of `holdfast trace`.
 #[derive(Debug, Args)]
@@ -26,18 +34,14 @@ enum TraceCommand {
     /// Start a trace and print its ID.
     ///
     /// All nodes record when each matching message is received, stored, acknowledged, sent and
-    /// delivered, or why it is refused or dropped.
+    /// delivered, or why it is rejected or dropped.
     #[command(after_help = example("holdfast trace start --topic 'sensors/7/#' --for 5m"))]
+    #[command(group(ArgGroup::new("subject").args(["client", "topic"]).required(true)))]
     Start {
         #[command(flatten)]
         api: ApiArguments,
         /// Trace the messages that this client publishes or receives.
-        #[arg(
-            long,
-            value_name = "ID",
-            required_unless_present = "topic",
-            conflicts_with = "topic"
-        )]
+        #[arg(long, value_name = "ID")]
         client: Option<String>,
         /// Trace the messages that match this topic filter.
         #[arg(long, value_name = "FILTER")]

@@ -165,7 +165,11 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
                 ..UserChange::default()
             };
             let changed: Document<UserChanged> = api.api()?.put(&path(name), &change)?;
-            let text = format!("{name} is now in {}", counted(groups.len(), "group"));
+            let text = if groups.is_empty() {
+                format!("removed {name} from all groups")
+            } else {
+                format!("set the groups of {name} to {}", groups.join(", "))
+            };
             print_result(format, &changed, &text);
         }
         UsersCommand::Import { api, file, replace } => {

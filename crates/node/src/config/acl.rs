@@ -186,7 +186,9 @@ impl fmt::Display for Who {
 const ALLOW_OR_DENY: &str =
     "expected exactly one of allow and deny, with a list of \"publish\", \"subscribe\" or both";
 const ACTION: &str = "\"publish\" or \"subscribe\"";
-const WHO: &str = "\"user:PATTERN\", \"client:PATTERN\", \"group:NAME\", \"anonymous\" or \"all\"";
+/// The valid values of `who`, for error messages.
+pub(crate) const WHO: &str =
+    "\"user:PATTERN\", \"client:PATTERN\", \"group:NAME\", \"anonymous\" or \"all\"";
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> Vec<AclRule> {
     let tables = reader.list(root, "acl");

@@ -73,8 +73,10 @@ impl Connection {
         if !self.broker.config.mqtt.accepts_topic(topic.as_str()) {
             return Some(LossCause::Topic);
         }
-        let is_open = sys_topics::is_open(topic, self.client.client_id.as_str());
-        if !is_open || !self.may_publish(topic) {
+        if !sys_topics::is_open(topic, self.client.client_id.as_str()) {
+            return Some(LossCause::Reserved);
+        }
+        if !self.may_publish(topic) {
             return Some(LossCause::Acl);
         }
         None

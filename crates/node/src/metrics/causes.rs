@@ -327,6 +327,8 @@ pub(crate) enum LossCause {
     PayloadFormat,
     PeerQueueFull,
     QueueFull,
+    /// The topic is under `$SYS`. Shares the label and reason code of `Acl`.
+    Reserved,
     RetainedFull,
     SessionEnded,
     /// The message exceeds the subscriber's Maximum Packet Size.
@@ -340,7 +342,7 @@ impl LossCause {
     /// Returns the label, reason code and Reason String.
     pub(crate) const fn row(self) -> Row {
         match self {
-            Self::Acl => row("acl", ReasonCode::NotAuthorized, "denied by the ACL rules"),
+            Self::Acl => row("acl", ReasonCode::NotAuthorized, "denied by ACL rules"),
             Self::BuffersFull => row(
                 "buffers_full",
                 ReasonCode::QuotaExceeded,
@@ -365,6 +367,10 @@ impl LossCause {
                 ReasonCode::QuotaExceeded,
                 "a subscriber's queue is full",
             ),
+            Self::Reserved => Row {
+                text: "cannot publish to $SYS/: these topics are reserved for the broker",
+                ..Self::Acl.row()
+            },
             Self::RetainedFull => row(
                 "retained_full",
                 ReasonCode::QuotaExceeded,

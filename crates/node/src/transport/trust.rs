@@ -197,6 +197,12 @@ pub(crate) fn advice(error: &(dyn Error + 'static)) -> &'static str {
     }
 }
 
+/// Returns whether `error` means that the server responded with something other than TLS.
+pub(crate) fn is_not_tls(error: &(dyn Error + 'static)) -> bool {
+    let not_tls = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
+    tls_error(error) == Some(&not_tls)
+}
+
 /// Returns the cryptography provider for all TLS in this crate.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
@@ -204,15 +210,23 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
 
 /// Finds the certificate error among the causes of `error`.
 fn certificate_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CertificateError> {
-    if let Some(rustls::Error::InvalidCertificate(error)) = error.downcast_ref() {
+    let rustls::Error::InvalidCertificate(error) = tls_error(error)? else {
+        return None;
+    };
+    Some(error)
+}
+
+/// Finds the TLS error among the causes of `error`.
+fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    if let Some(error) = error.downcast_ref::<rustls::Error>() {
         return Some(error);
     }
     // Neither `ureq::Error` nor `io::Error` returns the error that it wraps from `source`.
     match (error.downcast_ref(), error.downcast_ref::<io::Error>()) {
-        (Some(ureq::Error::Io(cause)), _) => certificate_error(cause),
-        (Some(ureq::Error::Rustls(cause)), _) => certificate_error(cause),
-        (_, Some(error)) => certificate_error(error.get_ref()?),
-        _ => certificate_error(error.source()?),
+        (Some(ureq::Error::Io(cause)), _) => tls_error(cause),
+        (Some(ureq::Error::Rustls(cause)), _) => Some(cause),
+        (_, Some(error)) => tls_error(error.get_ref()?),
+        _ => tls_error(error.source()?),
     }
 }
 
