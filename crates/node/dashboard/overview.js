@@ -77,7 +77,7 @@ function Nodes({ state, role }) {
     "Node",
     "State",
     "Safe to stop",
-    "Clients",
+    "Connections",
     "Shards led",
     "Memory",
     "Disk free",
@@ -183,8 +183,8 @@ export function Overview({ state, role }) {
     <div class="stats">
       <${Stat} name="Connected clients" value=${count(samples.at(-1)?.connections)} />
       <${Stat} name="Sessions" value=${html`${count(cluster.sessions)} ${offline}`} />
-      <${Stat} name="Stored subscriptions" value=${count(cluster.stored_subscriptions)} />
-      <${Stat} name="Retained messages" value=${count(cluster.retained_messages)} />
+      <${Stat} name="Persistent subscriptions" value=${count(cluster.stored_subscriptions)} />
+      <${Stat} name="Retained messages (incl. $SYS)" value=${count(cluster.retained_messages)} />
     </div>
     <${Charts} samples=${samples} />
     <${Dropped} dropped=${dropped} />

@@ -21,7 +21,7 @@ pub(crate) fn raise_limit(config: &Config) {
         }
     }
     let limit = getrlimit(Resource::Nofile).current;
-    tracing::info!(limit, before = current, "open file limit");
+    tracing::info!(limit, before = current, "open file limit set");
     let wanted = wanted(config);
     if limit.is_some_and(|limit| limit < wanted) {
         tracing::warn!(

@@ -144,7 +144,7 @@ async fn who_may_not_publish_and_who_fails_to_log_in_is_named() {
             ("alice", "pen"),
         );
         refused(&cluster, 1, &guess).await.expect("a CONNACK");
-        let words = ["CONNECT refused", &guess.client_id, "\"alice\""];
+        let words = ["CONNECT rejected", &guess.client_id, "\"alice\""];
         assert_eq!(lines(&cluster, &words), 1);
     }
 }

@@ -76,7 +76,7 @@ async fn a_node_that_lost_its_disk_does_not_vote_away_what_it_acknowledged() {
     cluster.restart(2);
     cluster.restart(3);
 
-    stays_out(&cluster, 3, "its log is empty").await;
+    stays_out(&cluster, 3, "is empty, but node").await;
     let_pass(NO_ELECTION_WITHIN).await;
     assert!(!cluster.is_ready(2).await && !cluster.is_ready(3).await);
     wait_until("clients are to go elsewhere", IN_TIME, async || {
@@ -207,7 +207,7 @@ async fn the_others_serve_on_while_a_node_with_an_old_directory_stays_out() {
     cluster.terminate_and_wait(3).await;
     let replacing = exchange_directory(&cluster, 3, &newest);
     cluster.restart(3);
-    stays_out(&cluster, 3, "was replaced: since 20").await;
+    stays_out(&cluster, 3, "was resynchronized at 20").await;
     the_others_serve_on(&cluster, &mut client, &to_3).await;
 
     cluster.terminate_and_wait(3).await;
@@ -311,7 +311,7 @@ async fn empty_nodes_found_no_cluster_while_a_peer_is_away() {
     assert!(!cluster.is_ready(2).await && !cluster.is_ready(3).await);
     cluster.restart(1);
     for node in [2, 3] {
-        stays_out(&cluster, node, "its log is empty").await;
+        stays_out(&cluster, node, "is empty, but node").await;
     }
 }
 

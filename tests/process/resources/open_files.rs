@@ -63,7 +63,7 @@ async fn a_node_takes_as_many_open_files_as_it_may() {
     assert_eq!(limit, "2000");
     let told = log
         .iter()
-        .find(|line| line.contains("\"open file limit\""))
+        .find(|line| line.contains("\"open file limit set\""))
         .unwrap();
     assert!(
         told.contains("\"limit\":2000") && told.contains("\"before\":300"),

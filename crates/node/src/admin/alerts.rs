@@ -36,10 +36,12 @@ const LAG_MAX: u64 = 100_000;
 const MIB: u64 = 1 << 20;
 
 /// The number of members that count toward a majority, and how many of them are unreachable.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Voters {
     total: usize,
     down: usize,
+    /// The voters that are unreachable, idle or not ready.
+    unavailable: Vec<NodeId>,
 }
 
 /// Handles `GET /alerts`.
@@ -64,10 +66,10 @@ pub(super) async fn list(
     alerts.extend(replica_alerts(cluster, &nodes));
     for (NodeId(node), status) in &nodes {
         match status {
-            NodeStatus::Reported(report) => alerts.extend(node_alerts(*node, report, voters)),
+            NodeStatus::Reported(report) => alerts.extend(node_alerts(*node, report, &voters)),
             NodeStatus::Idle { reason } => alerts.extend(check_alerts(*node, MEMBERSHIP, reason)),
             NodeStatus::Unreachable => {
-                let detail = format!("Node {node} is not responding");
+                let detail = format!("Node {node} is unreachable");
                 alerts.push(warning(AlertName::NodeDown, Some(*node), detail));
             }
         }
@@ -102,7 +104,9 @@ fn critical(name: AlertName, node: Option<u16>, detail: String) -> Alert {
 fn count_voters(cluster: &Cluster, nodes: &Nodes) -> Voters {
     let members = cluster.broker.members();
     let is_down = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Unreachable));
+    let is_ready = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Reported(report)) if report.ready);
     Voters {
+        unavailable: members.counted().filter(|node| !is_ready(node)).collect(),
         total: members.counted().count(),
         down: members.counted().filter(is_down).count(),
     }
@@ -145,7 +149,7 @@ fn replica_alerts(cluster: &Cluster, nodes: &Nodes) -> Vec<Alert> {
 }
 
 /// Returns the alerts that follow from a node's own report.
-fn node_alerts(node: u16, report: &Node, voters: Voters) -> Vec<Alert> {
+fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
     let mut alerts = Vec::new();
     for check in report.checks.iter().filter(|check| !check.ok) {
         alerts.extend(check_alerts(node, &check.name, &check.reason));
@@ -163,12 +167,20 @@ fn node_alerts(node: u16, report: &Node, voters: Voters) -> Vec<Alert> {
     alerts
 }
 
-/// Explains why the cluster needs `node` for a quorum. The node's own `reason` is used only if the
-/// unreachable nodes do not explain it, as when another node is starting or drained.
-fn quorum_summary(node: u16, reason: &str, Voters { total, down }: Voters) -> String {
+/// Explains why the cluster needs `node` for a quorum. The node's own `reason` is used only if no
+/// other node is unavailable, as in a cluster of two.
+fn quorum_summary(node: u16, reason: &str, voters: &Voters) -> String {
+    let (total, down) = (voters.total, voters.down);
     let (up, majority) = (total.saturating_sub(down), total / 2 + 1);
     if down == 0 || up > majority {
-        return format!("The cluster cannot tolerate a failure of node {node}: {reason}");
+        let others = voters.unavailable.iter().filter(|other| other.0 != node);
+        let others: Vec<String> = others.map(ToString::to_string).collect();
+        let subject = match others.as_slice() {
+            [] => return format!("The cluster cannot tolerate a node failure: {reason}"),
+            [other] => format!("Node {other} is"),
+            others => format!("Nodes {} are", others.join(", ")),
+        };
+        return format!("{subject} unavailable. The cluster cannot tolerate another failure.");
     }
     let verb = if down == 1 { "is" } else { "are" };
     let consequence = if up < majority {
@@ -257,8 +269,8 @@ fn loss_alert(node: u16, client: &ClientLosses) -> Alert {
     let losses = &client.losses;
     let user = client.user.as_ref().map(|user| format!(" (user {user})"));
     let detail = format!(
-        "Client {}{} is losing messages: {} to it dropped, {} from it refused. The last loss was \
-         at {} on topic {} ({})",
+        "Client {}{} lost messages (deliveries dropped: {}, publishes rejected: {}). The last loss \
+         was at {} on topic {} ({})",
         client.client_id,
         user.unwrap_or_default(),
         losses.dropped,
@@ -279,9 +291,18 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
+    fn voters(total: usize, down: usize, unavailable: &[u16]) -> Voters {
+        let unavailable = unavailable.iter().copied().map(NodeId).collect();
+        Voters {
+            total,
+            down,
+            unavailable,
+        }
+    }
+
     /// Returns `name severity` for each alert of a healthy node's report with these changes.
     fn alerts(changes: Value) -> Vec<String> {
-        let alerts = node_alerts(1, &node_with(changes), Voters { total: 3, down: 0 });
+        let alerts = node_alerts(1, &node_with(changes), &voters(3, 0, &[]));
         let describe = |alert: &Alert| format!("{} {}", alert.name, alert.severity);
         alerts.iter().map(describe).collect()
     }
@@ -318,18 +339,29 @@ mod tests {
 
     #[test]
     fn the_quorum_alert_counts_the_nodes_that_are_down() {
-        let summary = |total, down| quorum_summary(1, "node 2 is drained", Voters { total, down });
+        let summary = |total, down, unavailable: &[u16]| {
+            quorum_summary(1, "REASON", &voters(total, down, unavailable))
+        };
         assert_eq!(
-            summary(3, 1),
+            summary(3, 1, &[2]),
             "1 of 3 nodes is down. The cluster cannot tolerate another failure."
         );
         assert_eq!(
-            summary(3, 2),
+            summary(3, 2, &[2, 3]),
             "2 of 3 nodes are down. The remaining nodes do not form a quorum."
         );
-        let drained = "The cluster cannot tolerate a failure of node 1: node 2 is drained";
-        assert_eq!(summary(3, 0), drained);
-        assert_eq!(summary(5, 1), drained);
+        assert_eq!(
+            summary(3, 0, &[2]),
+            "Node 2 is unavailable. The cluster cannot tolerate another failure."
+        );
+        assert_eq!(
+            summary(5, 1, &[2, 3]),
+            "Nodes 2, 3 are unavailable. The cluster cannot tolerate another failure."
+        );
+        assert_eq!(
+            summary(2, 0, &[1]),
+            "The cluster cannot tolerate a node failure: REASON"
+        );
     }
 
     /// The thresholds match HoldfastCertExpiresSoon in the Prometheus rules.

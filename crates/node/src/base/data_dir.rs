@@ -87,7 +87,7 @@ pub(crate) enum DataDirError {
     #[error("data directory {}: written in format {found} by a newer holdfast, but this version supports formats up to {FORMAT}; run the newer version", path.display())]
     NewerFormat { path: PathBuf, found: u32 },
     /// The identity file cannot be parsed.
-    #[error("data directory {}: {IDENTITY_FILE} is corrupt: {source}; restore it from a copy, or give this node a new directory and ID", path.display())]
+    #[error("data directory {}: {IDENTITY_FILE} is corrupt: {source}; move the directory aside and start the node with an empty one to resync from its peers, or, on a single node, restore {IDENTITY_FILE} from a copy", path.display())]
     CorruptIdentity {
         path: PathBuf,
         source: serde_json::Error,

@@ -72,14 +72,14 @@ fn unavailable_suffix(nodes: &[NodeId]) -> String {
         return String::new();
     }
     let verb = if nodes.len() == 1 { "is" } else { "are" };
-    format!("; {} {verb} down, starting or drained", listed(nodes))
+    format!("; {} {verb} unavailable", listed(nodes))
 }
 
 /// Why a drain request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DrainRefused {
     /// A shard would lose its majority.
-    #[error("quorum critical: {0}")]
+    #[error("{0}")]
     QuorumCritical(QuorumRisk),
 }
 
@@ -335,6 +335,7 @@ impl Broker {
             );
             self.close_clients().await;
         }
+        self.health.drained();
         drain.set(Stage::Drained);
         tracing::info!("drain complete");
     }

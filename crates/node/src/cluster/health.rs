@@ -184,6 +184,11 @@ impl Health {
         self.fail(Check::Draining, "the node is draining or shutting down");
     }
 
+    /// Records that the drain is complete. The node remains not ready.
+    pub(crate) fn drained(&self) {
+        self.fail(Check::Draining, "the node is drained");
+    }
+
     /// Records that the drain was canceled.
     pub(crate) fn undrained(&self) {
         self.pass(Check::Draining);

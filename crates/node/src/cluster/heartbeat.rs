@@ -77,7 +77,7 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
             if responded {
                 tracing::info!(%peer, address, "peer is responding to heartbeats");
             } else {
-                tracing::warn!(%peer, address, "peer is not responding to heartbeats");
+                tracing::warn!(%peer, address, "peer is unreachable: no response to heartbeats");
             }
         }
         tokio::select! {

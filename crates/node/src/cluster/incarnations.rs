@@ -170,8 +170,7 @@ async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
                     && local.is_connected_to(*peer, *incarnation))
         });
         let Some((peer, _)) = unknown else { break };
-        let reason =
-            format!("waiting for streams to and from node {peer}, and for its announcements");
+        let reason = format!("waiting to synchronize subscriptions with node {peer}");
         broker.health.fail(Check::CaughtUp, &reason);
         // Also poll, because the announcements may arrive through a third node.
         drop(timeout(RETRY_DELAY, changed).await);

@@ -84,7 +84,7 @@ async fn raise_version(broker: &Broker) {
             if is_zero {
                 tracing::info!(
                     version,
-                    "all members support the new format; raising the cluster version"
+                    "setting the cluster version to the newest that all members support"
                 );
                 commands = upgrade::raise(broker, version);
             }

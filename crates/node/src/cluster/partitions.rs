@@ -182,7 +182,7 @@ impl View {
              the cluster port addresses",
             listed(chosen),
             if links.is_empty() {
-                "it is not known to them as a voter".to_owned()
+                "the majority does not list this node as a voter".to_owned()
             } else {
                 links.join(", ")
             }

@@ -26,9 +26,9 @@ pub(super) async fn refuse(
     let user = login::named_user(connect, origin);
     let user = user.as_deref();
     if is_flood(refused.cause) {
-        tracing::debug!(client_id, user, %address, ?reason_code, cause, "CONNECT refused");
+        tracing::debug!(client_id, user, %address, ?reason_code, cause, "CONNECT rejected");
     } else {
-        tracing::info!(client_id, user, %address, ?reason_code, cause, "CONNECT refused");
+        tracing::info!(client_id, user, %address, ?reason_code, cause, "CONNECT rejected");
     }
     count::connection_rejected(&origin.listener, refused.cause);
     if let Some(code) = refused.code(connect.version) {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::config::Config;
+use crate::config::{Config, ListenerConfig};
 
 /// Files that container engines create in their containers.
 const MARKER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
@@ -12,25 +12,22 @@ const MARKER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 pub(crate) fn warn_if_unreachable(config: &Config) {
     let is_container = MARKER_FILES.iter().any(|marker| Path::new(marker).exists())
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-    if let Some(hint) = hint(config).filter(|_| is_container) {
-        tracing::warn!("{hint}");
+    if let Some(listener) = first_if_all_loopback(config).filter(|_| is_container) {
+        tracing::warn!(
+            listener = listener.name,
+            address = %listener.bind,
+            "no client outside this container can connect; set listener.0.bind (HOLDFAST_LISTENER__0__BIND) to 0.0.0.0:PORT and configure authentication in [auth]"
+        );
     }
 }
 
-/// Returns the warning with its fix, if every listener is bound to a loopback address.
-fn hint(config: &Config) -> Option<String> {
+/// Returns the first listener if it uses TCP and every listener is bound to a loopback address.
+fn first_if_all_loopback(config: &Config) -> Option<&ListenerConfig> {
     let listeners = &config.listeners;
-    let first = listeners.first()?;
-    let port = first.bind.address()?.port();
     let is_local = listeners.iter().all(|listener| listener.bind.is_loopback());
-    is_local.then(|| {
-        format!(
-            "no client outside this container can connect: listener {:?} is bound to {}; set \
-             listener.0.bind = \"0.0.0.0:{port}\" (or HOLDFAST_LISTENER__0__BIND=0.0.0.0:{port}) \
-             and configure authentication in [auth]",
-            first.name, first.bind
-        )
-    })
+    listeners
+        .first()
+        .filter(|first| is_local && first.bind.address().is_some())
 }
 
 #[cfg(test)]
@@ -39,12 +36,10 @@ mod tests {
     use crate::config::Bind;
 
     #[test]
-    fn the_hint_for_a_loopback_listener_names_the_fix() {
+    fn only_a_loopback_listener_causes_the_warning() {
         let mut config = Config::default();
-        let text = hint(&config).unwrap();
-        let variable = "HOLDFAST_LISTENER__0__BIND=0.0.0.0:1883";
-        assert!(text.contains(variable), "{text}");
+        assert!(first_if_all_loopback(&config).is_some());
         config.listeners[0].bind = Bind::Ip("0.0.0.0:1883".parse().unwrap());
-        assert_eq!(hint(&config), None);
+        assert!(first_if_all_loopback(&config).is_none());
     }
 }

@@ -23,7 +23,10 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
         if leaderless.is_empty() {
             broker.health.pass(Check::Leaders);
         } else {
-            let reason = format!("no confirmed leader in shards {}", leaderless.join(", "));
+            let reason = match leaderless.as_slice() {
+                [shard] => format!("shard {shard} has no leader"),
+                shards => format!("shards {} have no leader", shards.join(", ")),
+            };
             broker.health.fail(Check::Leaders, &reason);
         }
         for shard in broker.shards.iter() {

@@ -18,7 +18,7 @@ macro_rules! id {
 }
 
 id! {
-    /// One broker process; 1..=65535, never reused.
+    /// Identifies a node: 1..=65535, unique in the cluster.
     NodeId(u16)
 }
 id! {

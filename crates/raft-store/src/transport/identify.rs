@@ -261,12 +261,11 @@ pub fn history_to_adopt(
 /// only that one.
 fn rejoin_reason(own: &Introduction, by: NodeId, address: &str) -> String {
     format!(
-        "its log is empty, but node {by} at {address} reports that it is a member of cluster {:?}. \
-         It will rejoin with a new log once the leader of shard 0 has recorded the replacement and \
-         sees no other process of node {}; this requires a majority of the nodes to be running, \
-         all on a version that supports it. If its data is elsewhere (an unmounted disk, a \
-         different node.data_dir), stop this node now and restart it with that directory",
-        own.cluster, own.node
+        "the data directory of node {} is empty, but node {by} ({address}) lists the node as a \
+         member of cluster {:?}. The node will resync once a majority is running a supported \
+         version and no other process uses its ID. If its data is elsewhere (an unmounted disk, a \
+         different node.data_dir), stop the node now and restart it with that directory",
+        own.node, own.cluster
     )
 }
 
@@ -310,7 +309,7 @@ mod tests {
         }
     }
 
-    fn stays_out(step: JoinAction) -> String {
+    fn exclusion_reason(step: JoinAction) -> String {
         match step {
             JoinAction::RemainIdle(reason) => reason,
             JoinAction::Admit
@@ -434,7 +433,10 @@ mod tests {
             )
         };
         let reason = waits_for(step(FIRST));
-        assert!(reason.contains("its log is empty"), "{reason}");
+        assert!(
+            reason.contains("of node 3 is empty, but node 1"),
+            "{reason}"
+        );
         assert_eq!(step(later), JoinAction::Participate);
     }
 
@@ -480,8 +482,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_a_cluster_does_not_name_stays_out() {
-        let reason = stays_out(step(false, [Ok(introduction(1, true, &[1])), silent()]));
+    fn a_node_that_is_not_a_member_is_excluded() {
+        let reason = exclusion_reason(step(false, [Ok(introduction(1, true, &[1])), silent()]));
         assert!(
             reason.contains("the members 1, which do not include node 3"),
             "{reason}"

@@ -52,20 +52,20 @@ pub fn objection(
     }
     if let Some((since, _)) = newest {
         return Some(format!(
-            "the log in its data directory was replaced: since {}, node {} has had a newer log. \
+            "the data directory of node {} is outdated: the node was resynchronized at {}. \
              This directory lacks everything that the cluster has acknowledged since then: stop \
              this node, and start it with the newer directory, or with an empty one to resync from \
              its peers",
-            date(since),
-            own.node
+            own.node,
+            date(since)
         ));
     }
     lacks.map(|shard| {
         format!(
-            "its data directory is an old copy that lacks entries that node {} has since \
-             acknowledged (shard {shard}). Using it could lose acknowledged messages: stop this \
-             node, and start it with the newest directory, or with an empty one to resync from its \
-             peers",
+            "the data directory of node {} is an old copy that lacks entries that the node has \
+             since acknowledged (shard {shard}). Using it could lose acknowledged messages: stop \
+             this node, and start it with the newest directory, or with an empty one to resync \
+             from its peers",
             own.node
         )
     })
@@ -107,7 +107,7 @@ mod tests {
             "{reason}"
         );
         let reason = check(FIRST, None, later).unwrap();
-        assert!(reason.contains("was replaced: since day 7"), "{reason}");
+        assert!(reason.contains("was resynchronized at day 7"), "{reason}");
     }
 
     /// A disk may be wiped repeatedly, and a peer that was offline knows an intermediate log.
