@@ -330,7 +330,7 @@ pub enum EncodeError {
         code: ReasonCode,
     },
     /// Password without User Name before MQTT 5.0 [MQTT-3.1.2-22 of 3.1.1].
-    #[error("password without user name")]
+    #[error("password without username")]
     PasswordWithoutUserName,
     /// Authentication Data without Authentication Method.
     #[error("authentication data without authentication method")]

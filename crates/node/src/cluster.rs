@@ -43,7 +43,7 @@ use raft_store::NodeId;
 /// Interval between log messages about a persistent condition.
 pub(crate) const REMINDER_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Formats node ids as "node 1" or "nodes 1, 3".
+/// Formats node IDs as "node 1" or "nodes 1, 3".
 pub(crate) fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
     let nodes: Vec<String> = nodes.into_iter().map(ToString::to_string).collect();
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };

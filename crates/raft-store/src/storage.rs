@@ -7,7 +7,7 @@
 //! | `directory_sync.rs` | Durable creation and renaming of directory entries |
 //! | `entry.rs` | Encoding of log entries, votes and memberships |
 //! | `error.rs` | Storage and write errors |
-//! | `history.rs` | Cluster ids, and detection of diverged logs |
+//! | `history.rs` | Cluster IDs, and detection of diverged logs |
 //! | `log_store.rs` | The Raft log of one shard, as openraft's storage interface |
 //! | `log_writer.rs` | The thread that writes and fsyncs the logs of all shards |
 //! | `retention.rs` | When and how far a log is compacted |

@@ -188,7 +188,7 @@ pub enum PartsError {
         position: u64,
     },
     /// Two in-flight deliveries have the same packet ID.
-    #[error("delivery {position} has the same packet id as another in-flight delivery")]
+    #[error("delivery {position} has the same packet ID as another in-flight delivery")]
     PacketIdTwice {
         /// Position of the second delivery with that packet ID.
         position: u64,
@@ -197,7 +197,7 @@ pub enum PartsError {
     #[error("messages are queued although the in-flight window is not full")]
     WindowHasRoom,
     /// More inbound IDs than the session accepts.
-    #[error("more packet ids wait for PUBREL than the session accepts")]
+    #[error("more packet IDs wait for PUBREL than the session accepts")]
     TooManyAwaitingPubrel,
 }
 

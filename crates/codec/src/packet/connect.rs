@@ -40,7 +40,7 @@ pub struct Connect {
     pub will: Option<Will>,
     /// User Name, if the client sent one.
     pub username: Option<Utf8>,
-    /// Password, at most 65,535 bytes; before MQTT 5.0 only with a user name.
+    /// Password, at most 65,535 bytes; before MQTT 5.0 only with a username.
     pub password: Option<Bytes>,
     /// Session Expiry Interval in seconds; defaults to 0. `u32::MAX` means that it never expires.
     pub session_expiry_interval: Option<u32>,

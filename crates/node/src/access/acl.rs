@@ -3,7 +3,7 @@
 //! Invariants:
 //! - The first matching rule applies. If no rule matches, access is denied. If there are no rules
 //!   at all, everything is allowed.
-//! - A user name or client identifier never widens a rule. If `%u` or `%c` would add a wildcard, a
+//! - A username or client identifier never widens a rule. If `%u` or `%c` would add a wildcard, a
 //!   level or a leading `$` to a filter, an allow rule does not match, and a deny rule applies to
 //!   every topic that the filter could stand for.
 //! - A subscription is granted only if one allow rule covers every topic that it can match. Topics
@@ -24,7 +24,7 @@ pub(crate) use rights::{Grant, Rights};
 /// The client that the rules are compiled for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Subject<'a> {
-    /// The authenticated user name.
+    /// The authenticated username.
     pub(crate) user: Option<&'a str>,
     /// The Client Identifier of the connection.
     pub(crate) client_id: &'a str,

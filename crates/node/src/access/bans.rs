@@ -78,7 +78,7 @@ impl Bans {
                 .any(|network| network.contains(&address))
     }
 
-    /// Returns whether a user name is banned.
+    /// Returns whether a username is banned.
     pub(super) fn has_user(&self, user: &str) -> bool {
         self.users.contains(user)
     }

@@ -34,9 +34,9 @@ pub(crate) struct CredentialsFile<'a> {
 /// Why a line of the password, SCRAM or ban file is invalid. No message quotes the line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LineError {
-    #[error("the user name is empty")]
+    #[error("the username is empty")]
     EmptyUser,
-    #[error("unexpected whitespace between the user name and the colon")]
+    #[error("unexpected whitespace between the username and the colon")]
     WhitespaceAfterUser,
     #[error("duplicate user")]
     DuplicateUser,
@@ -124,7 +124,7 @@ pub(crate) fn each_line(
     Ok(())
 }
 
-/// Validates the user name that precedes the colon in a line.
+/// Validates the username that precedes the colon in a line.
 pub(crate) fn user_name(name: &str) -> Result<&str, LineError> {
     if name.is_empty() {
         return Err(LineError::EmptyUser);

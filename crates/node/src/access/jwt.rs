@@ -61,7 +61,7 @@ struct Key {
 /// The claims of a verified token.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Verified {
-    /// The token's `sub`: the user name.
+    /// The token's `sub`: the username.
     pub(crate) user: Utf8,
     /// The token's `groups`, which ACL rules can match.
     pub(crate) groups: Vec<String>,

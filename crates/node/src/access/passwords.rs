@@ -194,7 +194,7 @@ impl Hash {
     }
 }
 
-/// Returns the user names and the hashes in a password file.
+/// Returns the usernames and the hashes in a password file.
 ///
 /// # Errors
 /// The file cannot be read, or a line is invalid. The error has the number of the first such line.
@@ -225,7 +225,7 @@ fn parse_line(line: &str) -> Result<(&str, PasswordHash), LineError> {
     Ok((name, parse_hash(&hash)?))
 }
 
-/// Splits a line into the user name and the hash.
+/// Splits a line into the username and the hash.
 fn split(line: &str) -> Result<(&str, String), LineError> {
     let (name, hash) = line.split_once(":$").ok_or(LineError::PasswordSyntax)?;
     let hash = text_file::without_comment(hash);

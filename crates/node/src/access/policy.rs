@@ -97,7 +97,7 @@ impl AccessPolicy {
         }
     }
 
-    /// Returns whether the user name and password in CONNECT are checked.
+    /// Returns whether the username and password in CONNECT are checked.
     pub(crate) fn checks_passwords(&self) -> bool {
         self.users.are_configured() || self.tokens.is_some() || self.service.is_some()
     }
@@ -105,7 +105,7 @@ impl AccessPolicy {
     /// Checks a client against the ban file.
     ///
     /// # Errors
-    /// The client identifier, the user name or the address is banned.
+    /// The client identifier, the username or the address is banned.
     pub(crate) fn check_bans(
         &self,
         client_id: &str,

@@ -16,7 +16,7 @@ use crate::transport::Origin;
 /// The authenticated identity of a client.
 #[derive(Debug)]
 pub(crate) struct Principal {
-    /// The user name, or `None` for an anonymous client.
+    /// The username, or `None` for an anonymous client.
     pub(crate) user: Option<Utf8>,
     /// The groups that ACL rules can match.
     pub(crate) groups: Vec<String>,
@@ -54,7 +54,7 @@ pub(crate) enum Evidence {
 }
 
 impl Principal {
-    /// Returns a principal without a user name or groups.
+    /// Returns a principal without a username or groups.
     pub(crate) fn anonymous() -> Self {
         Self {
             user: None,
@@ -81,7 +81,7 @@ impl Principal {
         Rights::new(&rules, subject)
     }
 
-    /// Returns the user name, if there is one.
+    /// Returns the username, if there is one.
     pub(crate) fn user(&self) -> Option<&str> {
         self.user.as_ref().map(Utf8::as_str)
     }

@@ -24,7 +24,7 @@ pub(crate) struct Scram {
     users: Arc<ScramUsers>,
 }
 
-/// Returns the unverified user name in a client's first message (RFC 5802, section 7: `n=` after
+/// Returns the unverified username in a client's first message (RFC 5802, section 7: `n=` after
 /// the GS2 header). If it is missing, returns `None`, and the exchange fails later.
 pub(crate) fn claimed_user(first: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(first).ok()?;
@@ -46,7 +46,7 @@ pub(crate) enum ScramStep {
     Continue(Vec<u8>),
     /// The client is authenticated.
     Accepted {
-        /// The user name as it appears in the file.
+        /// The username as it appears in the file.
         user: String,
         /// The server's signature, which proves that the broker knows the password.
         data: Vec<u8>,
@@ -145,7 +145,7 @@ impl fmt::Debug for Exchange {
     }
 }
 
-/// The result of an exchange: the user name.
+/// The result of an exchange: the username.
 struct Name;
 
 impl Validation for Name {

@@ -270,7 +270,7 @@ mod tests {
         let good = format!("user:{}", pencil());
         for (text, line, problem) in [
             ("user:secret".to_owned(), 1, "expected USER:"),
-            (format!("\n:{}", pencil()), 2, "user name"),
+            (format!("\n:{}", pencil()), 2, "username"),
             (format!("{good}\n{good}"), 2, "duplicate"),
             (good.replace("4096", "0"), 1, "expected USER:"),
             (good.replace("4096", "10000001"), 1, "1 to 10,000,000"),

@@ -1,6 +1,6 @@
 //! Throttles failed logins: over the limit, attempts are refused without checking the credentials.
 //!
-//! Each source address and each user name is allowed a burst of ten failures, then one every six
+//! Each source address and each username is allowed a burst of ten failures, then one every six
 //! seconds. Once a user has logged in from an address, only the failures of that pair count.
 //! Neither another client behind the same address nor an attacker elsewhere can then lock the user
 //! out.

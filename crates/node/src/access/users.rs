@@ -26,7 +26,7 @@ pub(crate) struct ClusterUser {
 }
 
 impl ClusterUser {
-    /// Returns the name of a user's setting, or `None` if the user name is invalid.
+    /// Returns the name of a user's setting, or `None` if the username is invalid.
     pub(crate) fn setting(name: &str) -> Option<Utf8> {
         if name.is_empty() {
             return None;

@@ -53,7 +53,7 @@ struct Cursor {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Filter {
     client: Option<String>,
-    /// The owner of the session; an empty pattern matches clients without a user name.
+    /// The owner of the session; an empty pattern matches clients without a username.
     user: Option<String>,
     node: Option<u16>,
     connected: Option<bool>,

@@ -45,7 +45,7 @@ fn redacted(entry: &Entry) -> Entry {
         .iter()
         .any(|word| entry.key.contains(word))
         && !is_path;
-    // A URL may contain a user name and password.
+    // A URL may contain a username and password.
     let is_url = entry.value.contains("://") && entry.value.contains('@');
     let mut entry = entry.clone();
     if (may_be_secret || is_url) && entry.value != "\"\"" {

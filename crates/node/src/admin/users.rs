@@ -27,7 +27,7 @@ const USERS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum number of passwords hashed per request; each takes tens of milliseconds of CPU time.
 const PASSWORDS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 1_000;
-/// The maximum number of user names in one log line.
+/// The maximum number of usernames in one log line.
 const LOGGED_MAX: usize = 20;
 
 /// Query of `GET /users`: `?limit&cursor`.
@@ -186,7 +186,7 @@ fn to_settings(users: &BTreeMap<String, ClusterUser>) -> Result<Wanted, Problem>
         let setting = ClusterUser::setting(name).filter(|_| is_name);
         let setting = setting.ok_or_else(|| {
             Problem::bad_request(format!(
-                "invalid user name {name:?}: expected 1 to {NAME_BYTES_MAX} bytes without line \
+                "invalid username {name:?}: expected 1 to {NAME_BYTES_MAX} bytes without line \
                  breaks"
             ))
         })?;

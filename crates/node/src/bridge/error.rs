@@ -26,7 +26,7 @@ pub(super) enum BridgeError {
     SocketPair(#[source] io::Error),
     #[error("cannot read password_file {}: {source}", .path.display())]
     PasswordFile { path: PathBuf, source: io::Error },
-    #[error("invalid client ID or user name {text:?}: {source}")]
+    #[error("invalid client ID or username {text:?}: {source}")]
     InvalidString { text: String, source: DecodeError },
     #[error("invalid topic filter {filter:?}: {source}")]
     InvalidFilter { filter: String, source: DecodeError },

@@ -156,7 +156,7 @@ pub(crate) enum UsageError {
         "the last log index of this node is {}\n\
          recovery turns this node into a single-node cluster: data that only the other nodes had \
          is lost, and in-flight messages may be delivered again, even at QoS 2\n\
-         afterwards, start the other nodes with empty data directories, never with their old ones\n\
+         afterward, start the other nodes with empty data directories, never with their old ones\n\
          to proceed, add --force-new-cluster",
         describe_indexes(.last_indexes)
     )]

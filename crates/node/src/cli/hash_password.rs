@@ -25,7 +25,7 @@ pub(super) struct HashPasswordArguments {
     /// Create an entry for `auth.scram_file` (SCRAM-SHA-256) instead of `auth.password_file`.
     #[arg(long)]
     scram: bool,
-    /// User name of the entry; if omitted, only the hash is printed.
+    /// Username of the entry; if omitted, only the hash is printed.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Write the entry to this file instead of printing it, replacing the user's existing entry.
@@ -42,7 +42,7 @@ struct Entry<'a> {
 /// Runs `holdfast hash-password`.
 ///
 /// # Errors
-/// The password is empty, the user name is invalid, or the file cannot be written.
+/// The password is empty, the username is invalid, or the file cannot be written.
 pub(super) fn hash_password(
     arguments: &HashPasswordArguments,
     format: OutputFormat,

@@ -73,7 +73,7 @@ enum ImportCommand {
     Sessions {
         /// Mosquitto persistence file, usually mosquitto.db.
         file: PathBuf,
-        /// Do not bind sessions to user names; use this if Mosquitto did not authenticate them.
+        /// Do not bind sessions to usernames; use this if Mosquitto did not authenticate them.
         #[arg(long)]
         without_users: bool,
         #[command(flatten)]

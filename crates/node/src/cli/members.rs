@@ -34,7 +34,7 @@ enum MembersCommand {
     },
     /// Add nodes to the cluster, or change the address of a stopped member.
     ///
-    /// Afterwards, start each new node with an empty data directory and with the other members in
+    /// Afterward, start each new node with an empty data directory and with the other members in
     /// `cluster.peers`.
     #[command(after_help = example("holdfast members add 4@node-4:7400 5@node-5:7400"))]
     Add {

@@ -39,7 +39,7 @@ pub(super) struct BrokerArguments {
         help_heading = HEADING
     )]
     url: String,
-    /// User name to authenticate with.
+    /// Username to authenticate with.
     #[arg(long, value_name = "USER", help_heading = HEADING)]
     user: Option<String>,
     /// File whose first line is the password.

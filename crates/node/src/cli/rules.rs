@@ -47,7 +47,7 @@ enum RulesCommand {
         /// Insert the rule before the rule with this number.
         #[arg(long, value_name = "NUMBER")]
         before: Option<usize>,
-        /// Topic filters; `%u` expands to the user name, and `%c` to the client ID.
+        /// Topic filters; `%u` expands to the username, and `%c` to the client ID.
         #[arg(required = true, value_name = "TOPIC")]
         topics: Vec<String>,
     },
@@ -61,7 +61,7 @@ enum RulesCommand {
     },
     /// Copy the ACL rules from the node's configuration into the cluster.
     ///
-    /// The rules are appended to those already stored. Afterwards, `[[acl]]` can be removed from
+    /// The rules are appended to those already stored. Afterward, `[[acl]]` can be removed from
     /// the configuration of all nodes.
     #[command(after_help = example("holdfast rules import"))]
     Import {

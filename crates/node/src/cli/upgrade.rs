@@ -29,7 +29,7 @@ enum UpgradeCommand {
     /// Finalize an upgrade by raising the cluster version.
     ///
     /// Without this command, the version is raised automatically after `cluster.upgrade_grace`.
-    /// Nodes cannot be rolled back afterwards.
+    /// Nodes cannot be rolled back afterward.
     #[command(after_help = example("holdfast upgrade finalize"))]
     Finalize {
         #[command(flatten)]

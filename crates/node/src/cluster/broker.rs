@@ -223,7 +223,7 @@ impl Broker {
 
     /// Returns the members that this node has known to be down for longer than a lease. It has
     /// granted none of them a lease in that time.
-    pub(crate) fn long_over(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn expired_nodes(&self) -> BTreeSet<NodeId> {
         let live = self.live_nodes();
         let lease = self.lease.duration();
         let is_long_down =

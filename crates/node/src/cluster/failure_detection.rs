@@ -100,7 +100,7 @@ pub(crate) async fn probe_as_witness(
     }
     let node = u16::try_from(request.node).ok().map(NodeId);
     let node = node.filter(|node| broker.is_member(*node));
-    let node = node.ok_or_else(|| Status::invalid_argument("unknown node id"))?;
+    let node = node.ok_or_else(|| Status::invalid_argument("unknown node ID"))?;
     Ok(broker.shards.dialer().is_refused(node, PROBE_TIMEOUT).await)
 }
 

@@ -137,7 +137,7 @@ async fn exchange(
         }
         None if broker.shards.history().provenance().history().is_some() => {
             return Err(Status::permission_denied(
-                "the peer runs a release without cluster ids",
+                "the peer runs a release without cluster IDs",
             ));
         }
         None => broker.reachability.responded(peer, UNKNOWN_PROCESS),

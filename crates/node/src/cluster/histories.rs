@@ -91,7 +91,7 @@ fn explain(node: NodeId, own: &HistoryReport, others: &[NodeId], foreign: &Forei
     let others = listed(others);
     if own.provenance.history().is_some() && foreign.report.provenance == Provenance::Unknown {
         return format!(
-            "the release on {others} does not support cluster ids and cannot join node {node}, \
+            "the release on {others} does not support cluster IDs and cannot join node {node}, \
              which has one. Keep all data directories and upgrade the binary on {others}; the \
              directories will then be compared. On node {node}: {}",
             describe(own)
@@ -119,7 +119,7 @@ fn explain(node: NodeId, own: &HistoryReport, others: &[NodeId], foreign: &Forei
 
 fn describe(report: &HistoryReport) -> String {
     let id = report.provenance.history().map_or_else(
-        || "no cluster id (created by an earlier release)".to_owned(),
+        || "no cluster ID (created by an earlier release)".to_owned(),
         |history| {
             let how = match history.origin {
                 Origin::Bootstrap => "created",
@@ -133,7 +133,7 @@ fn describe(report: &HistoryReport) -> String {
                 .as_secs();
             let age = age(now.saturating_sub(history.created_unix_s));
             format!(
-                "cluster id {}, {how} {} ({age} ago)",
+                "cluster ID {}, {how} {} ({age} ago)",
                 history.id,
                 date(history.created_unix_s)
             )

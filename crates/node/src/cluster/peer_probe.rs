@@ -125,7 +125,7 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
         && relation.is_some()
         && response.who.as_ref().is_ok_and(is_outdated)
     {
-        return Some("runs a release without cluster ids: upgrade its binary".to_owned());
+        return Some("runs a release without cluster IDs: upgrade its binary".to_owned());
     }
     if let (Ok(who), Some(Relation::Empty | Relation::Same)) = (&response.who, relation) {
         let directory = match who.history.provenance {

@@ -73,7 +73,7 @@ impl PeerService {
     }
 }
 
-/// Returns the caller's node id if it is a member of this cluster.
+/// Returns the caller's node ID if it is a member of this cluster.
 pub(super) fn member(broker: &Broker, cluster: &str, from: u32) -> Result<NodeId, Status> {
     if cluster != broker.config.cluster.name {
         return Err(another_cluster(&format!("node {from}"), cluster));
@@ -189,7 +189,7 @@ impl Peers for PeerService {
         let seen = timeout(SEEN_TIMEOUT, seen).await.is_ok();
         let long_over = self
             .broker
-            .long_over()
+            .expired_nodes()
             .into_iter()
             .map(|node| u32::from(node.0))
             .collect();
@@ -224,7 +224,7 @@ impl Peers for PeerService {
         request: Request<AnnouncedRequest>,
     ) -> Result<Response<AnnouncedReply>, Status> {
         let node = u16::try_from(request.into_inner().node)
-            .map_err(|_range| Status::invalid_argument("invalid node id"))?;
+            .map_err(|_range| Status::invalid_argument("invalid node ID"))?;
         let known = self.broker.dispatch.routes.announcements_of(NodeId(node));
         let Some(((incarnation, number), filters)) = known else {
             return Ok(Response::new(AnnouncedReply::default()));
@@ -449,7 +449,7 @@ fn needed(request: &AwaitSeenRequest) -> Result<Seen, Status> {
     }
     for position in &request.announcements {
         let node = u16::try_from(position.node)
-            .map_err(|_range| Status::invalid_argument("invalid node id"))?;
+            .map_err(|_range| Status::invalid_argument("invalid node ID"))?;
         let id = IncarnationId {
             node: NodeId(node),
             incarnation: Incarnation(position.incarnation),

@@ -238,7 +238,7 @@ impl Reachability {
                 Some((_, known_at)) => at >= *known_at,
                 None => true,
             };
-            // Of two processes with one node id, the one at the node's address counts.
+            // Of two processes with one node ID, the one at the node's address counts.
             let is_twin = self
                 .reached(&state, node)
                 .is_some_and(|process| process != report.process);

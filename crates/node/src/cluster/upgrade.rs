@@ -23,7 +23,7 @@ pub(crate) const WITH_LATER_LOGS: u32 = 4;
 /// The cluster version that introduced settings (users, rules, traces, strategies), membership
 /// changes, session import and the comparison of replicas.
 pub(crate) const WITH_SETTINGS: u32 = 5;
-/// The cluster version that introduced the cluster id.
+/// The cluster version that introduced the cluster ID.
 pub(crate) const WITH_CLUSTER_ID: u32 = 6;
 
 /// How long a command waits for an imminent raise of the cluster version.
@@ -90,7 +90,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
     }
 }
 
-/// Returns the commands that raise the version of shard 0 and commit the cluster id with it.
+/// Returns the commands that raise the version of shard 0 and commit the cluster ID with it.
 pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
     let zero = broker.shards.shard(ShardId::ZERO);

@@ -68,12 +68,12 @@ impl Visibility {
             .map(|(peer, client)| async move { (peer, query(broker, peer, client, needed).await) })
             .collect();
         let mut seen = usize::from(counts(&broker.node));
-        let mut long_over = broker.long_over();
+        let mut expired = broker.expired_nodes();
         let mut down = BTreeSet::new();
         while seen < broker.majority() {
             match queries.next().await {
                 Some((peer, outcome)) => {
-                    let has_seen = outcome.merge(&mut long_over, &mut down) && counts(&peer);
+                    let has_seen = outcome.merge(&mut expired, &mut down) && counts(&peer);
                     seen = seen.saturating_add(usize::from(has_seen));
                 }
                 None => return false,
@@ -82,9 +82,9 @@ impl Visibility {
         // A majority has seen the change, so wait at most one lease duration for the other nodes.
         let remaining = async {
             while let Some((_, outcome)) = queries.next().await {
-                outcome.merge(&mut long_over, &mut down);
+                outcome.merge(&mut expired, &mut down);
             }
-            if !down.is_subset(&long_over) {
+            if !down.is_subset(&expired) {
                 // A node that was declared down may still be serving under an earlier lease.
                 std::future::pending::<()>().await;
             }
@@ -126,9 +126,9 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
     if !blocks_leases(&seen, &counted, broker.dispatch.counted_before().as_ref()) {
         return false;
     }
-    let long_over = broker.long_over();
+    let expired = broker.expired_nodes();
     let is_over = |node: &NodeId| {
-        long_over.contains(node)
+        expired.contains(node)
             && replies
                 .iter()
                 .all(|(_, reply)| reply.long_over.contains(&node.0.into()))
@@ -205,12 +205,12 @@ enum PeerOutcome {
 }
 
 impl PeerOutcome {
-    /// Merges the outcome into `long_over` and `down`. Returns whether the peer has seen the
+    /// Merges the outcome into `expired` and `down`. Returns whether the peer has seen the
     /// change.
-    fn merge(self, long_over: &mut BTreeSet<NodeId>, down: &mut BTreeSet<NodeId>) -> bool {
+    fn merge(self, expired: &mut BTreeSet<NodeId>, down: &mut BTreeSet<NodeId>) -> bool {
         match self {
             Self::Seen(theirs) => {
-                long_over.retain(|node| theirs.contains(node));
+                expired.retain(|node| theirs.contains(node));
                 true
             }
             Self::Down(peer) => {

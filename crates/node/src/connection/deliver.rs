@@ -274,7 +274,7 @@ impl Connection {
             self.client
                 .message_dropped(&stored.message.topic, LossCause::Acl);
             // The client may have received this QoS 2 message on an earlier connection. It then
-            // holds the packet id until PUBREL, so continue with PUBREL. A client that never
+            // holds the packet ID until PUBREL, so continue with PUBREL. A client that never
             // received the message responds with 0x92.
             let may_have_it = transmission == Transmission::Repeated;
             let refusal = if may_have_it {
@@ -432,7 +432,7 @@ enum Transmission {
     Repeated,
 }
 
-/// Returns the packet id whose send quota is released. A successful PUBREC releases none
+/// Returns the packet ID whose send quota is released. A successful PUBREC releases none
 /// [MQTT-4.9.0-2].
 fn completed_id(acknowledgement: Acknowledgement) -> Option<PacketId> {
     match acknowledgement {

@@ -3,7 +3,7 @@
 //! Sessions ignore an acknowledgement of the wrong type, and that cannot change because released
 //! commands keep their meaning. The message would occupy the window until the connection ends, so
 //! the connection checks the type first. It checks only messages that it has sent itself: the
-//! standard treats an unknown packet id as harmless [MQTT-4.3.3-4].
+//! standard treats an unknown packet ID as harmless [MQTT-4.3.3-4].
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ enum ExpectedAck {
     Pubcomp,
 }
 
-/// Expected acknowledgements by packet id, one per message in flight.
+/// Expected acknowledgements by packet ID, one per message in flight.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedAcks(BTreeMap<PacketId, ExpectedAck>);
 
@@ -54,7 +54,7 @@ impl ExpectedAcks {
     /// Records a received PUBACK, PUBREC or PUBCOMP.
     ///
     /// # Errors
-    /// A different packet type was expected for this packet id.
+    /// A different packet type was expected for this packet ID.
     pub(super) fn received(&mut self, packet: PacketType, ack: &Ack) -> Result<(), End> {
         let Some(owed) = self.0.get_mut(&ack.packet_id) else {
             return Ok(());
@@ -118,7 +118,7 @@ mod tests {
                 }
                 assert!(!is_refused(&mut owed, *due, ok), "{qos:?} {due}");
             }
-            // Once the message is complete, its packet id is no longer checked.
+            // Once the message is complete, its packet ID is no longer checked.
             for packet in [Puback, Pubrec, Pubcomp] {
                 assert!(!is_refused(&mut owed, packet, ok), "{qos:?} {packet}");
             }
@@ -152,7 +152,7 @@ mod tests {
             PacketType::Pubcomp,
             ReasonCode::Success
         ));
-        // A PUBREL for an unknown packet id needs no response.
+        // A PUBREL for an unknown packet ID needs no response.
         owed.pubrel_sent(ID, ReasonCode::PacketIdentifierNotFound);
         assert!(owed.0.is_empty());
     }

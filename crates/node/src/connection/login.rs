@@ -4,7 +4,7 @@
 //! |---|---|
 //! | an Authentication Method | SCRAM (`exchange`) |
 //! | otherwise, a TLS client certificate with an identity, or a bridge as its origin | the certificate |
-//! | a user name or password, and users or JWT keys are configured | the JWT, if the password looks like one; otherwise the password file, the cluster's users, then `auth.http` |
+//! | a username or password, and users or JWT keys are configured | the JWT, if the password looks like one; otherwise the password file, the cluster's users, then `auth.http` |
 //! | anything else | `auth.anonymous` |
 //!
 //! Invalid credentials are rejected even if anonymous clients are allowed.
@@ -40,7 +40,7 @@ pub(super) enum LoginMethod {
     Certificate,
     /// A JWT in the password field.
     Token,
-    /// A user name and password.
+    /// A username and password.
     Password,
     /// No credentials are checked.
     Anonymous,
@@ -78,7 +78,7 @@ pub(super) fn method(
     Err(Refused::of(RejectCause::Anonymous))
 }
 
-/// Returns the user name of CONNECT, treating an empty one as absent.
+/// Returns the username of CONNECT, treating an empty one as absent.
 fn claimed(connect: &Connect) -> Option<&str> {
     let claimed = connect.username.as_ref().map(Utf8::as_str);
     claimed.filter(|user| !user.is_empty())
@@ -202,7 +202,7 @@ impl Login<'_> {
     /// Verifies the password of CONNECT as a JSON Web Token.
     ///
     /// # Errors
-    /// The token is invalid, or its subject differs from the user name in CONNECT.
+    /// The token is invalid, or its subject differs from the username in CONNECT.
     fn by_token(self) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -259,7 +259,7 @@ impl Login<'_> {
     /// Verifies the password of CONNECT.
     ///
     /// # Errors
-    /// The user name or password is incorrect.
+    /// The username or password is incorrect.
     async fn by_password(self) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -402,7 +402,7 @@ fn until(left: Duration) -> Instant {
     at.map_or(far, |at| at.min(far))
 }
 
-/// Uses the identity of the certificate that TLS has verified. The user name and password in
+/// Uses the identity of the certificate that TLS has verified. The username and password in
 /// CONNECT are ignored.
 fn by_certificate(origin: &Origin) -> Result<(Principal, Option<Proof>), Failure> {
     let name = origin.certificate_identity.as_deref().unwrap_or_default();

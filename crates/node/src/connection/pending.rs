@@ -223,11 +223,11 @@ impl PendingPublishes {
         }
     }
 
-    /// Checks a PUBREL for a packet id that is not awaiting one. This is harmless unless the id
+    /// Checks a PUBREL for a packet ID that is not awaiting one. This is harmless unless the id
     /// belongs to a QoS 1 message in flight. O(PUBLISHes in flight).
     ///
     /// # Errors
-    /// The packet id belongs to a QoS 1 message in flight.
+    /// The packet ID belongs to a QoS 1 message in flight.
     pub(super) fn check_pubrel(&self, packet_id: PacketId) -> Result<(), End> {
         let is_meant = |publish: &PendingPublish| {
             publish.packet_id == packet_id && publish.qos == Qos::AtLeastOnce

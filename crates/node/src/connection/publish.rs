@@ -36,7 +36,7 @@ impl Connection {
             return Ok(());
         }
         // Do not reject the duplicate of a message accepted under earlier ACL rules. The client
-        // would reuse a packet id that its session still holds.
+        // would reuse a packet ID that its session still holds.
         let was_taken = publish.qos == Qos::ExactlyOnce
             && (publish.packet_id).is_some_and(|id| self.session_store.holds_for_pubrel(id));
         if !was_taken && let Some(refusal) = self.refusal(&topic) {
@@ -87,7 +87,7 @@ impl Connection {
             (Qos::AtLeastOnce | Qos::ExactlyOnce, Some(packet_id), _) => {
                 self.publish_everywhere(packet_id, &message, routes, retained_version);
             }
-            // Only QoS 0 gets here: the decoder requires a packet id at QoS 1 and 2.
+            // Only QoS 0 gets here: the decoder requires a packet ID at QoS 1 and 2.
             (Qos::AtMostOnce | Qos::AtLeastOnce | Qos::ExactlyOnce, _, _) => {
                 self.send_live(&message, &routes.nodes, None, retained_version);
                 self.send_shared(&message, routes.shared, None);
@@ -284,7 +284,7 @@ impl Connection {
         (u32::from(is_held), delivered.matched > 0)
     }
 
-    /// Handles QoS 2 from a hosted session. Its shard records the packet id and queues the message
+    /// Handles QoS 2 from a hosted session. Its shard records the packet ID and queues the message
     /// for forwarding in one atomic step.
     fn receive_exactly_once(
         &mut self,
@@ -322,7 +322,7 @@ impl Connection {
         });
     }
 
-    /// Returns whether a QoS 2 PUBLISH is a new message. A transient session records the packet id
+    /// Returns whether a QoS 2 PUBLISH is a new message. A transient session records the packet ID
     /// here and keeps it until PUBREL.
     fn is_first(&mut self, packet_id: PacketId) -> Result<bool, End> {
         let session = match &mut self.session_store {
@@ -415,7 +415,7 @@ impl Connection {
         }
     }
 
-    /// Handles PUBREL. PUBCOMP is sent once the packet id has been released [MQTT-4.3.3-11].
+    /// Handles PUBREL. PUBCOMP is sent once the packet ID has been released [MQTT-4.3.3-11].
     pub(super) fn on_pubrel(&mut self, ack: &Ack) -> Result<(), End> {
         let packet_id = ack.packet_id;
         let reason_code = match &mut self.session_store {

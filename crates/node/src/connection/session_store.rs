@@ -36,7 +36,7 @@ pub(super) struct HostedSession {
     pub(super) sent_position: u64,
     /// The position up to which PUBRELs were sent.
     pub(super) pubrel_position: u64,
-    /// Inbound QoS 2 packet ids awaiting PUBREL. A PUBLISH with one of them is a duplicate.
+    /// Inbound QoS 2 packet IDs awaiting PUBREL. A PUBLISH with one of them is a duplicate.
     pub(super) awaiting_pubrel: BTreeSet<PacketId>,
     /// Number of subscriptions of the session, as far as this connection knows.
     pub(super) subscriptions: usize,
@@ -69,7 +69,7 @@ impl SessionStore {
         }
     }
 
-    /// Returns whether a hosted session holds this QoS 2 packet id until PUBREL. Always `false` for
+    /// Returns whether a hosted session holds this QoS 2 packet ID until PUBREL. Always `false` for
     /// a transient session, which tracks its ids itself.
     pub(super) fn holds_for_pubrel(&self, packet_id: PacketId) -> bool {
         match self {

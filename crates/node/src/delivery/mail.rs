@@ -46,7 +46,7 @@ pub(crate) enum Mail {
         resend: Vec<Resend>,
         /// Subscriptions of the session.
         subscriptions: Vec<(TopicFilter, Subscription)>,
-        /// Inbound QoS 2 packet ids awaiting PUBREL.
+        /// Inbound QoS 2 packet IDs awaiting PUBREL.
         awaiting_pubrel: Vec<PacketId>,
         /// Subscriptions with an unfinished read of retained messages.
         unread: Vec<(TopicFilter, RetainedRest)>,

@@ -8,7 +8,7 @@ use x509_parser::parse_x509_certificate;
 
 use crate::config::IdentityFrom;
 
-/// The maximum length of an identity, which keeps it short enough to log as a user name.
+/// The maximum length of an identity, which keeps it short enough to log as a username.
 const IDENTITY_BYTES_MAX: usize = 256;
 
 /// The fields of a certificate that the broker uses (RFC 5280, section 4.1).
@@ -44,7 +44,7 @@ pub(super) fn identity(certificate: &CertificateDer<'_>, from: IdentityFrom) -> 
     })
 }
 
-/// Returns whether a name can serve as a user name.
+/// Returns whether a name can serve as a username.
 pub(super) fn is_usable(name: &str) -> bool {
     !name.is_empty() && name.len() <= IDENTITY_BYTES_MAX && !name.chars().any(char::is_control)
 }

@@ -53,7 +53,7 @@ fn new_item(publisher: &ClientId, body: &NewBody, share: Option<Arc<TopicFilter>
 }
 
 impl Machine {
-    /// Records the packet id and forwards the message atomically, so that a crash can neither lose
+    /// Records the packet ID and forwards the message atomically, so that a crash can neither lose
     /// nor duplicate it [MQTT-4.3.3-8, -10].
     pub(super) fn receive_exactly_once(
         &mut self,
@@ -84,7 +84,7 @@ impl Machine {
         Response::Received { first: true }
     }
 
-    /// Handles PUBREL, which frees the packet id for a new message.
+    /// Handles PUBREL, which frees the packet ID for a new message.
     pub(super) fn release(
         &mut self,
         client_id: &ClientId,

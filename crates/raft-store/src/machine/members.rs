@@ -19,7 +19,7 @@ use crate::model::state::{StateKey, StateRecord};
 /// A replica that has replaced a node's original one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaterReplica {
-    /// The node's current replica id.
+    /// The node's current replica ID.
     pub replica: ReplicaId,
     /// Unix time at which it became current, in seconds.
     pub unix_s: u64,
@@ -92,7 +92,7 @@ impl Machine {
         (self.members.change > 0).then(|| StateRecord::Members(Arc::clone(&self.members)))
     }
 
-    /// Returns the current replica id of a node.
+    /// Returns the current replica ID of a node.
     #[must_use]
     pub fn replica_of(&self, node: NodeId) -> ReplicaId {
         match self.later_replica(node) {

@@ -318,7 +318,7 @@ impl Machine {
                         });
                     }
                 }
-                // The caller reads these results. A hosted session never sends without a packet id.
+                // The caller reads these results. A hosted session never sends without a packet ID.
                 Output::Send { .. }
                 | Output::Rejected
                 | Output::Received { .. }

@@ -17,7 +17,7 @@ use crate::model::state::StateKey;
 /// Epochs and versions to skip because the lost entries may have used them. This exceeds what any
 /// node can assign in the time that a follower can lag.
 const NUMBERS_SKIPPED: u64 = 1 << 32;
-/// Packet ids to skip: half of the id space.
+/// Packet IDs to skip: half of the id space.
 const IDS_SKIPPED: u16 = 1 << 15;
 
 impl Machine {
@@ -75,7 +75,7 @@ impl Machine {
         }
     }
 
-    /// Resets all handshakes, because a client may have used packet ids unknown to this state.
+    /// Resets all handshakes, because a client may have used packet IDs unknown to this state.
     /// In-flight messages are queued again and get new ids, and Session Present 0 makes the client
     /// discard its own state.
     fn forget_handshakes(&mut self) {

@@ -13,7 +13,7 @@ const FIRST: u32 = 3;
 /// From this version on, a session keeps the position of an unfinished read of retained messages.
 const KEEPS_RESTS: u32 = 4;
 /// From this version on, an anonymous client's session passes to the first user that connects with
-/// its client id.
+/// its client ID.
 const ADOPTS_ANONYMOUS_SESSIONS: u32 = 4;
 /// From this version on, `NodeUp` is refused for a replica that was replaced.
 const CHECKS_REPLICAS: u32 = 6;

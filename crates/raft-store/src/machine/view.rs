@@ -57,7 +57,7 @@ pub struct SubscriberView {
 }
 
 impl Machine {
-    /// Returns up to `max` clients after `after`, in client id order. O(log sessions + max).
+    /// Returns up to `max` clients after `after`, in client ID order. O(log sessions + max).
     #[must_use]
     pub fn sessions_after(&self, after: Option<&ClientId>, max: usize) -> Vec<SessionView> {
         self.records_after(after)
@@ -73,7 +73,7 @@ impl Machine {
         Some(self.view(client_id, record))
     }
 
-    /// Returns the subscriptions of up to `clients_max` clients after `after`, in client id order.
+    /// Returns the subscriptions of up to `clients_max` clients after `after`, in client ID order.
     /// The page ends early once it has `subscriptions_max` subscriptions. Clients without
     /// subscriptions are included, so that the next page can start after them.
     #[must_use]
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(names(&first), ["a", "b", "c"]);
         let last = machine.sessions_after(Some(&first[2].client_id), 3);
         assert_eq!(names(&last), ["d"]);
-        // A client id that no longer exists is still a valid cursor.
+        // A client ID that no longer exists is still a valid cursor.
         assert_eq!(
             names(&machine.sessions_after(Some(&client("bb")), 1)),
             ["c"]

@@ -1,7 +1,7 @@
 //! Offline operations on a node's databases: recovery from a lost majority, and restore from a
 //! backup.
 //!
-//! A single synced write gives the node a new cluster id, a new replica id, a higher term, and two
+//! A single synced write gives the node a new cluster ID, a new replica ID, a higher term, and two
 //! more entries per shard: a membership with this node as the only voter, and [`Recover`]. After a
 //! crash, that write is either complete or absent. Abandoned members know the node by its old id,
 //! and never reach the new log.

@@ -34,7 +34,7 @@ pub enum Command {
     NodeUp {
         /// Node that starts a new incarnation.
         node: NodeId,
-        /// Replica id of the proposing process. Earlier releases omit it.
+        /// Replica ID of the proposing process. Earlier releases omit it.
         replica: Option<ReplicaId>,
     },
     /// Ends one incarnation of a node. Decided in shard 0, and copied by the other shards' leaders.
@@ -63,7 +63,7 @@ pub enum Command {
     Publish(Publish),
     /// A QoS 1 or 2 message for one member, in this shard, of a shared subscription.
     PublishShared(PublishShared),
-    /// A QoS 2 message from a session that this shard hosts. Atomically records the packet id and
+    /// A QoS 2 message from a session that this shard hosts. Atomically records the packet ID and
     /// puts the message into the outbox for its targets (exactly once, DESIGN section 6).
     ReceiveExactlyOnce(ReceiveExactlyOnce),
     /// Stores, replaces or (empty payload) clears the retained message of a topic of this shard.
@@ -123,7 +123,7 @@ pub enum Command {
         client_id: ClientId,
         /// Epoch of the connection that sent PUBREL.
         epoch: Epoch,
-        /// Packet id of the PUBREL.
+        /// Packet ID of the PUBREL.
         packet_id: PacketId,
     },
     /// Acknowledgements from a client, in the order received.
@@ -282,7 +282,7 @@ pub enum Response {
         /// A queue was full and its policy is to reject (v5 0x97).
         rejected: bool,
     },
-    /// Response to `ReceiveExactlyOnce`: the packet id is recorded.
+    /// Response to `ReceiveExactlyOnce`: the packet ID is recorded.
     Received {
         /// False if the client has sent this PUBLISH before.
         first: bool,

@@ -10,7 +10,7 @@
 //!   result. Memory use is bounded by the input length times a small constant (the size of the
 //!   largest repeated struct), so callers must bound the input.
 //! - Decoding [`Bytes`] copies neither topics nor payloads: they are slices that keep the input
-//!   alive. Client ids and the filters of `Subscribe` and `Unsubscribe` are long-lived, so they are
+//!   alive. Client IDs and the filters of `Subscribe` and `Unsubscribe` are long-lived, so they are
 //!   copied.
 //!
 //! | file | converts |
@@ -103,7 +103,7 @@ pub enum EncodingError {
         /// The violated MQTT rule.
         source: codec::DecodeError,
     },
-    /// A list that must be strictly ascending, such as packet ids, is not.
+    /// A list that must be strictly ascending, such as packet IDs, is not.
     #[error("{field} is not in ascending order")]
     NotAscending {
         /// Name of the field that holds the list.

@@ -41,22 +41,22 @@ id! {
 
 id! {
     /// A node's identity as a member of the Raft groups, tied to one copy of its log. A node whose
-    /// disk was wiped gets a new replica id.
+    /// disk was wiped gets a new replica ID.
     ReplicaId(u64)
 }
 
-/// Marks the replica id of a removed node.
+/// Marks the replica ID of a removed node.
 const TOMBSTONE: u64 = 1 << 63;
 
 impl ReplicaId {
-    /// Returns the replica id that a node gets at bootstrap or when first added. It equals the node
-    /// id, as in releases without replica ids.
+    /// Returns the replica ID that a node gets at bootstrap or when first added. It equals the node
+    /// id, as in releases without replica IDs.
     #[must_use]
     pub const fn first(node: NodeId) -> Self {
         Self(node.0 as u64)
     }
 
-    /// Returns a replacement replica id for a node, made unique by a random number.
+    /// Returns a replacement replica ID for a node, made unique by a random number.
     #[must_use]
     pub const fn later(node: NodeId, random: u64) -> Self {
         let above = (random << 16) & !TOMBSTONE;
@@ -105,7 +105,7 @@ impl ShardId {
     /// The shard that also holds members, incarnations and cluster settings.
     pub const ZERO: Self = Self(0);
 
-    /// Returns the shard of a client id: `hash(client_id) % shards`.
+    /// Returns the shard of a client ID: `hash(client_id) % shards`.
     #[must_use]
     pub fn of_client(client_id: &str, shards: u16) -> Self {
         Self::of(client_id.as_bytes(), shards)

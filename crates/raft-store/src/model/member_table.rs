@@ -21,7 +21,7 @@ pub struct Member {
 pub struct MemberTable {
     /// Number of the last change; 0 if no node has been added or removed yet.
     pub change: u64,
-    /// The members, by node id.
+    /// The members, by node ID.
     pub members: BTreeMap<NodeId, Member>,
 }
 

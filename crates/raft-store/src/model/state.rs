@@ -21,7 +21,7 @@ pub enum StateKey {
     Counters,
     /// The cluster version, once it is above that of the first release.
     ClusterVersion,
-    /// A node's replica id, if it is not the original one.
+    /// A node's replica ID, if it is not the original one.
     Replica(NodeId),
     /// The nodes of the cluster, once one was added or removed.
     Members,
@@ -37,7 +37,7 @@ pub enum StateKey {
     Fence(ClientId),
     /// A session's registration and, if hosted here, its small fixed part.
     Session(ClientId),
-    /// The QoS 2 packet ids that a client has not released.
+    /// The QoS 2 packet IDs that a client has not released.
     Inbound(ClientId),
     /// One subscription of a client, by topic filter.
     Subscription(ClientId, TopicFilter),
@@ -77,9 +77,9 @@ pub enum StateRecord {
     },
     /// The newest batch format that every member reads.
     ClusterVersion(u32),
-    /// A node's replica id, if it is not the original one.
+    /// A node's replica ID, if it is not the original one.
     Replica {
-        /// The node's current replica id.
+        /// The node's current replica ID.
         replica: ReplicaId,
         /// Unix time at which it became current, in seconds.
         unix_s: u64,
@@ -140,7 +140,7 @@ pub enum StateRecord {
         /// Present 0.
         restored: bool,
     },
-    /// Unreleased QoS 2 packet ids, ascending.
+    /// Unreleased QoS 2 packet IDs, ascending.
     Inbound(Vec<PacketId>),
     /// One subscription of a client, with its options.
     Subscription(Subscription),

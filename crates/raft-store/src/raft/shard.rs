@@ -308,7 +308,7 @@ impl Shard {
         waiting.into_iter().map_while(item).collect()
     }
 
-    /// Returns this node's replica id.
+    /// Returns this node's replica ID.
     pub(crate) fn own(&self) -> ReplicaId {
         self.own
     }

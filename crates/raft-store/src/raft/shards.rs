@@ -240,7 +240,7 @@ impl Shards {
         &self.history
     }
 
-    /// Returns the replica id of this node's log.
+    /// Returns the replica ID of this node's log.
     #[must_use]
     pub fn own(&self) -> ReplicaId {
         self.own

@@ -83,7 +83,7 @@ impl DirectoryId {
 pub enum Origin {
     /// It started from empty directories.
     Bootstrap,
-    /// It predates cluster ids, and its upgrade was finalized.
+    /// It predates cluster IDs, and its upgrade was finalized.
     Upgrade,
     /// It was created by `holdfast backup restore`.
     Restore,
@@ -143,7 +143,7 @@ impl History {
         Command::SetSettings(changes.into_iter().collect())
     }
 
-    /// Returns whether a node's directory, which has no cluster id yet, is part of this history.
+    /// Returns whether a node's directory, which has no cluster ID yet, is part of this history.
     pub(crate) fn includes(&self, node: NodeId, directory: DirectoryId) -> bool {
         let recorded = self.directories.get(&node);
         recorded.is_some_and(|recorded| recorded.matches(directory))
@@ -193,7 +193,7 @@ impl History {
 /// What is known about the history that a data directory belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Provenance {
-    /// The node runs a release without cluster ids.
+    /// The node runs a release without cluster IDs.
     #[default]
     Unknown,
     /// Its cluster had no id when the directory was last updated.

@@ -28,7 +28,7 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// packet. An entry that the leader logged but could not send would stop its shard permanently.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 512 << 20;
 
-/// Metadata key of each Raft call: the replica id of the intended receiver.
+/// Metadata key of each Raft call: the replica ID of the intended receiver.
 pub(crate) const TO_KEY: &str = "holdfast-to";
 
 /// A failure after which openraft retries.

@@ -208,7 +208,7 @@ impl Dialer {
     }
 
     /// Identifies a peer, first at the address where it last responded, then at the other
-    /// candidates. `replica` is its expected replica id, if known. Later connections use the
+    /// candidates. `replica` is its expected replica ID, if known. Later connections use the
     /// address where it responded.
     pub async fn identify(
         &self,

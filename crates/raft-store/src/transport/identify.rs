@@ -4,7 +4,7 @@
 //! under the same id, it could form a majority with a node that lacks an acknowledged entry. So a
 //! node without any vote queries its peers before it sends or accepts a Raft message, and
 //! [`next_step`] decides what follows: a member that lost its log starts a new one with a new
-//! replica id, and waits until the cluster has replaced the lost log with it. A node that has votes
+//! replica ID, and waits until the cluster has replaced the lost log with it. A node that has votes
 //! also queries its peers, to check for an [`objection`].
 //!
 //! Invariants:
@@ -43,13 +43,13 @@ pub struct Introduction {
     pub idle: String,
     /// A random id of the responding process; [`PROCESS`] for this one.
     pub process: u64,
-    /// The replica id of its log.
+    /// The replica ID of its log.
     pub replica: ReplicaId,
     /// Whether its log is new, and is waiting to replace an earlier one.
     pub joins: bool,
     /// The newest batch format that it can read; 0 if not reported.
     pub batch_format: u32,
-    /// The replica id of the requesting node, as known to the responder's cluster.
+    /// The replica ID of the requesting node, as known to the responder's cluster.
     pub yours: Option<ReplicaId>,
     /// When that id took effect, in seconds since the Unix epoch; 0 for a node's first log.
     pub yours_since: u64,
@@ -69,7 +69,7 @@ pub struct Confirmed {
     pub shard: ShardId,
     /// Term of the leader that received the acknowledgement.
     pub term: u64,
-    /// Replica id of that leader.
+    /// Replica ID of that leader.
     pub leader: ReplicaId,
     /// Index of the entry.
     pub index: u64,
@@ -77,7 +77,7 @@ pub struct Confirmed {
 
 impl Introduction {
     /// Returns the introduction of a node that is not a member of any cluster yet.
-    pub(crate) fn of_newcomer(cluster: &str, replica: ReplicaId, shards: u16) -> Self {
+    pub(crate) fn for_new_node(cluster: &str, replica: ReplicaId, shards: u16) -> Self {
         Self {
             cluster: cluster.to_owned(),
             node: replica.node(),
@@ -96,7 +96,7 @@ impl Introduction {
     }
 }
 
-/// Distinguishes this process from another one with the same node id in the same cluster.
+/// Distinguishes this process from another one with the same node ID in the same cluster.
 pub static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
 
 /// The reason why the node at an address was not identified.
@@ -232,7 +232,7 @@ pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Identification
 
 /// Returns the history that a node with an empty log adopts at [`JoinAction::Participate`]; `None` if its
 /// cluster has no id yet. Each founder of a new cluster proposes a history, and that of the lowest
-/// node id wins.
+/// node ID wins.
 #[must_use]
 pub fn history_to_adopt(
     own: &Introduction,
@@ -282,7 +282,7 @@ mod tests {
             members: members.iter().copied().map(NodeId).collect(),
             admitted,
             yours: members.contains(&3).then_some(FIRST),
-            ..Introduction::of_newcomer("test", first, 4)
+            ..Introduction::for_new_node("test", first, 4)
         }
     }
 
@@ -420,7 +420,7 @@ mod tests {
     #[test]
     fn a_log_that_begins_again_waits_until_the_cluster_knows_it() {
         let later = ReplicaId::later(NodeId(3), 7);
-        let mut own = Introduction::of_newcomer("test", later, 4);
+        let mut own = Introduction::for_new_node("test", later, 4);
         (own.admitted, own.joins) = (true, true);
         let step = |yours| {
             let mut member = introduction(1, true, &[1, 2, 3]);

@@ -2,12 +2,12 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `holdfast-cluster` | the cluster name, then a space and the cluster id if there is one |
-//! | `holdfast-from` | the caller's replica id |
+//! | `holdfast-cluster` | the cluster name, then a space and the cluster ID if there is one |
+//! | `holdfast-from` | the caller's replica ID |
 //! | `holdfast-to-node` | the node that the caller expects |
-//! | `holdfast-directory` | the directory id of whichever side has no cluster id yet |
+//! | `holdfast-directory` | the directory id of whichever side has no cluster ID yet |
 //!
-//! Releases without cluster ids compare `holdfast-cluster` with their cluster name, so they reject
+//! Releases without cluster IDs compare `holdfast-cluster` with their cluster name, so they reject
 //! the entries of a cluster that has an id. Their own calls carry some of these keys, or none.
 
 use std::str::FromStr;
@@ -146,7 +146,7 @@ impl Identity {
     }
 }
 
-/// Returns the replica id of the node that made a call; `None` for some calls of earlier releases.
+/// Returns the replica ID of the node that made a call; `None` for some calls of earlier releases.
 #[must_use]
 pub fn caller(metadata: &MetadataMap) -> Option<ReplicaId> {
     value(metadata, FROM_KEY).map(ReplicaId)

@@ -35,7 +35,7 @@ pub enum Relation {
     Same,
     /// It belongs to another cluster of the same name.
     OtherCluster,
-    /// The cluster ids match, but the committed entries of a shard differ, or are too far apart to
+    /// The cluster IDs match, but the committed entries of a shard differ, or are too far apart to
     /// be compared.
     Diverged,
 }

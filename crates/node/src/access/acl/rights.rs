@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(grant(&operator, "#"), Grant::Full);
         assert_eq!(grant(&operator, "$SYS/broker/#"), Grant::Full);
         assert_eq!(grant(&sensor, "$SYS/broker/#"), Grant::Denied);
-        // A user name that contains a wildcard is not expanded, and matches nothing.
+        // A username that contains a wildcard is not expanded, and matches nothing.
         let attacker = rights(&rules, Some("s-+"), &[]);
         assert!(
             !attacker.may_publish(&topic("of/s-1x/t")) && !attacker.may_publish(&topic("of/s-1/t"))

@@ -25,9 +25,9 @@ pub(crate) enum TokenError {
     MalformedClaims,
     #[error("the {claim} claim is not a valid timestamp")]
     InvalidTime { claim: &'static str },
-    #[error("the sub claim is not a valid user name")]
+    #[error("the sub claim is not a valid username")]
     InvalidSubject,
-    #[error("the sub claim does not match the user name in CONNECT")]
+    #[error("the sub claim does not match the username in CONNECT")]
     UserMismatch,
     #[error("the iss claim does not match auth.jwt.issuer")]
     IssuerMismatch,

@@ -78,7 +78,7 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
         ..HeartbeatReply::default()
     };
     let incarnation = Incarnation(request.from_incarnation);
-    // A process without an incarnation must not keep that of its predecessor alive.
+    // A process without an incarnation must not keep the previous process's incarnation alive.
     if incarnation.0 != 0 {
         if is_over(broker, peer, incarnation) {
             return bare(Grant::Over);
@@ -92,7 +92,7 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
     if !local.is_ready() {
         return bare(Grant::NotReady);
     }
-    // Grant no lease to an incarnation that is not known here yet: `long_over` relies on that.
+    // Grant no lease to an incarnation that is not known here yet: `expired_nodes` relies on that.
     if broker.live_nodes().get(&peer) != Some(&incarnation) {
         return HeartbeatReply {
             incarnation: local.id.incarnation.0,

@@ -34,7 +34,7 @@ impl Tested {
         self.machine = self.reload();
     }
 
-    /// Reconnects, and returns the epoch, Session Present and the packet ids that are sent.
+    /// Reconnects, and returns the epoch, Session Present and the packet IDs that are sent.
     fn resume(&mut self) -> (Epoch, bool, Vec<u16>) {
         let (answer, effects) = self.connect_answered(|_| {});
         let Response::Connected {

@@ -22,7 +22,7 @@ pub enum Effect {
         resend: Vec<Resend>,
         /// All subscriptions of the session.
         subscriptions: Vec<(TopicFilter, Subscription)>,
-        /// QoS 2 packet ids that the client has not released. A PUBLISH with one of them is a
+        /// QoS 2 packet IDs that the client has not released. A PUBLISH with one of them is a
         /// duplicate.
         awaiting_pubrel: Vec<PacketId>,
         /// Subscriptions whose retained messages earlier connections did not finish reading.
@@ -34,7 +34,7 @@ pub enum Effect {
         holder: Holder,
         /// Position in the session's delivery order; increases with each delivery.
         position: u64,
-        /// Packet id of the PUBLISH.
+        /// Packet ID of the PUBLISH.
         packet_id: PacketId,
         /// The delivery. Its body is only a reference if this replica does not have it in memory.
         delivery: Delivery,
@@ -43,9 +43,9 @@ pub enum Effect {
     SendPubrel {
         /// The connection that must send the PUBREL.
         holder: Holder,
-        /// Packet id of the PUBREL.
+        /// Packet ID of the PUBREL.
         packet_id: PacketId,
-        /// Reason code of the PUBREL: 0x00, or 0x92 for an unknown packet id.
+        /// Reason code of the PUBREL: 0x00, or 0x92 for an unknown packet ID.
         reason_code: ReasonCode,
         /// Position in PUBREC order; `None` for an id that is not in flight.
         pubrec_position: Option<u64>,
@@ -126,7 +126,7 @@ pub enum Effect {
     QueueFull {
         /// Client whose queue is full.
         client_id: ClientId,
-        /// The user name that the session belongs to.
+        /// The username that the session belongs to.
         owner: Option<Utf8>,
         /// The topic of the newest message, if its content is in memory.
         topic: Option<TopicName>,

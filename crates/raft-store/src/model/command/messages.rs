@@ -34,7 +34,7 @@ pub struct PublishShared {
     pub expires_in_ms: Option<u64>,
 }
 
-/// A QoS 2 message from a session that this shard hosts. Atomically records the packet id and puts
+/// A QoS 2 message from a session that this shard hosts. Atomically records the packet ID and puts
 /// the message into the outbox for its targets (exactly once, DESIGN section 6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiveExactlyOnce {
@@ -42,7 +42,7 @@ pub struct ReceiveExactlyOnce {
     pub client_id: ClientId,
     /// Epoch of the connection that published the message.
     pub epoch: Epoch,
-    /// Packet id of the PUBLISH.
+    /// Packet ID of the PUBLISH.
     pub packet_id: PacketId,
     /// The message as it was published.
     pub message: Message,

@@ -22,7 +22,7 @@ pub struct Connect {
     pub limits: SessionLimits,
     /// To be published when the connection is lost.
     pub will: Option<Will>,
-    /// The authenticated user name; `None` for an anonymous client. The command is refused if an
+    /// The authenticated username; `None` for an anonymous client. The command is refused if an
     /// existing session belongs to another user.
     pub owner: Option<Utf8>,
 }

@@ -15,7 +15,7 @@ use crate::model::command::Command;
 /// or changes its meaning. Such a command is written only once every member is known to support it.
 pub const BATCH_FORMAT: u32 = 6;
 /// A batch uses the oldest format that can express it, so that older nodes can read it: 3 for a
-/// client with a user name, 4 for raising the cluster version and for replacement replicas, 5 for
+/// client with a username, 4 for raising the cluster version and for replacement replicas, 5 for
 /// membership changes and settings. From 6 on, the entry that raises the cluster version uses that
 /// version as its format.
 const FORMAT_WITH_OWNERS: u32 = 3;

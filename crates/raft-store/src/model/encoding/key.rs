@@ -7,19 +7,19 @@
 //! |---|---|---|
 //! | `10` | counters | nothing |
 //! | `18` | cluster version | nothing |
-//! | `19` | replica | node id: 2 bytes |
+//! | `19` | replica | node ID: 2 bytes |
 //! | `1A` | members | nothing |
 //! | `1B` | setting | name to the end |
-//! | `20` | node | node id: 2 bytes |
+//! | `20` | node | node ID: 2 bytes |
 //! | `30` | taken | shard id: 2 bytes |
 //! | `45` | body index | body id: 8 bytes |
-//! | `50` | fence | client id, `00` |
-//! | `60` | session | client id, `00` |
-//! | `70` | inbound | client id, `00` |
-//! | `80` | subscription | client id, `00`, topic filter to the end |
-//! | `90` | delivery | client id, `00`, position: 8 bytes |
-//! | `98` | retained read | client id, `00` |
-//! | `99` | retained rest | client id, `00`, topic filter to the end |
+//! | `50` | fence | client ID, `00` |
+//! | `60` | session | client ID, `00` |
+//! | `70` | inbound | client ID, `00` |
+//! | `80` | subscription | client ID, `00`, topic filter to the end |
+//! | `90` | delivery | client ID, `00`, position: 8 bytes |
+//! | `98` | retained read | client ID, `00` |
+//! | `99` | retained rest | client ID, `00`, topic filter to the end |
 //! | `A0` | outbox | target |
 //! | `B0` | outbox item | target, number: 8 bytes |
 //! | `C0` | will | epoch: 8 bytes |
@@ -27,12 +27,12 @@
 //! | `F0` | body | body id: 8 bytes |
 //!
 //! `40` is retired (a body with its reference count). A target is `01` and a 2-byte shard id; `02`,
-//! a 2-byte node id and an 8-byte incarnation; or `03`. Numbers are big-endian. Client ids, topics
+//! a 2-byte node ID and an 8-byte incarnation; or `03`. Numbers are big-endian. Client IDs, topics
 //! and filters are UTF-8.
 //!
 //! Invariants: keys sort as [`StateKey`] does. A client's keys of one kind are contiguous even if
 //! its id is a prefix of another, because the `00` terminator is lower than every byte allowed in a
-//! client id [MQTT-1.5.4-2].
+//! client ID [MQTT-1.5.4-2].
 
 use bytes::Bytes;
 use codec::{ClientId, TopicFilter, TopicName, Utf8};
@@ -68,7 +68,7 @@ const TARGET_SHARD: u8 = 0x01;
 const TARGET_NODE: u8 = 0x02;
 const TARGET_UNPLACED: u8 = 0x03;
 
-/// Terminates a client id, which cannot contain this byte.
+/// Terminates a client ID, which cannot contain this byte.
 const END: u8 = 0x00;
 
 /// Lower bound of the body content keys, which sort after all other keys. Loading skips them.
@@ -155,10 +155,10 @@ pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
     let key = match rest.u8("kind")? {
         COUNTERS => StateKey::Counters,
         CLUSTER_VERSION => StateKey::ClusterVersion,
-        REPLICA => StateKey::Replica(NodeId(rest.u16("node id")?)),
+        REPLICA => StateKey::Replica(NodeId(rest.u16("node ID")?)),
         MEMBERS => StateKey::Members,
         SETTING => StateKey::Setting(rest.text_to_end()?),
-        NODE => StateKey::Node(NodeId(rest.u16("node id")?)),
+        NODE => StateKey::Node(NodeId(rest.u16("node ID")?)),
         TAKEN => StateKey::Taken(ShardId(rest.u16("shard id")?)),
         BODY_INDEX => StateKey::BodyIndex(rest.u64("body id")?),
         FENCE => StateKey::Fence(rest.client_id()?),
@@ -205,13 +205,13 @@ impl Rest<'_> {
     }
 
     fn client_id(&mut self) -> Result<ClientId, EncodingError> {
-        let truncated = EncodingError::KeyTruncated { field: "client id" };
+        let truncated = EncodingError::KeyTruncated { field: "client ID" };
         let mut parts = self.0.splitn(2, |byte| *byte == END);
         let (Some(client_id), Some(rest)) = (parts.next(), parts.next()) else {
             return Err(truncated);
         };
         self.0 = rest;
-        client_id_from_proto("client id of the key", client_id)
+        client_id_from_proto("client ID of the key", client_id)
     }
 
     fn filter_to_end(&mut self) -> Result<TopicFilter, EncodingError> {
@@ -233,7 +233,7 @@ impl Rest<'_> {
         match self.u8("target")? {
             TARGET_SHARD => Ok(OutboxTarget::Shard(ShardId(self.u16("shard id")?))),
             TARGET_NODE => Ok(OutboxTarget::Node(
-                NodeId(self.u16("node id")?),
+                NodeId(self.u16("node ID")?),
                 Incarnation(self.u64("incarnation")?),
             )),
             TARGET_UNPLACED => Ok(OutboxTarget::Unplaced),

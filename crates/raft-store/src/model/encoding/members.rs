@@ -1,4 +1,4 @@
-//! Encoding of cluster members and their replica ids.
+//! Encoding of cluster members and their replica IDs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) fn replica_from_proto(row: proto::ReplicaRecord) -> Result<StateRecor
     })
 }
 
-/// Validates a replica id: its lowest 16 bits are a node id and must not be 0.
+/// Validates a replica ID: its lowest 16 bits are a node ID and must not be 0.
 fn replica_id(field: &'static str, value: u64) -> Result<ReplicaId, EncodingError> {
     let replica = ReplicaId(value);
     if replica.node().0 == 0 {

@@ -237,7 +237,7 @@ fn topic_and_payload_are_slices_and_filters_are_not() {
     assert!(!is_slice(filters[0].as_bytes(), &bytes));
 }
 
-/// A node of an older version can follow until the first client has shown a user name, or every
+/// A node of an older version can follow until the first client has shown a username, or every
 /// member reads more.
 #[test]
 fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {

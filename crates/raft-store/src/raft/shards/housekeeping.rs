@@ -158,7 +158,7 @@ impl Housekeeping {
             // openraft retains entries that it is streaming; it retries the purge when a stream
             // ends.
             if self.retention.is_overlong(at, &length) {
-                self.interrupt_laggards(shard, upto);
+                self.interrupt_lagging_followers(shard, upto);
             }
         }
         // Under load, the next snapshot is due by the time the last one can be used.
@@ -172,7 +172,7 @@ impl Housekeeping {
 
     /// On the leader, interrupts the streams to followers that lack an entry that is about to be
     /// purged.
-    fn interrupt_laggards(&self, shard: &Shard, upto: u64) {
+    fn interrupt_lagging_followers(&self, shard: &Shard, upto: u64) {
         let followers = shard.metrics().replication.unwrap_or_default();
         for (node, matched) in followers {
             let next = matched.map_or(0, |matched| matched.index.saturating_add(1));

@@ -23,7 +23,7 @@ impl Shards {
         if let Some(table) = table.filter(|table| table.change > 0) {
             members = table.members.keys().copied().collect();
         }
-        let mut own = Introduction::of_newcomer(self.cluster_name(), self.own(), self.count());
+        let mut own = Introduction::for_new_node(self.cluster_name(), self.own(), self.count());
         (own.admitted, own.has_voted) = (true, self.had_voted);
         let (yours, since) = self.known_log(caller);
         if members.contains(&caller) || yours.is_tombstone() {
@@ -69,7 +69,7 @@ impl Shards {
         voters.into_iter().flatten().map(nodes).collect()
     }
 
-    /// Stores the cluster id in the data directory, once the upgrade that commits it is applied.
+    /// Stores the cluster ID in the data directory, once the upgrade that commits it is applied.
     pub async fn adopt_committed_history(&self) {
         let Some(zero) = self.shard(ShardId::ZERO) else {
             return;
@@ -85,20 +85,20 @@ impl Shards {
         match tokio::task::spawn_blocking(move || log.set_provenance(&stored)).await {
             Ok(Ok(())) => {
                 self.dialer.identity().set_provenance(provenance);
-                tracing::info!(cluster_id = %id, "stored the cluster id");
+                tracing::info!(cluster_id = %id, "stored the cluster ID");
             }
             Ok(Err(error)) => zero.replica().fail(error.to_string()),
-            Err(error) => tracing::debug!(%error, "failed to store the cluster id"),
+            Err(error) => tracing::debug!(%error, "failed to store the cluster ID"),
         }
     }
 
-    /// Returns whether a replica id is its node's current one, according to the local shard 0.
+    /// Returns whether a replica ID is its node's current one, according to the local shard 0.
     #[must_use]
     pub fn is_current(&self, replica: ReplicaId) -> bool {
         self.replica_of(replica.node()) == replica
     }
 
-    /// Returns a node's current replica id according to the local shard 0, and when it took effect,
+    /// Returns a node's current replica ID according to the local shard 0, and when it took effect,
     /// in seconds since the Unix epoch (0 for its first log).
     #[must_use]
     pub fn known_log(&self, node: NodeId) -> (ReplicaId, u64) {
@@ -111,7 +111,7 @@ impl Shards {
         }
     }
 
-    /// Returns a node's current replica id, according to the local shard 0.
+    /// Returns a node's current replica ID, according to the local shard 0.
     #[must_use]
     pub fn replica_of(&self, node: NodeId) -> ReplicaId {
         self.known_log(node).0

@@ -186,7 +186,7 @@ impl Store {
                 self.history.members().voters(),
                 Activity::Starting,
             ),
-            ..Introduction::of_newcomer(cluster, replica, shards)
+            ..Introduction::for_new_node(cluster, replica, shards)
         })
     }
 
@@ -198,7 +198,7 @@ impl Store {
         Ok(self.log.replica()?.1)
     }
 
-    /// Gives this empty log a new replica id, so that it can replace `instead_of`. Deletes any
+    /// Gives this empty log a new replica ID, so that it can replace `instead_of`. Deletes any
     /// state left over from the lost log. Blocks for two fsyncs.
     ///
     /// # Errors

@@ -22,7 +22,7 @@ pub(super) const LEADERS_MAX: usize = 256;
 pub struct EntryId {
     /// The term in which it was written.
     pub term: u64,
-    /// The replica id of the leader that wrote it.
+    /// The replica ID of the leader that wrote it.
     pub leader: u64,
     /// Its position in the log.
     pub index: u64,

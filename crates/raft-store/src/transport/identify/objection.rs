@@ -86,8 +86,8 @@ mod tests {
     }
 
     fn check(own: ReplicaId, instead_of: Option<ReplicaId>, yours: ReplicaId) -> Option<String> {
-        let own = Introduction::of_newcomer("test", own, 4);
-        let mut member = Introduction::of_newcomer("test", ReplicaId(1), 4);
+        let own = Introduction::for_new_node("test", own, 4);
+        let mut member = Introduction::for_new_node("test", ReplicaId(1), 4);
         (member.yours, member.yours_since) = (Some(yours), 7);
         objection(&own, instead_of, &[answer(member)], None, |at| {
             format!("day {at}")
@@ -114,12 +114,12 @@ mod tests {
     #[test]
     fn a_lagging_peer_does_not_block_the_newest_log() {
         let [first, second, newest] = [5, 6, 7].map(|random| ReplicaId::later(NodeId(3), random));
-        let own = Introduction::of_newcomer("test", newest, 4);
+        let own = Introduction::for_new_node("test", newest, 4);
         let mut itself = own.clone();
         (itself.yours, itself.yours_since) = (Some(first), 5);
-        let mut member = Introduction::of_newcomer("test", ReplicaId(1), 4);
+        let mut member = Introduction::for_new_node("test", ReplicaId(1), 4);
         (member.yours, member.yours_since) = (Some(newest), 7);
-        let mut lagging = Introduction::of_newcomer("test", ReplicaId(2), 4);
+        let mut lagging = Introduction::for_new_node("test", ReplicaId(2), 4);
         (lagging.yours, lagging.yours_since) = (Some(first), 5);
         let check = |answers: &[Identification]| {
             objection(&own, Some(second), answers, None, |_| String::new())
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_duplicate_process_and_an_old_copy_are_distinguished() {
-        let own = Introduction::of_newcomer("test", FIRST, 4);
+        let own = Introduction::for_new_node("test", FIRST, 4);
         let date = |_| String::new();
         assert_eq!(
             objection(&own, None, &[answer(own.clone())], None, date),

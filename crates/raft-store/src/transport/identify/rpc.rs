@@ -219,7 +219,7 @@ impl From<IdentifyReply> for Introduction {
             admitted: reply.admitted,
             idle: reply.idle,
             process: reply.process,
-            // A replica id that does not belong to that node must not enter the membership.
+            // A replica ID that does not belong to that node must not enter the membership.
             replica: known(reply.replica)
                 .filter(|replica| replica.node() == node)
                 .unwrap_or_else(|| ReplicaId::first(node)),

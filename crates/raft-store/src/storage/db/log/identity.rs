@@ -1,4 +1,4 @@
-//! The record that identifies a log: its cluster, node, replica id and history.
+//! The record that identifies a log: its cluster, node, replica ID and history.
 
 use prost::Message;
 
@@ -15,7 +15,7 @@ const IDENTITY: u8 = 0;
 /// Identity format of a log that is not its node's first. The first release rejects it, because it
 /// would participate under the id of the first log.
 const FORMAT_OF_LATER_LOG: u32 = 2;
-/// Identity format with a cluster id. Releases that would not check the id reject it.
+/// Identity format with a cluster ID. Releases that would not check the id reject it.
 const FORMAT_WITH_HISTORY: u32 = 3;
 
 impl LogDb {
@@ -77,7 +77,7 @@ impl LogDb {
         }
     }
 
-    /// Returns the replica id of this log and, unless it is the node's first, the id that it
+    /// Returns the replica ID of this log and, unless it is the node's first, the id that it
     /// replaces.
     pub(crate) fn replica(&self) -> Result<(ReplicaId, Option<ReplicaId>), StoreError> {
         let identity = self.identity()?.unwrap_or_default();
@@ -89,7 +89,7 @@ impl LogDb {
         Ok((ReplicaId::first(NodeId(node)), None))
     }
 
-    /// Gives this empty log a new replica id, so that it can replace an earlier log of its node.
+    /// Gives this empty log a new replica ID, so that it can replace an earlier log of its node.
     /// Call this under the same conditions as [`Self::admit`].
     pub(crate) fn begin_again(
         &self,
@@ -101,7 +101,7 @@ impl LogDb {
         self.write_at_start(batch)
     }
 
-    /// Adds to a batch a new replica id for this log, and optionally a new history.
+    /// Adds to a batch a new replica ID for this log, and optionally a new history.
     pub(crate) fn put_replica(
         &self,
         batch: &mut LogBatch,
