@@ -113,16 +113,6 @@ async fn changes_are_published_and_wildcards_do_not_match() {
     }
 }
 
-#[tokio::test]
-async fn a_publisher_is_informed_that_sys_is_reserved() {
-    let cluster = cluster("a_publisher_is_informed_that_sys_is_reserved").await;
-    let url = format!("mqtt://{}", cluster.mqtt(1));
-    let rejected = run(&["publish", "--url", &url, "--qos", "1", "$SYS/mine", "x"]).await;
-    let expected =
-        "Not authorized (0x87): cannot publish to $SYS/: these topics are reserved for the broker";
-    assert!(rejected.error.contains(expected), "{}", rejected.error);
-}
-
 /// Clients must not publish there: 5.0 is told, the others are not, and nobody gets it.
 #[tokio::test]
 async fn clients_do_not_publish_below_sys() {

@@ -149,6 +149,11 @@ async fn a_node_says_whether_it_may_be_stopped() {
         status.starts_with("cluster test: degraded: node 3 is unreachable"),
         "{status}"
     );
+    let admin = format!("http://{}", cluster.admin(1));
+    let compared = run(&["compare", "--url", &admin]).await;
+    assert_eq!(compared.code, 0, "{}", compared.error);
+    let warning = "warning: node 3 was not compared";
+    assert!(compared.error.contains(warning), "{}", compared.error);
 }
 
 /// Also as the smoke test of an installation: one node, with the handshake of each QoS.
@@ -203,7 +208,9 @@ async fn publish_and_subscribe_are_a_client_of_every_qos() {
     );
     let refused = run(&["publish", "$SYS/x", "--qos", "1", "-m", "x", "--url", &url]).await;
     assert_eq!(refused.code, 1, "{}", refused.error);
-    assert!(refused.error.contains("0x87"), "{}", refused.error);
+    let expected =
+        "Not authorized (0x87): cannot publish to $SYS/: these topics are reserved for the broker";
+    assert!(refused.error.contains(expected), "{}", refused.error);
 }
 
 #[tokio::test]
