@@ -232,7 +232,7 @@ pub(super) async fn transfer(
         .map(|shard| (shard, to))
         .collect();
     if let Some(shard) = body.shard.filter(|_| targets.is_empty()) {
-        let last = cluster.broker.config.cluster.shards.saturating_sub(1);
+        let last = cluster.broker.shards.count().saturating_sub(1);
         return Err(Problem::bad_request(format!(
             "shard {shard} does not exist: the highest shard number is {last}"
         )));
