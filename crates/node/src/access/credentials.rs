@@ -26,6 +26,7 @@ impl Fingerprint {
 /// A credential file, and the config key that specifies it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CredentialsFile<'a> {
+    /// Empty for a file that was specified on the command line.
     pub(crate) key: &'static str,
     pub(crate) path: &'a Path,
 }
@@ -33,9 +34,9 @@ pub(crate) struct CredentialsFile<'a> {
 /// Why a line of the password, SCRAM or ban file is invalid. No message quotes the line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LineError {
-    #[error("the user name is empty")]
+    #[error("the username is empty")]
     EmptyUser,
-    #[error("unexpected whitespace between the user name and the colon")]
+    #[error("unexpected whitespace between the username and the colon")]
     WhitespaceAfterUser,
     #[error("duplicate user")]
     DuplicateUser,
@@ -64,7 +65,7 @@ pub(crate) enum LineError {
     #[error("expected client:ID, user:NAME or net:CIDR")]
     BanSyntax,
     #[error(
-        "invalid network after net: expected an IP address, or a CIDR such as 203.0.113.0/24 or 2001:db8::/32"
+        "invalid address in a net: entry: expected an IP address, or a CIDR such as 203.0.113.0/24 or 2001:db8::/32"
     )]
     BanNetwork,
 }
@@ -123,7 +124,7 @@ pub(crate) fn each_line(
     Ok(())
 }
 
-/// Validates the user name that precedes the colon in a line.
+/// Validates the username that precedes the colon in a line.
 pub(crate) fn user_name(name: &str) -> Result<&str, LineError> {
     if name.is_empty() {
         return Err(LineError::EmptyUser);

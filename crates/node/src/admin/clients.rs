@@ -53,7 +53,7 @@ struct Cursor {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Filter {
     client: Option<String>,
-    /// The owner of the session; an empty pattern matches clients without a user name.
+    /// The owner of the session; an empty pattern matches clients without a username.
     user: Option<String>,
     node: Option<u16>,
     connected: Option<bool>,
@@ -247,7 +247,11 @@ pub(super) async fn kick(
     let cluster = state.cluster()?;
     let (_, view) = find(cluster, &name)?;
     let Some(holder) = view.holder else {
-        return Err(Problem::conflict("the client is not connected"));
+        return Err(Problem::conflict(format!(
+            "client {:?} is not connected; to delete its session, use --purge (API: DELETE \
+             /sessions/{{id}})",
+            name.0
+        )));
     };
     let closed = close(cluster, &view, holder).await?;
     ok(Kicked {

@@ -45,7 +45,7 @@ fn redacted(entry: &Entry) -> Entry {
         .iter()
         .any(|word| entry.key.contains(word))
         && !is_path;
-    // A URL may contain a user name and password.
+    // A URL may contain a username and password.
     let is_url = entry.value.contains("://") && entry.value.contains('@');
     let mut entry = entry.clone();
     if (may_be_secret || is_url) && entry.value != "\"\"" {
@@ -59,8 +59,7 @@ pub(super) async fn set_level(
     _: Params<NoParams>,
     Json(body): Json<NewLogLevel>,
 ) -> Reply<LogLevel> {
-    logging::set_level(&body.level)
-        .map_err(|error| Problem::bad_request(format!("cannot set the log level: {error}")))?;
+    logging::set_level(&body.level).map_err(|error| Problem::bad_request(error.to_string()))?;
     ok(LogLevel { level: body.level })
 }
 

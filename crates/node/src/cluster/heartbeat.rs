@@ -77,7 +77,7 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
             if responded {
                 tracing::info!(%peer, address, "peer is responding to heartbeats");
             } else {
-                tracing::warn!(%peer, address, "peer is not responding to heartbeats");
+                tracing::warn!(%peer, address, "peer is unreachable: no response to heartbeats");
             }
         }
         tokio::select! {
@@ -137,7 +137,7 @@ async fn exchange(
         }
         None if broker.shards.history().provenance().history().is_some() => {
             return Err(Status::permission_denied(
-                "the peer runs a release without cluster ids",
+                "the peer runs a release without cluster IDs",
             ));
         }
         None => broker.reachability.responded(peer, UNKNOWN_PROCESS),

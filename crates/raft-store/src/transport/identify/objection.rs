@@ -52,20 +52,20 @@ pub fn objection(
     }
     if let Some((since, _)) = newest {
         return Some(format!(
-            "the log in its data directory was replaced: since {}, node {} has had a newer log. \
+            "the data directory of node {} is outdated: the node was resynchronized at {}. \
              This directory lacks everything that the cluster has acknowledged since then: stop \
              this node, and start it with the newer directory, or with an empty one to resync from \
              its peers",
-            date(since),
-            own.node
+            own.node,
+            date(since)
         ));
     }
     lacks.map(|shard| {
         format!(
-            "its data directory is an old copy that lacks entries that node {} has since \
-             acknowledged (shard {shard}). Using it could lose acknowledged messages: stop this \
-             node, and start it with the newest directory, or with an empty one to resync from its \
-             peers",
+            "the data directory of node {} is an old copy that lacks entries that the node has \
+             since acknowledged (shard {shard}). Using it could lose acknowledged messages: stop \
+             this node, and start it with the newest directory, or with an empty one to resync \
+             from its peers",
             own.node
         )
     })
@@ -86,8 +86,8 @@ mod tests {
     }
 
     fn check(own: ReplicaId, instead_of: Option<ReplicaId>, yours: ReplicaId) -> Option<String> {
-        let own = Introduction::of_newcomer("test", own, 4);
-        let mut member = Introduction::of_newcomer("test", ReplicaId(1), 4);
+        let own = Introduction::for_new_node("test", own, 4);
+        let mut member = Introduction::for_new_node("test", ReplicaId(1), 4);
         (member.yours, member.yours_since) = (Some(yours), 7);
         objection(&own, instead_of, &[answer(member)], None, |at| {
             format!("day {at}")
@@ -107,19 +107,19 @@ mod tests {
             "{reason}"
         );
         let reason = check(FIRST, None, later).unwrap();
-        assert!(reason.contains("was replaced: since day 7"), "{reason}");
+        assert!(reason.contains("was resynchronized at day 7"), "{reason}");
     }
 
     /// A disk may be wiped repeatedly, and a peer that was offline knows an intermediate log.
     #[test]
     fn a_lagging_peer_does_not_block_the_newest_log() {
         let [first, second, newest] = [5, 6, 7].map(|random| ReplicaId::later(NodeId(3), random));
-        let own = Introduction::of_newcomer("test", newest, 4);
+        let own = Introduction::for_new_node("test", newest, 4);
         let mut itself = own.clone();
         (itself.yours, itself.yours_since) = (Some(first), 5);
-        let mut member = Introduction::of_newcomer("test", ReplicaId(1), 4);
+        let mut member = Introduction::for_new_node("test", ReplicaId(1), 4);
         (member.yours, member.yours_since) = (Some(newest), 7);
-        let mut lagging = Introduction::of_newcomer("test", ReplicaId(2), 4);
+        let mut lagging = Introduction::for_new_node("test", ReplicaId(2), 4);
         (lagging.yours, lagging.yours_since) = (Some(first), 5);
         let check = |answers: &[Identification]| {
             objection(&own, Some(second), answers, None, |_| String::new())
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_duplicate_process_and_an_old_copy_are_distinguished() {
-        let own = Introduction::of_newcomer("test", FIRST, 4);
+        let own = Introduction::for_new_node("test", FIRST, 4);
         let date = |_| String::new();
         assert_eq!(
             objection(&own, None, &[answer(own.clone())], None, date),
