@@ -120,6 +120,29 @@ async fn commands_show_and_change_the_cluster() {
     assert_eq!(absent.code, 1, "{}{}", absent.out, absent.error);
 }
 
+/// A script that drains one node after another must not get past the quorum check.
+#[tokio::test]
+async fn peers_know_of_a_drain_when_the_command_returns() {
+    let name = "peers_know_of_a_drain_when_the_command_returns";
+    let cluster = Cluster::start(name, options()).await;
+    let url = format!("http://{}", cluster.admin(2));
+    let may_stop = async |node: &str| {
+        run(&["drain", "--check", "--node", node, "--url", &url])
+            .await
+            .code
+            == 0
+    };
+    for _ in 0..5 {
+        wait_until("either node can be stopped", IN_TIME, async || {
+            may_stop("2").await && may_stop("3").await
+        })
+        .await;
+        ask(cluster.admin(3), &["drain", "--node", "3"]).await;
+        assert!(!may_stop("2").await);
+        ask(cluster.admin(3), &["undrain", "--node", "3"]).await;
+    }
+}
+
 /// Before somebody stops a node, also one that nobody has drained.
 #[tokio::test]
 async fn a_node_says_whether_it_may_be_stopped() {

@@ -23,12 +23,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access::refused::Refused;
+use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::listed;
 use crate::config::ShutdownConfig;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 
+const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long connections may take to end after they are told to close immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -94,6 +96,15 @@ pub(crate) struct Drain {
     connections: TaskTracker,
     /// Replaced when the node serves again. Locked while a drain starts, advances or is canceled.
     tokens: Mutex<DrainTokens>,
+}
+
+/// What started a drain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// A request to the admin API; the node keeps running.
+    Request,
+    /// A signal; the node stops afterward.
+    Shutdown,
 }
 
 /// The cancellation tokens of the current or next drain.
@@ -245,7 +256,7 @@ impl Broker {
         // started.
         if let Some(tokens) = self.begin_drain() {
             let broker = Arc::clone(self);
-            tokio::spawn(async move { broker.run_drain(limit, &tokens).await });
+            tokio::spawn(async move { broker.run_drain(limit, &tokens, Cause::Request).await });
         }
         Ok(())
     }
@@ -273,7 +284,7 @@ impl Broker {
     /// canceled.
     pub(crate) async fn drain(&self, limit: Duration) {
         if let Some(tokens) = self.begin_drain() {
-            return self.run_drain(limit, &tokens).await;
+            return self.run_drain(limit, &tokens, Cause::Shutdown).await;
         }
         let canceled = self.drain.tokens().canceled.clone();
         let mut stage = self.drain.watch();
@@ -295,9 +306,40 @@ impl Broker {
         is_first.then(|| tokens.clone())
     }
 
-    async fn run_drain(&self, limit: Duration, tokens: &DrainTokens) {
-        let steps = self.drain_steps(limit, &tokens.accepting);
+    async fn run_drain(&self, limit: Duration, tokens: &DrainTokens, cause: Cause) {
+        let steps = async {
+            let since = clock::now();
+            self.drain_steps(limit, &tokens.accepting).await;
+            if cause == Cause::Request {
+                self.wait_for_peers(since).await;
+            }
+            self.drain.set(Stage::Drained);
+            tracing::info!("drain complete");
+        };
         self.drain.until_canceled(tokens, steps).await;
+    }
+
+    /// Waits until the reachable peers know of the drain that started at `since`, for at most one
+    /// lease. Otherwise a request to drain the next node could still count on this one.
+    async fn wait_for_peers(&self, since: Duration) {
+        let is_unaware = |peer: &NodeId| {
+            !self.heard.reachable_for(*peer).is_zero()
+                && !self.reports.has_confirmed_drain(*peer, since)
+        };
+        let confirmed = async {
+            while self
+                .members()
+                .members
+                .keys()
+                .filter(|node| **node != self.node)
+                .any(is_unaware)
+            {
+                sleep(CONFIRMATION_POLL_INTERVAL).await;
+            }
+        };
+        if timeout(self.lease.duration(), confirmed).await.is_err() {
+            tracing::debug!("not all peers have confirmed the drain");
+        }
     }
 
     async fn drain_steps(&self, limit: Duration, accepting: &CancellationToken) {
@@ -336,8 +378,6 @@ impl Broker {
             self.close_clients().await;
         }
         self.health.drained();
-        drain.set(Stage::Drained);
-        tracing::info!("drain complete");
     }
 
     /// Closes all remaining connections, ignoring `shutdown.close_rate`.

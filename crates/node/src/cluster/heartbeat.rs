@@ -154,7 +154,7 @@ async fn beat(
     client: &mut PeersClient<PeerChannel>,
     request: HeartbeatRequest,
 ) -> bool {
-    let sent = clock::now();
+    let (sent, announces_drain) = (clock::now(), request.draining);
     let reply = match exchange(broker, request, peer, client).await {
         Ok(reply) => reply,
         Err(status) => {
@@ -168,6 +168,9 @@ async fn beat(
         broker.heard.heard(peer);
         broker.answered.heard(peer);
         broker.reports.record_starting(peer, reply.incarnation == 0);
+        if announces_drain {
+            broker.reports.record_drain_confirmed(peer, sent);
+        }
     }
     match (grant, local) {
         (Grant::Granted, Some(local)) => {

@@ -13,6 +13,8 @@ use raft_store::{BATCH_FORMAT, Incarnation, NodeId};
 pub(crate) struct PeerReports {
     /// The peers that reported a drain, and when they last did.
     draining: Mutex<BTreeMap<NodeId, Instant>>,
+    /// For each peer, when this node sent the newest confirmed heartbeat that announced a drain.
+    drain_confirmed: Mutex<BTreeMap<NodeId, Duration>>,
     /// The peers that last reported that they have not caught up.
     starting: Mutex<BTreeSet<NodeId>>,
     /// The newest batch format that each peer supports, and when it was reported.
@@ -32,6 +34,17 @@ impl PeerReports {
         } else {
             all.remove(&peer);
         }
+    }
+
+    /// Records that a peer has processed a heartbeat, sent at `sent`, that announced a drain.
+    pub(crate) fn record_drain_confirmed(&self, peer: NodeId, sent: Duration) {
+        self.drain_confirmed.lock().insert(peer, sent);
+    }
+
+    /// Returns whether a peer knows of the drain of this node that started at `since`.
+    pub(crate) fn has_confirmed_drain(&self, peer: NodeId, since: Duration) -> bool {
+        let all = self.drain_confirmed.lock();
+        all.get(&peer).is_some_and(|sent| *sent >= since)
     }
 
     /// Records whether a peer is still catching up.
