@@ -189,7 +189,7 @@ fn a_secured_cluster_comes_up_as_the_page_says() {
     let status = hosts.shell(names[0], &on_one);
     assert!(status.contains("cluster holdfast"), "{status}");
 
-    let [restart] = manual::blocks("docs/operations/drain.md", "Restart a whole cluster", "sh");
+    let [restart] = manual::blocks("docs/operations/drain.md", "Rolling restart", "sh");
     let environment =
         "export HOLDFAST_URL=https://localhost:8080 HOLDFAST_CA_FILE=/etc/holdfast/ca.pem";
     for host in names {

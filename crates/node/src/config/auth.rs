@@ -196,11 +196,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
 
 fn http(section: &mut Section<'_>) -> Option<HttpAuthConfig> {
     let mut http = section.sub("http");
-    let expected = "a URL that starts with http:// or https://";
-    let url = http.parsed("url", (String::new(), ""), expected, |url| {
-        let is_url = url.is_empty() || url.starts_with("http://") || url.starts_with("https://");
-        is_url.then(|| url.to_owned())
-    });
+    let url = http.http_url("url");
     let second = Duration::from_secs(1);
     let timeout = http.duration(
         "timeout",

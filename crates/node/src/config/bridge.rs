@@ -116,8 +116,10 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
         "1 to 64 letters, digits, '_' or '-'",
         |text| is_name(text).then(|| text.to_owned()),
     );
-    let url = section.parsed("url", (String::new(), ""), URL, |url| {
-        BrokerUrl::parse(url).is_ok().then(|| url.to_owned())
+    let url = section.read("url", (String::new(), "\"\"".to_owned()), |value| {
+        let url = super::reader::text(value, URL)?;
+        BrokerUrl::parse(url)?;
+        Ok(url.to_owned())
     });
     let topics = section.list("topics", (Vec::new(), &[]), topic);
     let user = optional_string(&mut section, "user");

@@ -11,6 +11,7 @@ use codec::DecodeError;
 use super::acl::TopicError;
 use super::units::{show_duration, show_size};
 use super::value::{Origin, quote};
+use crate::base::broker_url::UrlError;
 
 /// A single error in the configuration.
 ///
@@ -83,6 +84,8 @@ pub(super) enum ValueError {
     },
     #[error("invalid TOML: expected a list, such as [\"a\", \"b\"]")]
     ListSyntax,
+    #[error(transparent)]
+    BrokerUrl(#[from] UrlError),
     #[error(transparent)]
     AclTopic(#[from] TopicError),
     #[error("cannot bridge {}: expected a valid topic filter that is not a shared subscription, and prefixes without wildcards", quote(.filter))]

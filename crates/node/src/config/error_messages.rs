@@ -106,6 +106,9 @@ const INVALID_FILES: &[&str] = &[
     "[admin]\nmetrics_auth = \"true\"",
     // Other services.
     "[otlp]\nendpoint = \"127.0.0.1:4318\"",
+    "[otlp]\nendpoint = \"http://x y\"",
+    "[auth.http]\nurl = \"http://\"",
+    "[[bridge]]\nname = \"a\"\nurl = \"mqtt://x:99999\"\ntopics = [\"a out 1\"]",
     "[otlp]\nsample = 10",
     "[auth]\nhttp = { url = \"127.0.0.1\" }",
     "[auth]\nfirst_user = \"alice\"",

@@ -21,11 +21,7 @@ const SAMPLE: f64 = 0.01;
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> OtlpConfig {
     let mut section = reader.section(root, "otlp");
-    let expected = "a URL that starts with http:// or https://";
-    let endpoint = section.parsed("endpoint", (String::new(), ""), expected, |url| {
-        let is_url = url.is_empty() || url.starts_with("http://") || url.starts_with("https://");
-        is_url.then(|| url.to_owned())
-    });
+    let endpoint = section.http_url("endpoint");
     let sample = section.read("sample", (SAMPLE, SAMPLE.to_string()), |value| {
         let number = match &value.kind {
             Kind::Float(number) => Some(*number),

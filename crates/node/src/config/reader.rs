@@ -247,6 +247,18 @@ impl Section<'_> {
         })
     }
 
+    /// Reads an HTTP or HTTPS URL. The default is the empty string, which means none.
+    pub(super) fn http_url(&mut self, key: &'static str) -> String {
+        let is_valid = |url: http::Uri| {
+            matches!(url.scheme_str(), Some("http" | "https"))
+                && url.host().is_some_and(|host| !host.is_empty())
+        };
+        let expected = "a URL of the form http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH]";
+        self.parsed(key, (String::new(), ""), expected, |url| {
+            (url.is_empty() || url.parse().is_ok_and(is_valid)).then(|| url.to_owned())
+        })
+    }
+
     /// Replaces the printed value of the key that was read last. `value` is TOML.
     pub(super) fn print_last_as(&mut self, value: String) {
         if let Some(entry) = self.reader.entries.last_mut() {

@@ -84,12 +84,12 @@ fn timeouts_must_keep_the_order_that_the_lease_needs() {
     );
     assert_rejected(
         "[cluster]\nheartbeat = \"300ms\"\n",
-        "2: cluster.heartbeat = \"300ms\": the longer election_timeout must be at least 1200ms",
+        "2: cluster.heartbeat = \"300ms\": the maximum election_timeout must be at least 1200ms",
         "cluster.election_timeout = [\"500ms\", \"1000ms\"] (default)",
     );
     assert_rejected(
         "[cluster]\nheartbeat = \"1ms\"\nelection_timeout = [\"2ms\", \"4ms\"]\n",
-        "2: cluster.heartbeat = \"1ms\": the longer election_timeout must be at least 6ms",
+        "2: cluster.heartbeat = \"1ms\": the maximum election_timeout must be at least 6ms",
         "cluster.election_timeout = [\"2ms\", \"4ms\"]",
     );
     assert_rejected(
