@@ -6,7 +6,7 @@ use crate::repository::{Repository, place};
 /// Where a path of one machine begins.
 const MACHINE_PATHS: [&str; 4] = ["/work/", "/root/", "/home/", "/Users/"];
 /// Hosts that a URL may name: public documents, ourselves, and placeholders.
-const HOSTS: [&str; 10] = [
+const HOSTS: [&str; 11] = [
     "github.com",
     "rustup.rs",
     "www.apache.org",
@@ -16,6 +16,7 @@ const HOSTS: [&str; 10] = [
     "example.com",
     // The name of SVG's elements.
     "www.w3.org",
+    "HOST",
     "x",
     "",
 ];

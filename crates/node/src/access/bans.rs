@@ -137,8 +137,8 @@ mod tests {
             ("client: # meter-17", 1, "expected client:"),
             ("\nip:1.2.3.4", 2, "expected client:"),
             ("mallory", 1, "expected client:"),
-            ("net:10.0.0.0/33", 1, "network"),
-            ("net:example.org", 1, "network"),
+            ("net:10.0.0.0/33", 1, "expected an IP address, or a CIDR"),
+            ("net:example.org", 1, "expected an IP address, or a CIDR"),
         ] {
             let error = bans(text).unwrap_err();
             assert!(error.contains(&format!("bans:{line}: ")), "{error}");

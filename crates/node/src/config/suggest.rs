@@ -22,12 +22,10 @@ pub(super) fn nearest(
     let sibling_sections = groups
         .iter()
         .filter(|name| name.rsplit_once('.').map_or("", |(head, _)| head) == section);
-    let by_similarity = |name: &&String| {
-        let tail = name
-            .rsplit_once('.')
-            .map_or(name.as_str(), |(_, tail)| tail);
-        similarity(last, tail)
-    };
+    let tail = |name: &'_ str| name.rsplit('.').next().unwrap_or(name).to_owned();
+    let by_similarity = |name: &&String| similarity(last, &tail(name));
+    // Among all keys, a common prefix is a coincidence: accept only a small edit distance.
+    let by_distance = |name: &&String| strsim::normalized_damerau_levenshtein(last, &tail(name));
     best(same_section, by_similarity)
         .or_else(|| {
             known
@@ -36,7 +34,7 @@ pub(super) fn nearest(
                 .cloned()
         })
         .or_else(|| best(sibling_sections, by_similarity))
-        .or_else(|| best(known.iter(), by_similarity))
+        .or_else(|| best(known.iter(), by_distance))
 }
 
 fn best<'k>(
@@ -61,7 +59,9 @@ mod tests {
 
     #[test]
     fn a_section_is_suggested_only_for_a_key_at_the_same_level() {
-        let known = ["log.level", "cluster.tls.cert"].map(str::to_owned).into();
+        let known = ["log.level", "cluster.tls.cert", "admin.bind"]
+            .map(str::to_owned)
+            .into();
         let groups = ["log", "cluster", "cluster.tls"].map(str::to_owned).into();
         let suggestion = |key| nearest(key, &known, &groups);
         assert_eq!(suggestion("log.bad"), None);
