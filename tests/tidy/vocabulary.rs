@@ -23,12 +23,8 @@ const PHRASES: [(&str, &str); 16] = [
     ("handed on", "forwarded"),
 ];
 const CHECKED: [&str; 5] = ["README.md", "crates/", "deploy/", "docs/", "proto/"];
-/// The table itself, code of other projects, and files whose format defines a key named `folder`.
-const EXEMPT: [&str; 3] = [
-    "docs/STYLE.md",
-    "crates/node/dashboard/vendor/",
-    "deploy/grafana/provisioning/",
-];
+/// The table itself, and code of other projects.
+const EXEMPT: [&str; 2] = ["docs/STYLE.md", "crates/node/dashboard/vendor/"];
 
 fn violations(repository: &Repository) -> Vec<String> {
     let mut found = Vec::new();

@@ -173,7 +173,13 @@ async fn a_node_says_whether_it_may_be_stopped() {
         "{status}"
     );
     let admin = format!("http://{}", cluster.admin(1));
-    let compared = run(&["compare", "--url", &admin]).await;
+    let compare = async || run(&["compare", "--url", &admin]).await;
+    // A comparison cannot start while node 1 still forwards to a leader on node 3.
+    wait_until("a comparison succeeds", IN_TIME, async || {
+        compare().await.code == 0
+    })
+    .await;
+    let compared = compare().await;
     assert_eq!(compared.code, 0, "{}", compared.error);
     let warning = "warning: node 3 was not compared";
     assert!(compared.error.contains(warning), "{}", compared.error);

@@ -310,7 +310,7 @@ async fn the_stream_is_verified_and_confirmed_only_to_a_node_that_expects_it() {
     let length = backup.len();
 
     let earlier_release = create_from("", length, &backup).await;
-    assert_exit(&earlier_release, 0, "ok: standard output");
+    assert_exit(&earlier_release, 0, "ok: wrote a backup");
     assert!(!String::from_utf8_lossy(&earlier_release.stderr).contains("warning"));
     assert_eq!(earlier_release.stdout, backup);
 

@@ -34,7 +34,7 @@ async fn wake_a_duplicate(name: &'static str, options: ClusterOptions, node: Nod
     let since = monitor.now();
     cluster.wake_duplicate(&mut duplicate);
     expect_steady(&monitor, since, &[1, 2, 3]).await;
-    wait_idle(duplicate.admin(), "replaced").await;
+    wait_idle(duplicate.admin(), "the node was resynchronized").await;
     let received = stranded.expect_closed(PATIENCE).await;
     assert!(!received.iter().any(is_acknowledgement), "{received:?}");
     let options = ConnectOptions::transient("late", ProtocolVersion::V5);
