@@ -31,7 +31,7 @@ if [[ " $* " = *" --no-default-features "* ]] || rocksdb_is_built; then
     exec cargo "$@"
 fi
 
-echo "The first build compiles RocksDB from source: about 20 minutes on two cores. It is kept in" >&2
+echo "The first build compiles RocksDB from source and takes about 20 minutes on two cores. It is kept in" >&2
 echo "$CARGO_TARGET_DIR, so later builds take a few minutes." >&2
 show_progress &
 progress=$!
