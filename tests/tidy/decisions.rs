@@ -12,7 +12,7 @@ const SECTIONS: [&str; 4] = [
     "## Trade-offs",
     "## When to revisit",
 ];
-/// The length limit of a record. The dependency list is exempt, because it grows.
+/// The length limit of a record.
 const LINES_MAX: usize = 80;
 /// The core dependencies, which need no justification.
 const CORE: [&str; 9] = [
@@ -50,7 +50,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
                 violations.push(format!("{path}: missing section {section:?}"));
             }
         }
-        if path != DEPENDENCIES && text.lines().count() > LINES_MAX {
+        if text.lines().count() > LINES_MAX {
             violations.push(format!("{path}: longer than {LINES_MAX} lines"));
         }
     }

@@ -3,7 +3,7 @@
 use crate::repository::Repository;
 
 /// What points at a neighbour that the reader of a tooltip does not see.
-const POINTERS: [&str; 3] = ["The same", "Both.", "Those"];
+const POINTERS: [&str; 3] = ["The same", "Both", "Those"];
 
 /// Doc comments in the crates' sources that say nothing when read alone.
 fn violations(repository: &Repository) -> Vec<String> {

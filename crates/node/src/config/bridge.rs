@@ -61,7 +61,7 @@ pub(crate) enum Direction {
     In,
     /// From this cluster to the remote broker.
     Out,
-    /// Both to and from the remote broker.
+    /// To and from the remote broker.
     Both,
 }
 
