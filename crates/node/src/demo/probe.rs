@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::interval;
-use ureq::Agent;
 
 use super::layout::DemoNode;
+use crate::transport::trust::{CaSource, HttpLimits, TrustError, http_agent};
 
 /// A node that takes longer than this to respond is not ready.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,6 +22,8 @@ pub(crate) enum NotReady {
     #[error(transparent)]
     Request(#[from] ureq::Error),
     #[error(transparent)]
+    Agent(#[from] TrustError),
+    #[error(transparent)]
     Task(#[from] JoinError),
 }
 
@@ -34,13 +36,10 @@ pub(super) async fn ready(admin: SocketAddr) -> Result<(), NotReady> {
 }
 
 fn request(admin: SocketAddr) -> Result<(), NotReady> {
-    let config = Agent::config_builder()
-        .timeout_global(Some(RESPONSE_TIMEOUT))
-        .http_status_as_error(false)
-        .max_redirects(0)
-        .proxy(None);
-    let agent = Agent::from(config.build());
-    let mut response = agent.get(format!("http://{admin}/readyz")).call()?;
+    let url = format!("http://{admin}/readyz");
+    let ca = CaSource::system("SSL_CERT_FILE");
+    let agent = http_agent(&url, ca, HttpLimits::new(RESPONSE_TIMEOUT))?;
+    let mut response = agent.get(url).call()?;
     if response.status() == 200 {
         return Ok(());
     }
