@@ -19,6 +19,7 @@ use router::covers;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::api::trace::StepKind;
 use crate::base::proto::query::TrailStep;
 use crate::base::timestamp::millis;
 
@@ -31,33 +32,6 @@ pub(crate) enum Direction {
     ToClient,
     /// The client published the message.
     FromClient,
-}
-
-/// The kind of a step in the path of a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StepKind {
-    Received,
-    Stored,
-    Acknowledged,
-    Sent,
-    Delivered,
-    Dropped,
-    Refused,
-}
-
-impl StepKind {
-    /// Returns the released value of `step`, which peers and the admin API see.
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Received => "received",
-            Self::Stored => "stored",
-            Self::Acknowledged => "acknowledged",
-            Self::Sent => "sent",
-            Self::Delivered => "taken",
-            Self::Dropped => "dropped",
-            Self::Refused => "refused",
-        }
-    }
 }
 
 /// The maximum number of steps in each buffer. The oldest are discarded first.

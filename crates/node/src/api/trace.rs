@@ -97,17 +97,27 @@ impl From<String> for StepKind {
     }
 }
 
-impl fmt::Display for StepKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl StepKind {
+    /// Returns the name that nodes exchange, which is also the JSON spelling.
+    pub(crate) fn as_str(&self) -> &str {
+        match self {
             Self::Received => "received",
             Self::Refused => "refused",
             Self::Stored => "stored",
             Self::Acknowledged => "acknowledged",
             Self::Sent => "sent",
-            Self::Delivered => "delivered",
+            Self::Delivered => "taken",
             Self::Dropped => "dropped",
             Self::Unknown(value) => value,
-        })
+        }
+    }
+}
+
+impl fmt::Display for StepKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::Delivered {
+            return f.write_str("delivered");
+        }
+        f.write_str(self.as_str())
     }
 }
