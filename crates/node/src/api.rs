@@ -2,7 +2,8 @@
 //!
 //! Nodes and CLIs of different releases talk to each other, so these rules apply:
 //!
-//! - Requests reject unknown fields, and omit unset fields so that earlier releases accept them.
+//! - Requests omit unset fields, so that earlier releases accept them. They reject unknown fields,
+//!   except for [`users::UserChange`].
 //! - Responses ignore unknown fields. Types that one node relays for another keep them in `other`.
 //! - A field that an earlier release lacks is optional or has a default. A field that decides
 //!   success or an exit code is required.
