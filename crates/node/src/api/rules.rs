@@ -14,6 +14,10 @@ pub(crate) struct Rules {
     pub(crate) version: u64,
     /// The rules in this node's configuration, which are evaluated first.
     pub(crate) configured: Vec<Rule>,
+    /// Whether this node denies everything if there are no rules (`auth.acl_default`). Earlier
+    /// releases omit it.
+    #[serde(default)]
+    pub(crate) denies_by_default: bool,
 }
 
 /// An ACL rule. Unknown fields are kept, so that a client that reads, edits and writes back the
@@ -53,4 +57,36 @@ pub(crate) struct NewRules<R = Rule> {
 pub(crate) struct RulesReplaced {
     /// The number of rules now stored.
     pub(crate) rules: usize,
+}
+
+/// The response to `POST /rules/preview`: the effect that the same request to `PUT /rules` would
+/// have on the current connections and persistent sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct RulesPreview {
+    /// Whether the change removes the last ACL rule of a node that then allows everything.
+    pub(crate) allows_everything: bool,
+    /// The number of clients examined, connected or offline.
+    pub(crate) clients: u64,
+    /// The clients that may publish or receive less than before.
+    pub(crate) clients_restricted: u64,
+    /// The clients that may publish or receive more than before.
+    pub(crate) clients_widened: u64,
+    /// The clients that are disconnected, because the topic of their will is denied.
+    pub(crate) clients_disconnected: u64,
+    /// The subscriptions that lose some or all of their topics, including shared ones.
+    pub(crate) subscriptions: u64,
+    /// The shared subscriptions that are suspended.
+    pub(crate) shared_subscriptions: u64,
+    /// The queued and in-flight messages that may no longer be delivered.
+    pub(crate) queued_messages: u64,
+    /// How long those messages are kept for an undo (`auth.acl_grace`), in seconds.
+    pub(crate) grace_s: u64,
+    /// The client IDs of up to 10 restricted clients.
+    pub(crate) examples: Vec<String>,
+    /// Whether the counts are estimates: time ran out, or an offline session had an identity with
+    /// attributes that only its next login reveals.
+    pub(crate) is_estimate: bool,
+    /// The nodes whose connected clients are missing from the counts.
+    pub(crate) unreachable_nodes: Vec<u16>,
 }

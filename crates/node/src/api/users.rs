@@ -27,7 +27,7 @@ pub(crate) struct User {
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewUsers {
     pub(crate) users: Vec<NewUser>,
-    /// Overwrite existing users. Otherwise an existing user fails the whole request.
+    /// Replace the passwords of existing users. Otherwise an existing user fails the whole request.
     #[serde(default)]
     pub(crate) replace: bool,
 }
@@ -43,8 +43,9 @@ pub(crate) struct NewUser {
     /// A password hash in the format of the password file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hash: Option<String>,
-    #[serde(default)]
-    pub(crate) groups: Vec<String>,
+    /// If omitted, an existing user keeps its groups, and a new user has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) groups: Option<Vec<String>>,
 }
 
 /// The response to `POST /users`.
@@ -52,12 +53,15 @@ pub(crate) struct NewUser {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UsersAdded {
     pub(crate) added: usize,
+    /// The limits of the change. Earlier releases omit them.
+    #[serde(default)]
+    pub(crate) warnings: Vec<UserWarning>,
 }
 
-/// The body of `PUT /users/{name}`. Omitted fields are left unchanged. Unlike other requests, it
-/// ignores unknown fields.
+/// The body of `PUT /users/{name}`. Omitted fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub(crate) struct UserChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) password: Option<String>,
@@ -73,6 +77,9 @@ pub(crate) struct UserChange {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserChanged {
     pub(crate) name: String,
+    /// The limits of the change. Earlier releases omit them.
+    #[serde(default)]
+    pub(crate) warnings: Vec<UserWarning>,
 }
 
 /// The response to `DELETE /users/{name}`.
@@ -81,6 +88,23 @@ pub(crate) struct UserChanged {
 pub(crate) struct UserRemoved {
     /// The name of the user.
     pub(crate) removed: String,
+    /// The ways in which the user can still log in. Earlier releases omit them.
+    #[serde(default)]
+    pub(crate) warnings: Vec<UserWarning>,
+}
+
+/// A reason why a change to a user has less effect than the caller may expect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct UserWarning {
+    /// The config key that causes it: `auth.password_file`, `auth.scram_file`, `auth.http`,
+    /// `auth.jwt`, `auth.anonymous` or `listener.identity_from`. `unknown` means that the nodes
+    /// did not report their configuration.
+    pub(crate) source: String,
+    /// The nodes that it applies to.
+    pub(crate) nodes: Vec<u16>,
+    /// A human-readable explanation, with the fix.
+    pub(crate) message: String,
 }
 
 /// The sender of an admin request, and the response to `GET /me`.
