@@ -87,7 +87,7 @@ pub mod proto {
 
 pub use machine::{
     Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, OutboxMarks,
-    RetainedPage, SessionTally, SessionView, StateError, StoredSession, SubscriberView,
+    RetainedPage, SessionTally, SessionView, StateError, StoredSession, SubscriberView, WillOrigin,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{

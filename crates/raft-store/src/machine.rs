@@ -23,7 +23,7 @@
 //! | `wills` | storing, scheduling and publishing wills |
 //! | `retained`, `retained_read` | versioned retained messages; reads for new subscriptions |
 //! | `bodies` | message bodies, in memory or on disk |
-//! | `storage`, `digest` | the state as keys and records; its hash |
+//! | `storage`, `load`, `digest` | the state to and from keys and records; its hash |
 //! | `applied`, `catch_up` | the result of an entry; the effects of an installed snapshot |
 //! | `view`, `tally` | paginated session listings for operators; totals for gauges |
 //! | `members`, `settings` | cluster members and their replicas; replicated settings |
@@ -52,6 +52,7 @@ mod digest;
 mod handover;
 mod import;
 mod incarnations;
+mod load;
 mod members;
 mod order;
 mod outbox;
@@ -75,13 +76,13 @@ mod tests;
 
 pub use applied::Applied;
 pub use bodies::BodyLookup;
+pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
 pub use retained::RetainedPage;
-pub use storage::StateError;
 pub use tally::SessionTally;
 pub use view::{SessionView, StoredSession, SubscriberView};
-pub use wills::{DueWill, FormerWill};
+pub use wills::{DueWill, FormerWill, WillOrigin};
 
 use bodies::Bodies;
 use handover::TakenFrom;
@@ -315,6 +316,12 @@ impl Machine {
         self.session(client_id).map_or(0, Session::queue_len)
     }
 
+    /// Returns the position of a hosted session's next delivery.
+    #[must_use]
+    pub fn next_position(&self, client_id: &ClientId) -> Option<u64> {
+        Some(self.session(client_id)?.meta().next_position)
+    }
+
     /// Returns the newest retained message version in this shard; 0 before the first.
     #[must_use]
     pub fn newest_retained_version(&self) -> u64 {
@@ -435,6 +442,7 @@ impl Machine {
                 epoch,
                 acknowledgements,
             } => self.acknowledge(&client_id, epoch, &acknowledgements, effects),
+            Command::SetWindow(set) => self.set_window(&set, effects),
             Command::Fence { client_id, epoch } => self.fence(client_id, epoch),
             Command::FenceEnd { client_id, epoch } => self.fence_end(&client_id, epoch),
             Command::TakeOutbox(taken) => self.take_outbox(taken, effects),

@@ -39,7 +39,7 @@ pub struct SessionMeta {
     pub connection: ConnectionState,
     /// Seconds the session outlives its connection; `u32::MAX` means that it never expires.
     pub session_expiry_interval_s: u32,
-    /// The client's Receive Maximum at the last `Connect`.
+    /// The client's Receive Maximum at the last `Connect`, or the window that was set since.
     pub client_receive_maximum: u16,
     /// The limits set at the last `Connect`.
     pub limits: SessionLimits,

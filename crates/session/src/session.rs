@@ -86,6 +86,17 @@ impl Session {
         }
     }
 
+    /// Replaces the in-flight window until the next `Input::Connect`, and sends queued messages
+    /// until it is full. Messages in flight beyond a smaller window stay in flight.
+    ///
+    /// If `window` exceeds the client's Receive Maximum, the owner must enforce that limit itself
+    /// [MQTT-3.3.4-9].
+    pub fn set_window(&mut self, now: Timestamp, window: u16, out: &mut Vec<Output>) {
+        self.client_receive_maximum = window;
+        self.limits.inflight_max = window;
+        self.outbound.fill_window(&self.terms(now), out);
+    }
+
     /// Returns the in-flight packets that a new connection must resend [MQTT-4.4.0-1]. Call it
     /// *before* applying `Input::Connect`, which may put more in flight.
     ///

@@ -35,6 +35,7 @@ impl Machine {
             receive_maximum: 1,
             limits: import.limits,
             will: None,
+            will_author: None,
             owner: import.owner,
         };
         let Response::Connected { epoch, .. } = self.connect(connect, effects) else {

@@ -6,7 +6,9 @@ use session::{Input, Resend, Session};
 
 use super::routes::Change;
 use super::{Machine, SessionRecord};
-use crate::model::command::{CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response};
+use crate::model::command::{
+    CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response, SetWindow,
+};
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
 
@@ -45,7 +47,7 @@ impl Machine {
             .is_some_and(|previous| previous.is_restored);
         let resumed = self.keep_or_discard(&client_id, previous, clean_start, effects);
         if let Some(will) = connect.will {
-            self.keep_will(&client_id, epoch, will);
+            self.keep_will(&client_id, epoch, will, connect.will_author.as_deref());
         }
         let session_present = resumed.is_some();
         let hosted = session_present || connect.session_expiry_interval_s > 0;
@@ -219,6 +221,18 @@ impl Machine {
         if !connected {
             self.will_due_now(epoch);
         }
+    }
+
+    /// Changes the window of an open connection, and fills it.
+    pub(super) fn set_window(&mut self, set: &SetWindow, effects: &mut Vec<Effect>) -> Response {
+        let now = self.time;
+        let Some(session) = self.current_session(&set.client_id, set.epoch) else {
+            return Response::Refused(Refusal::StaleEpoch);
+        };
+        let mut outputs = Vec::new();
+        session.set_window(now, set.window, &mut outputs);
+        self.process_outputs(&set.client_id, &mut outputs, effects);
+        Response::Done
     }
 
     /// Records that a connection is closed and that all of its commands have completed.

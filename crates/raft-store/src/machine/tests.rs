@@ -99,6 +99,7 @@ impl Tested {
             receive_maximum: 10,
             limits: SessionLimits::default(),
             will: None,
+            will_author: None,
             owner: None,
         };
         connect(&mut command);

@@ -17,6 +17,10 @@ const KEEPS_RESTS: u32 = 4;
 const ADOPTS_ANONYMOUS_SESSIONS: u32 = 4;
 /// From this version on, `NodeUp` is refused for a replica that was replaced.
 const CHECKS_REPLICAS: u32 = 6;
+/// From this version on, a will is stored with its author.
+const KEEPS_WILL_AUTHORS: u32 = 6;
+/// From this version on, a node may propose `SetWindow`.
+const SETS_WINDOWS: u32 = 6;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -44,6 +48,16 @@ impl Machine {
 
     pub(super) fn checks_replicas(&self) -> bool {
         self.cluster_version >= CHECKS_REPLICAS
+    }
+
+    pub(super) fn keeps_will_authors(&self) -> bool {
+        self.cluster_version >= KEEPS_WILL_AUTHORS
+    }
+
+    /// Returns whether every member can apply `SetWindow`.
+    #[must_use]
+    pub fn sets_windows(&self) -> bool {
+        self.cluster_version >= SETS_WINDOWS
     }
 
     pub(super) fn keeps_rests(&self) -> bool {

@@ -193,6 +193,7 @@ mod tests {
                 receive_maximum: 10,
                 limits: SessionLimits::default(),
                 will: None,
+                will_author: None,
                 owner: None,
             };
             machine.apply(

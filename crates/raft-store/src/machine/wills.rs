@@ -18,7 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use codec::{ClientId, Message, Timestamp, Will};
+use bytes::Bytes;
+use codec::{ClientId, Message, Timestamp, Utf8, Will};
 use session::will::{SessionEnd, due_at};
 
 use super::Machine;
@@ -45,11 +46,13 @@ pub(super) struct Wills {
 
 /// The will of one connection, until it is published or discarded.
 #[derive(Debug)]
-struct KeptWill {
-    client_id: ClientId,
-    will: Will,
+pub(super) struct KeptWill {
+    pub(super) client_id: ClientId,
+    pub(super) will: Will,
+    /// What a node needs to authorize the will.
+    pub(super) author: Option<Bytes>,
     /// When the will is due; `None` until its connection is recorded as closed.
-    due: Option<Timestamp>,
+    pub(super) due: Option<Timestamp>,
 }
 
 /// The status of the will of a client's earlier connection.
@@ -102,6 +105,19 @@ pub struct DueWill {
     pub client_id: ClientId,
     /// The message that is to be published.
     pub message: Message,
+    /// What is known about the client's identity.
+    pub origin: WillOrigin,
+}
+
+/// What a shard knows about the identity of the client that set a will.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WillOrigin {
+    /// [`Connect::will_author`](crate::Connect::will_author).
+    Author(Bytes),
+    /// The will predates cluster version 6, and its session has this owner.
+    Owner(Option<Utf8>),
+    /// The will predates cluster version 6, and its session has ended.
+    Unknown,
 }
 
 impl Wills {
@@ -133,22 +149,11 @@ impl Wills {
         true
     }
 
-    pub(super) fn restore(
-        &mut self,
-        epoch: Epoch,
-        client_id: ClientId,
-        will: Will,
-        due: Option<Timestamp>,
-    ) {
-        if let Some(due) = due {
+    pub(super) fn insert(&mut self, epoch: Epoch, kept: KeptWill) {
+        if let Some(due) = kept.due {
             self.due.insert((due, epoch));
-            self.due_of.insert((client_id.clone(), epoch));
+            self.due_of.insert((kept.client_id.clone(), epoch));
         }
-        let kept = KeptWill {
-            client_id,
-            will,
-            due,
-        };
         self.kept.insert(epoch, kept);
     }
 
@@ -171,6 +176,7 @@ impl Wills {
         self.kept.get(&epoch).map(|kept| StateRecord::Will {
             client_id: kept.client_id.clone(),
             will: kept.will.clone(),
+            author: kept.author.clone(),
             due: kept.due,
         })
     }
@@ -219,19 +225,43 @@ impl Machine {
                     epoch: *epoch,
                     client_id: kept.client_id.clone(),
                     message: kept.will.message.clone(),
+                    origin: self.will_origin(*epoch, kept),
                 })
             })
             .collect()
     }
 
+    fn will_origin(&self, epoch: Epoch, kept: &KeptWill) -> WillOrigin {
+        if let Some(author) = &kept.author {
+            return WillOrigin::Author(author.clone());
+        }
+        let record = self.sessions.get(&kept.client_id);
+        let record = record.filter(|record| record.epoch == epoch);
+        record.map_or(WillOrigin::Unknown, |record| {
+            WillOrigin::Owner(record.owner.clone())
+        })
+    }
+
     /// Stores the will of a CONNECT.
-    pub(super) fn keep_will(&mut self, client_id: &ClientId, epoch: Epoch, will: Will) {
-        let will = Will {
-            message: will.message.detached(),
-            delay_interval_s: will.delay_interval_s,
+    pub(super) fn keep_will(
+        &mut self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        will: Will,
+        author: Option<&[u8]>,
+    ) {
+        let author = author.filter(|_| self.keeps_will_authors());
+        let kept = KeptWill {
+            client_id: client_id.clone(),
+            will: Will {
+                message: will.message.detached(),
+                delay_interval_s: will.delay_interval_s,
+            },
+            author: author.map(Bytes::copy_from_slice),
+            due: None,
         };
         self.wills.published.forget_old(self.time);
-        self.wills.restore(epoch, client_id.clone(), will, None);
+        self.wills.insert(epoch, kept);
         self.changes.insert(StateKey::Will(epoch));
     }
 

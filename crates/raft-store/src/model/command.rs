@@ -20,7 +20,7 @@ pub use messages::{
 };
 pub use sessions::{
     Connect, DeliverRetained, Disconnect, Ending, ImportSession, QueuedMessage, RetainedCopy,
-    RetainedRest, Subscribe,
+    RetainedRest, SetWindow, Subscribe,
 };
 
 /// One deterministic state change of a shard.
@@ -135,6 +135,8 @@ pub enum Command {
         /// In the order received.
         acknowledgements: Vec<Acknowledgement>,
     },
+    /// Changes the in-flight window of a connection. Requires cluster version 6.
+    SetWindow(SetWindow),
     /// Refuses further commands from older connections of a client whose session is hosted
     /// elsewhere.
     Fence {

@@ -24,6 +24,7 @@
 
 mod batch;
 mod command;
+mod connection;
 mod field;
 mod import;
 mod key;

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use codec::{ClientId, Message, PacketId, Qos, Timestamp, TopicFilter, TopicName, Utf8, Will};
 use session::{DeliveryRecord, SessionMeta, Subscription};
 
@@ -175,6 +176,8 @@ pub enum StateRecord {
         client_id: ClientId,
         /// The will message and its delay.
         will: Will,
+        /// [`Connect::will_author`](crate::Connect::will_author).
+        author: Option<Bytes>,
         /// When the will is due; `None` until its connection is recorded as closed.
         due: Option<Timestamp>,
     },

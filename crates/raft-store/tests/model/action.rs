@@ -235,6 +235,11 @@ pub(crate) enum Action {
     /// Every member reads what the newest release writes.
     RaiseVersion {
         shard: usize,
+        version: u32,
+    },
+    SetWindow {
+        pick: Pick,
+        window: u16,
     },
     /// The second replica of a shard writes its tables.
     Save {
@@ -567,7 +572,8 @@ fn cluster_action() -> impl Strategy<Value = Action> {
         3 => (shard(), any::<bool>()).prop_map(|(shard, all)| Action::Expire { shard, all }),
         4 => (shard(), any::<Index>()).prop_map(|(shard, entry)| Action::Again { shard, entry }),
         1 => (shard(), bytes).prop_map(|(shard, bytes)| Action::Garbage { shard, bytes }),
-        1 => shard().prop_map(|shard| Action::RaiseVersion { shard }),
+        1 => (shard(), select(vec![4, 6])).prop_map(|(shard, version)| Action::RaiseVersion { shard, version }),
+        2 => (pick(), 0..6_u16).prop_map(|(pick, window)| Action::SetWindow { pick, window }),
         3 => shard().prop_map(|shard| Action::Save { shard }),
         3 => shard().prop_map(|shard| Action::Restart { shard }),
         5 => (shard(), select(vec![0, 0, 20, 1_000])).prop_map(|(shard, resident_bytes_max)| {

@@ -384,6 +384,7 @@ impl Race {
                 ..SessionLimits::default()
             },
             will: None,
+            will_author: None,
             owner: None,
         })));
         let Response::Connected { epoch, .. } = answer else {

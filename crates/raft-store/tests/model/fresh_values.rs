@@ -132,6 +132,7 @@ impl Race {
                 ..SessionLimits::default()
             },
             will: None,
+            will_author: None,
             owner: None,
         })));
         race

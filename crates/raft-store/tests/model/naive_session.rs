@@ -179,6 +179,13 @@ impl NaiveSession {
             .collect()
     }
 
+    pub(crate) fn set_window(&mut self, now: Timestamp, window: u16) -> Vec<Said> {
+        (self.receive_maximum, self.limits.inflight_max) = (window, window);
+        let mut said = Vec::new();
+        self.send_queued(now, &mut said);
+        said
+    }
+
     fn has_room(&self) -> bool {
         let in_flight = self.ids_in_flight().len();
         let window = self.limits.inflight_max.min(self.receive_maximum).max(1);

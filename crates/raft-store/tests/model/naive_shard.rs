@@ -87,8 +87,8 @@ pub(crate) struct NaiveShard {
     pub(crate) wills: BTreeMap<Epoch, NaiveWill>,
     pub(crate) retained: BTreeMap<TopicName, Retained>,
     versions: u64,
-    /// The cluster version is 4 or higher.
-    keeps_rests: bool,
+    /// The cluster version.
+    version: u32,
     /// Which members of shared subscriptions get something.
     pub(crate) choices: Choices,
     outbox: BTreeMap<OutboxTarget, Target>,
@@ -112,7 +112,7 @@ impl NaiveShard {
             wills: BTreeMap::new(),
             retained: BTreeMap::new(),
             versions: 0,
-            keeps_rests: false,
+            version: 3,
             choices: Choices::default(),
             outbox: BTreeMap::new(),
             effects: Vec::new(),
@@ -205,7 +205,8 @@ impl NaiveShard {
                 let version = self.versions;
                 return Response::RetainedSet { version };
             }
-            Command::RaiseVersion { version } => self.keeps_rests |= version >= 4,
+            Command::RaiseVersion { version } => self.version = self.version.max(version),
+            Command::SetWindow(set) => return self.set_window(&set),
             Command::NodeUp { node, .. } => {
                 let incarnation = Incarnation(index);
                 self.begin_incarnation(node, incarnation);
@@ -428,7 +429,7 @@ impl NaiveShard {
         self.clients.get(&connect.client_id).is_some_and(|client| {
             let ends_at = client.session.as_ref().and_then(|session| session.ends_at);
             let is_over = ends_at.is_some_and(|end| end <= self.time) && client.formers.is_empty();
-            let is_free = client.owner.is_none() && self.keeps_rests;
+            let is_free = client.owner.is_none() && self.version >= 4;
             client.owner != connect.owner && !is_over && !is_free
         })
     }
@@ -494,7 +495,7 @@ impl NaiveShard {
             awaiting_pubrel = session.unreleased();
         }
         self.clients.insert(client_id.clone(), client);
-        self.arm_will(&client_id, epoch, connect.will.as_ref());
+        self.arm_will(epoch, connect);
         self.effects.push(Effect::Resumed {
             holder,
             resend,
@@ -664,6 +665,16 @@ impl NaiveShard {
         } else {
             stale()
         }
+    }
+
+    fn set_window(&mut self, set: &command::SetWindow) -> Response {
+        let now = self.time;
+        let Some(session) = self.open_session(&set.client_id, set.epoch) else {
+            return stale();
+        };
+        let said = session.set_window(now, set.window);
+        self.tell(&set.client_id, said);
+        Response::Done
     }
 
     /// Tells a client's connection what its session says.

@@ -184,9 +184,17 @@ impl World {
                 last,
                 rests,
             } => self.deliver_retained(pick, (count, qos), last, rests),
-            Action::RaiseVersion { shard } => {
-                let raise = Command::RaiseVersion { version: 4 };
-                self.apply_one(self.shard(shard), raise)?;
+            Action::RaiseVersion { shard, version } => {
+                self.apply_one(self.shard(shard), Command::RaiseVersion { version })?;
+            }
+            Action::SetWindow { pick, window } => {
+                self.submit_home(pick, |client_id, epoch| {
+                    Command::SetWindow(command::SetWindow {
+                        client_id,
+                        epoch,
+                        window,
+                    })
+                });
             }
             Action::PublishWills {
                 shard,
@@ -527,6 +535,7 @@ impl World {
             receive_maximum: terms.receive_maximum,
             limits: terms.limits,
             will,
+            will_author: terms.has_name.then(|| "author".into()),
             owner: terms.has_name.then(|| Utf8::try_from("alice").unwrap()),
         };
         self.submit(

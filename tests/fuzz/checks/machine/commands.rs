@@ -217,7 +217,7 @@ impl<'a> Commands<'a> {
                 upto: self.number(),
                 refused: self.list(Self::number),
             },
-            _ => match self.byte() & 3 {
+            _ => match self.byte() & 7 {
                 1 => Command::Barrier,
                 2 => Command::Admit {
                     instead_of: ReplicaId::first(self.node()),
@@ -225,6 +225,12 @@ impl<'a> Commands<'a> {
                     unix_s: self.number(),
                 },
                 3 => Command::RaiseVersion { version: 4 },
+                5 => Command::RaiseVersion { version: 6 },
+                6 => Command::SetWindow(command::SetWindow {
+                    client_id: self.client(),
+                    epoch: self.epoch(),
+                    window: u16::from(self.byte() & 7),
+                }),
                 _ => Command::ExpireSession {
                     client_id: self.client(),
                     epoch: self.epoch(),
@@ -260,6 +266,7 @@ impl<'a> Commands<'a> {
                 message: it.message(),
                 delay_interval_s: it.seconds(),
             }),
+            will_author: Some("author".into()),
             owner: self.option(|it| Utf8::try_from(it.pick(["u", "v"])).expect("legal")),
         }
     }

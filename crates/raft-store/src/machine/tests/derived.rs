@@ -165,6 +165,7 @@ fn connect(client: u8, clean_start: bool) -> Command {
         receive_maximum: 10,
         limits: SessionLimits::default(),
         will: None,
+        will_author: None,
         owner: None,
     }))
 }

@@ -31,6 +31,7 @@ impl Tested {
             receive_maximum: 10,
             limits: SessionLimits::default(),
             will: None,
+            will_author: None,
             owner: user(name),
         })))
     }

@@ -1,7 +1,7 @@
 //! Each row of the table in `machine/wills.rs`, and what a client may do between two of them.
 
 use super::*;
-use crate::machine::FormerWill;
+use crate::machine::{FormerWill, WillOrigin};
 use crate::model::command;
 
 /// Epochs of the wills that are due now.
@@ -284,4 +284,25 @@ fn a_will_that_was_cancelled_or_never_set_holds_nobody_up() {
     tested.connect("c");
     let epoch = tested.connect("c");
     assert_eq!(former(&tested, epoch), None);
+}
+
+#[test]
+fn a_will_keeps_its_author_from_cluster_version_6() {
+    let mut tested = Tested::new();
+    let origin_after_loss = |tested: &mut Tested, expiry_s| {
+        let (epoch, _) = tested.connect_with(|connect| {
+            connect.will = Some(will(0));
+            connect.will_author = Some("author".into());
+            connect.session_expiry_interval_s = expiry_s;
+        });
+        tested.disconnect("c", epoch, Ending::Abnormal);
+        let origin = tested.machine.due_wills(tested.now(), 1).remove(0).origin;
+        take(tested, epoch);
+        origin
+    };
+    assert_eq!(origin_after_loss(&mut tested, 0), WillOrigin::Unknown);
+    assert_eq!(origin_after_loss(&mut tested, 60), WillOrigin::Owner(None));
+    tested.apply(&Command::RaiseVersion { version: 6 });
+    let author = WillOrigin::Author("author".into());
+    assert_eq!(origin_after_loss(&mut tested, 0), author);
 }

@@ -1,5 +1,6 @@
 //! Parameters of the commands that change a session.
 
+use bytes::Bytes;
 use codec::{ClientId, Message, Qos, SubscriptionIdentifier, TopicFilter, TopicName, Utf8, Will};
 use session::{SessionLimits, Subscription};
 
@@ -22,6 +23,9 @@ pub struct Connect {
     pub limits: SessionLimits,
     /// To be published when the connection is lost.
     pub will: Option<Will>,
+    /// What a node needs to authorize the will when it is due; opaque to the shard. Has no effect
+    /// below cluster version 6.
+    pub will_author: Option<Bytes>,
     /// The authenticated username; `None` for an anonymous client. The command is refused if an
     /// existing session belongs to another user.
     pub owner: Option<Utf8>,
@@ -38,6 +42,18 @@ pub struct Disconnect {
     pub session_expiry_interval_s: Option<u32>,
     /// How the connection ended, which decides whether its will is published.
     pub ending: Ending,
+}
+
+/// A new in-flight window for the rest of a connection. A node that withholds messages widens the
+/// window so that they do not block the queue, and enforces the client's Receive Maximum itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetWindow {
+    /// Client whose window changes.
+    pub client_id: ClientId,
+    /// Epoch of its open connection.
+    pub epoch: Epoch,
+    /// The maximum number of messages in flight.
+    pub window: u16,
 }
 
 /// SUBSCRIBE of a session that this shard hosts.

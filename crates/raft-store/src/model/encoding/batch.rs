@@ -16,12 +16,13 @@ use crate::model::command::Command;
 pub const BATCH_FORMAT: u32 = 6;
 /// A batch uses the oldest format that can express it, so that older nodes can read it: 3 for a
 /// client with a username, 4 for raising the cluster version and for replacement replicas, 5 for
-/// membership changes and settings. From 6 on, the entry that raises the cluster version uses that
-/// version as its format.
+/// membership changes and settings, 6 for changing a window. From 6 on, the entry that raises the
+/// cluster version uses that version as its format.
 const FORMAT_WITH_OWNERS: u32 = 3;
 const FORMAT_WITHOUT_OWNERS: u32 = 2;
 const FORMAT_WITH_LATER_LOGS: u32 = 4;
 const FORMAT_WITH_SETTINGS: u32 = 5;
+const FORMAT_WITH_WINDOWS: u32 = 6;
 /// First byte of an encoded `Command::Connect`: field 3, length-delimited.
 const CONNECT_TAG: u8 = 0x1A;
 /// The first bytes of an encoded `Command::RaiseVersion` and `Command::Admit`: fields 24 and 25,
@@ -36,6 +37,8 @@ const TAGS_OF_5: [[u8; 2]; 5] = [
     [0xEA, 0x01],
     [0xF2, 0x01],
 ];
+/// The first bytes of an encoded `Command::SetWindow`: field 31, length-delimited.
+const SET_WINDOW_TAG: [u8; 2] = [0xFA, 0x01];
 
 /// Encodes `batch` as a Raft entry. Copies each command once.
 #[must_use]
@@ -69,9 +72,12 @@ fn format_of(commands: &[Bytes]) -> u32 {
             Some(Ok(Command::RaiseVersion { version })) => version.min(BATCH_FORMAT),
             Some(_) | None => 0,
         };
+    let is_of_6 = |command: &Bytes| command.starts_with(&SET_WINDOW_TAG);
     let raised_to = commands.iter().map(raised_to).max().unwrap_or(0);
     if raised_to > FORMAT_WITH_SETTINGS {
         raised_to
+    } else if commands.iter().any(is_of_6) {
+        FORMAT_WITH_WINDOWS
     } else if commands.iter().any(is_of_5) {
         FORMAT_WITH_SETTINGS
     } else if commands.iter().any(is_of_4) {

@@ -4,20 +4,21 @@ use bytes::Bytes;
 use codec::TopicFilter;
 use session::Subscription;
 
+use super::connection::{
+    connect_from_proto, connect_to_proto, disconnect_from_proto, disconnect_to_proto,
+    set_window_from_proto, set_window_to_proto,
+};
 use super::field::{
     client_epoch_from_proto, client_epoch_to_proto, client_id_from_proto, client_id_to_proto,
-    holder_from_proto, holder_to_proto, narrow, node_from_proto, node_incarnation_from_proto,
-    node_incarnation_to_proto, owner_from_proto, packet_id_from_proto, present,
-    reason_code_from_proto,
+    node_from_proto, node_incarnation_from_proto, node_incarnation_to_proto, packet_id_from_proto,
+    present, reason_code_from_proto,
 };
 use super::import::{import_from_proto, import_to_proto};
 use super::members::{
     admit_from_proto, admit_to_proto, recover_from_proto, recover_to_proto, set_members_from_proto,
     set_members_to_proto,
 };
-use super::message::{
-    filter_from_proto, message_from_proto, message_to_proto, will_from_proto, will_to_proto,
-};
+use super::message::{filter_from_proto, message_from_proto, message_to_proto};
 use super::outbox::{
     nodes_from_proto, nodes_to_proto, outbox_item_to_proto, outbox_target_from_proto,
     outbox_target_to_proto, shards_from_proto, shards_to_proto, shared_from_proto, shared_to_proto,
@@ -28,13 +29,10 @@ use super::retained::{
     deliver_retained_from_proto, filter_rest_to_proto, retained_copy_to_proto,
     set_retained_from_proto,
 };
-use super::session_parts::{
-    limits_from_proto, limits_to_proto, release_from_proto, subscription_from_proto,
-    subscription_to_proto,
-};
+use super::session_parts::{release_from_proto, subscription_from_proto, subscription_to_proto};
 use super::settings::{set_settings_from_proto, set_settings_to_proto};
 use super::{EncodingError, from_bytes, proto, to_bytes};
-use crate::model::command::{self, Acknowledgement, Command, Connect, Ending};
+use crate::model::command::{self, Acknowledgement, Command};
 use crate::model::ids::{Epoch, ReplicaId};
 
 /// Encodes `command` in one allocation of the exact size. Copies the payload once.
@@ -70,17 +68,8 @@ fn command_to_proto(command: &Command) -> Kind {
             Kind::NodeDown(node_incarnation_to_proto(*node, *incarnation))
         }
         Command::Connect(connect) => Kind::Connect(connect_to_proto(connect)),
-        Command::Disconnect(command::Disconnect {
-            client_id,
-            epoch,
-            session_expiry_interval_s,
-            ending,
-        }) => Kind::Disconnect(proto::Disconnect {
-            client_id: client_id_to_proto(client_id),
-            epoch: epoch.0,
-            session_expiry_interval_s: *session_expiry_interval_s,
-            normal: *ending == Ending::Normal,
-        }),
+        Command::Disconnect(disconnect) => Kind::Disconnect(disconnect_to_proto(disconnect)),
+        Command::SetWindow(set) => Kind::SetWindow(set_window_to_proto(set)),
         Command::Subscribe(command::Subscribe {
             client_id,
             epoch,
@@ -276,7 +265,8 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
             Command::NodeDown { node, incarnation }
         }
         Kind::Connect(connect) => Command::Connect(Box::new(connect_from_proto(connect)?)),
-        Kind::Disconnect(disconnect) => disconnect_from_proto(&disconnect)?,
+        Kind::Disconnect(disconnect) => Command::Disconnect(disconnect_from_proto(&disconnect)?),
+        Kind::SetWindow(set) => Command::SetWindow(set_window_from_proto(&set)?),
         Kind::Subscribe(subscribe) => subscribe_from_proto(subscribe)?,
         Kind::Unsubscribe(unsubscribe) => unsubscribe_from_proto(unsubscribe)?,
         Kind::Publish(publish) => Command::Publish(command::Publish {
@@ -326,45 +316,6 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
             let (client_id, epoch) = client_epoch_from_proto(&session)?;
             Command::ExpireSession { client_id, epoch }
         }
-    })
-}
-
-fn disconnect_from_proto(disconnect: &proto::Disconnect) -> Result<Command, EncodingError> {
-    Ok(Command::Disconnect(command::Disconnect {
-        client_id: client_id_from_proto("Disconnect.client_id", &disconnect.client_id)?,
-        epoch: Epoch(disconnect.epoch),
-        session_expiry_interval_s: disconnect.session_expiry_interval_s,
-        ending: if disconnect.normal {
-            Ending::Normal
-        } else {
-            Ending::Abnormal
-        },
-    }))
-}
-
-fn connect_to_proto(connect: &Connect) -> proto::Connect {
-    proto::Connect {
-        client_id: client_id_to_proto(&connect.client_id),
-        holder: Some(holder_to_proto(connect.holder)),
-        clean_start: connect.clean_start,
-        session_expiry_interval_s: connect.session_expiry_interval_s,
-        receive_maximum: connect.receive_maximum.into(),
-        limits: Some(limits_to_proto(connect.limits)),
-        will: connect.will.as_ref().map(will_to_proto),
-        owner: connect.owner.as_ref().map(codec::Utf8::to_bytes),
-    }
-}
-
-fn connect_from_proto(connect: proto::Connect) -> Result<Connect, EncodingError> {
-    Ok(Connect {
-        client_id: client_id_from_proto("Connect.client_id", &connect.client_id)?,
-        holder: holder_from_proto(present("Connect.holder", connect.holder)?)?,
-        clean_start: connect.clean_start,
-        session_expiry_interval_s: connect.session_expiry_interval_s,
-        receive_maximum: narrow("Connect.receive_maximum", connect.receive_maximum)?,
-        limits: limits_from_proto(present("Connect.limits", connect.limits)?)?,
-        will: connect.will.map(will_from_proto).transpose()?,
-        owner: owner_from_proto("Connect.owner", connect.owner)?,
     })
 }
 

@@ -136,11 +136,13 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
         StateRecord::Will {
             client_id,
             will,
+            author,
             due,
         } => proto::WillRecord {
             client_id: client_id_to_proto(client_id),
             will: Some(will_to_proto(will)),
             due_ms: due.map(Timestamp::as_millis),
+            author: author.clone(),
         }
         .encode_to_vec(),
         StateRecord::Retained {
@@ -311,6 +313,7 @@ fn will_record_from_proto(record: proto::WillRecord) -> Result<StateRecord, Enco
     Ok(StateRecord::Will {
         client_id: client_id_from_proto("WillRecord.client_id", &record.client_id)?,
         will: will_from_proto(present("WillRecord.will", record.will)?)?,
+        author: record.author.as_deref().map(Bytes::copy_from_slice),
         due: record.due_ms.map(Timestamp::from_millis),
     })
 }

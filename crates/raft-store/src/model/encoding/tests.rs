@@ -254,6 +254,7 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
             receive_maximum: 1,
             limits: SessionLimits::default(),
             will: None,
+            will_author: None,
             owner: owner.map(|name| Utf8::try_from(name).unwrap()),
         })))
     };
@@ -289,6 +290,12 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
     let raise = |version| encode_command(&Command::RaiseVersion { version });
     assert_eq!(format(vec![raise(5)]), 4);
     assert_eq!(format(vec![publish(), raise(6)]), 6);
+    let widen = encode_command(&Command::SetWindow(command::SetWindow {
+        client_id: ClientId::new("c").unwrap(),
+        epoch: Epoch(1),
+        window: 2,
+    }));
+    assert_eq!(format(vec![publish(), widen]), 6);
     assert_eq!(BATCH_FORMAT, 6);
 }
 

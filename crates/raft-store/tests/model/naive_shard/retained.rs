@@ -147,7 +147,7 @@ impl NaiveShard {
         let client = self.clients.get_mut(client_id).unwrap();
         let read = client.read.get_or_insert_default();
         read.open += 1;
-        let unread = unread.into_iter().filter(|_| self.keeps_rests);
+        let unread = unread.into_iter().filter(|_| self.version >= 4);
         read.rests
             .extend(unread.map(|filter| (filter, RetainedRest::default())));
     }

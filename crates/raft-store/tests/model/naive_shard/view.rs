@@ -74,11 +74,13 @@ impl NaiveShard {
             let NaiveWill {
                 client_id,
                 will,
+                author,
                 due,
             } = will.clone();
             let record = StateRecord::Will {
                 client_id,
                 will,
+                author,
                 due,
             };
             insert(StateKey::Will(*epoch), record);

@@ -1,7 +1,8 @@
 //! Wills (failover.md, section 9).
 
+use bytes::Bytes;
 use codec::{ClientId, Timestamp, Will};
-use raft_store::{Ending, Epoch, Response};
+use raft_store::{Connect, Ending, Epoch, Response};
 
 use super::NaiveShard;
 use super::messages::Places;
@@ -11,16 +12,18 @@ use super::messages::Places;
 pub(crate) struct NaiveWill {
     pub(crate) client_id: ClientId,
     pub(crate) will: Will,
+    pub(crate) author: Option<Bytes>,
     /// `None` while its connection is open.
     pub(crate) due: Option<Timestamp>,
 }
 
 impl NaiveShard {
-    pub(super) fn arm_will(&mut self, client_id: &ClientId, epoch: Epoch, will: Option<&Will>) {
-        if let Some(will) = will {
+    pub(super) fn arm_will(&mut self, epoch: Epoch, connect: &Connect) {
+        if let Some(will) = &connect.will {
             let will = NaiveWill {
-                client_id: client_id.clone(),
+                client_id: connect.client_id.clone(),
                 will: will.clone(),
+                author: connect.will_author.clone().filter(|_| self.version >= 6),
                 due: None,
             };
             self.wills.insert(epoch, will);

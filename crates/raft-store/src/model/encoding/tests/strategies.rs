@@ -300,6 +300,7 @@ fn connect() -> BoxedStrategy<Connect> {
                     session_expiry_interval_s: expiry,
                     receive_maximum,
                     limits,
+                    will_author: will.as_ref().map(|will| will.message.payload.clone()),
                     will,
                     owner,
                 }
@@ -351,6 +352,13 @@ fn client_command() -> BoxedStrategy<Command> {
         ),
         (client_id(), epoch())
             .prop_map(|(client_id, epoch)| Command::ExpireSession { client_id, epoch }),
+        (client_id(), epoch(), any::<u16>()).prop_map(|(client_id, epoch, window)| {
+            Command::SetWindow(command::SetWindow {
+                client_id,
+                epoch,
+                window,
+            })
+        }),
     ]
     .boxed()
 }
@@ -835,6 +843,7 @@ fn will_record() -> impl Strategy<Value = StateRecord> {
     (client_id(), will(), option::of(timestamp())).prop_map(|(client_id, will, due)| {
         StateRecord::Will {
             client_id,
+            author: due.map(|_| will.message.payload.clone()),
             will,
             due,
         }

@@ -1,0 +1,79 @@
+//! Encoding of the commands that open, change and close a connection.
+
+use super::field::{
+    client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow,
+    owner_from_proto, present,
+};
+use super::message::{will_from_proto, will_to_proto};
+use super::session_parts::{limits_from_proto, limits_to_proto};
+use super::{EncodingError, proto};
+use crate::model::command::{Connect, Disconnect, Ending, SetWindow};
+use crate::model::ids::Epoch;
+
+pub(super) fn connect_to_proto(connect: &Connect) -> proto::Connect {
+    proto::Connect {
+        client_id: client_id_to_proto(&connect.client_id),
+        holder: Some(holder_to_proto(connect.holder)),
+        clean_start: connect.clean_start,
+        session_expiry_interval_s: connect.session_expiry_interval_s,
+        receive_maximum: connect.receive_maximum.into(),
+        limits: Some(limits_to_proto(connect.limits)),
+        will: connect.will.as_ref().map(will_to_proto),
+        will_author: connect.will_author.clone(),
+        owner: connect.owner.as_ref().map(codec::Utf8::to_bytes),
+    }
+}
+
+pub(super) fn connect_from_proto(connect: proto::Connect) -> Result<Connect, EncodingError> {
+    Ok(Connect {
+        client_id: client_id_from_proto("Connect.client_id", &connect.client_id)?,
+        holder: holder_from_proto(present("Connect.holder", connect.holder)?)?,
+        clean_start: connect.clean_start,
+        session_expiry_interval_s: connect.session_expiry_interval_s,
+        receive_maximum: narrow("Connect.receive_maximum", connect.receive_maximum)?,
+        limits: limits_from_proto(present("Connect.limits", connect.limits)?)?,
+        will: connect.will.map(will_from_proto).transpose()?,
+        will_author: connect.will_author,
+        owner: owner_from_proto("Connect.owner", connect.owner)?,
+    })
+}
+
+pub(super) fn set_window_to_proto(set: &SetWindow) -> proto::SetWindow {
+    proto::SetWindow {
+        client_id: client_id_to_proto(&set.client_id),
+        epoch: set.epoch.0,
+        window: set.window.into(),
+    }
+}
+
+pub(super) fn set_window_from_proto(set: &proto::SetWindow) -> Result<SetWindow, EncodingError> {
+    Ok(SetWindow {
+        client_id: client_id_from_proto("SetWindow.client_id", &set.client_id)?,
+        epoch: Epoch(set.epoch),
+        window: narrow("SetWindow.window", set.window)?,
+    })
+}
+
+pub(super) fn disconnect_to_proto(disconnect: &Disconnect) -> proto::Disconnect {
+    proto::Disconnect {
+        client_id: client_id_to_proto(&disconnect.client_id),
+        epoch: disconnect.epoch.0,
+        session_expiry_interval_s: disconnect.session_expiry_interval_s,
+        normal: disconnect.ending == Ending::Normal,
+    }
+}
+
+pub(super) fn disconnect_from_proto(
+    disconnect: &proto::Disconnect,
+) -> Result<Disconnect, EncodingError> {
+    Ok(Disconnect {
+        client_id: client_id_from_proto("Disconnect.client_id", &disconnect.client_id)?,
+        epoch: Epoch(disconnect.epoch),
+        session_expiry_interval_s: disconnect.session_expiry_interval_s,
+        ending: if disconnect.normal {
+            Ending::Normal
+        } else {
+            Ending::Abnormal
+        },
+    })
+}
