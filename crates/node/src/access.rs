@@ -12,12 +12,15 @@ pub(crate) mod passwords;
 pub(crate) mod policy;
 pub(crate) mod principal;
 pub(crate) mod refused;
+pub(crate) mod reserved;
 pub(crate) mod rules;
 pub(crate) mod scram;
 pub(crate) mod scram_file;
+pub(crate) mod suspended;
 pub(crate) mod sys_topics;
 pub(crate) mod throttle;
 pub(crate) mod users;
+pub(crate) mod will_author;
 
 pub(crate) use passwords::hash_password;
 pub(crate) use policy::AccessPolicy;

@@ -31,6 +31,7 @@ mod response;
 mod retained;
 mod route;
 mod rules;
+mod rules_preview;
 mod sessions;
 mod subscriptions;
 pub(crate) mod sys_topics;
@@ -38,6 +39,7 @@ mod tls;
 mod token;
 mod trace;
 mod upgrade;
+mod user_warnings;
 mod users;
 
 use std::sync::{Arc, OnceLock};

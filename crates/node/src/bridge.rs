@@ -31,8 +31,10 @@ use self::backoff::Backoff;
 use self::client::Link;
 use self::error::BridgeError;
 use self::forwarder::{Forwarder, Mapping, Output};
+use crate::access::reserved;
 use crate::base::text_file;
 use crate::cluster::broker::Broker;
+use crate::cluster::session_purge;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
 use crate::metrics::count::bridges;
@@ -69,7 +71,7 @@ pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
             .topics
             .iter()
             .any(|topic| topic.direction.goes(direction));
-        let name = format!("$bridge/{}/{}", bridge.name, direction.name());
+        let name = format!("{}/{}/{}", reserved::BRIDGE, bridge.name, direction.name());
         let client_id = ClientId::new(&name).ok().filter(|_| has_topics);
         let (broker, bridge) = (Arc::clone(&broker), Arc::clone(&bridge));
         async move {
@@ -131,6 +133,7 @@ impl BridgeTask {
     async fn forward(&self) -> Result<(), BridgeError> {
         // Dial first: it can be slow, and an open session should not wait for it.
         let remote = self.dial().await?;
+        self.reclaim_session().await;
         let local = self.open_local()?;
         let is_out = self.direction == Direction::Out;
         let (source, target) = if is_out {
@@ -152,6 +155,26 @@ impl BridgeTask {
             bridges::bridge_forwarded(name, direction, count);
         })
         .await
+    }
+
+    /// Ends a session that a client created under the bridge's client ID, which earlier releases
+    /// allow. It would lock the bridge out, or add its subscriptions to those of the bridge.
+    async fn reclaim_session(&self) {
+        let broker = &self.broker;
+        let shard = broker.shards.shard(broker.shard_of(&self.client_id));
+        let view = shard.and_then(|shard| shard.with_machine(|machine| machine.session_view(&self.client_id)));
+        let (Some(view), Some(local)) = (view, broker.serving()) else {
+            return;
+        };
+        let user = view.owner.as_ref().map(Utf8::as_str);
+        if user == Origin::of_bridge(&self.bridge.name).certificate_identity.as_deref() {
+            return;
+        }
+        let client_id = self.client_id.as_str();
+        tracing::warn!(client_id, user, "ending a session that uses the client ID of a bridge");
+        if let Err(error) = session_purge::purge(broker, &local, &view).await {
+            tracing::warn!(client_id, %error, "failed to end session");
+        }
     }
 
     /// Opens a byte stream to the remote broker.

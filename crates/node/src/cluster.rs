@@ -29,6 +29,7 @@ pub(crate) mod peer_reports;
 pub(crate) mod peers;
 pub(crate) mod reachability;
 pub(crate) mod session_expiry;
+pub(crate) mod session_purge;
 pub(crate) mod settings;
 pub(crate) mod slow_subscribers;
 pub(crate) mod statistics;

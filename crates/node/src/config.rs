@@ -14,7 +14,9 @@
 mod acl;
 mod admin;
 mod auth;
+mod auth_http;
 mod bridge;
+mod client_rule;
 mod cluster;
 mod error;
 mod limits;
@@ -38,8 +40,10 @@ pub(crate) mod value;
 
 pub(crate) use acl::{AclRule, Actions, Permission, RuleError, RuleText, WHO, Who};
 pub(crate) use admin::AdminConfig;
-pub(crate) use auth::{AnonymousAccess, AuthConfig, FirstUser, HttpAuthConfig, JwtConfig};
+pub(crate) use auth::{AclDefault, AnonymousAccess, AuthConfig, FirstUser, JwtConfig, WideSubscriptions};
+pub(crate) use auth_http::HttpAuthConfig;
 pub(crate) use bridge::{BridgeConfig, BridgeTopic, Direction};
+pub(crate) use client_rule::{ClientRule, QosSet, RuleTopic};
 pub(crate) use cluster::{ClusterConfig, Peer, peer};
 pub(crate) use error::ConfigError;
 pub(crate) use limits::{LimitsConfig, MemoryHigh, QueueOverflow};

@@ -42,6 +42,7 @@ mod shared_member;
 mod subscribe;
 mod topic_aliases;
 mod wire;
+mod withheld;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,6 +107,8 @@ pub(crate) struct Connection {
     wire: Wire,
     /// The client's identity and negotiated parameters.
     client: Client,
+    /// Notified when the node's policy changes.
+    access: watch::Receiver<Arc<AccessPolicy>>,
     /// Receives mail from other tasks.
     mailbox: Arc<Mailbox>,
     /// The session, either in its shard or in local memory.
@@ -190,7 +193,11 @@ impl Connection {
         let topic_alias_max = broker.config.mqtt.topic_alias_maximum;
         let topic_alias_max = client.topic_alias_maximum.min(topic_alias_max);
         let rates = ClientRates::new(&broker.limits(), Instant::now());
+        let mut access = broker.dispatch.access.subscribe();
+        // The policy may have changed since the client was admitted.
+        access.mark_changed();
         Self {
+            access,
             broker,
             local,
             wire,
@@ -279,12 +286,10 @@ impl Connection {
         let mut stage = self.broker.drain.watch();
         // A drain may have started before this connection was opened.
         stage.mark_changed();
-        let mut access = self.broker.dispatch.access.subscribe();
-        self.check_policy_is_current(&mut access);
         let deadline = sleep_until(self.deadline());
         tokio::pin!(deadline);
         loop {
-            let worked = with_deferred_wakeups(|| self.work(&mut lease, &mut access));
+            let worked = with_deferred_wakeups(|| self.work(&mut lease));
             self.tally.flush(&mut self.wire.packets_sent);
             let end = worked.err().or_else(|| self.end_of_drain());
             if let Some(end) = end.or_else(|| self.end_of_input()) {
@@ -313,6 +318,7 @@ impl Connection {
                 && self.has_input_capacity();
             let read_bytes_max = self.read_bytes_max();
             let suback_by = self.retained.suback_by();
+            let withheld_until = self.withheld_until().filter(|_| held);
             tokio::select! {
                 () = self.local.ended.cancelled() => return End::IncarnationOver,
                 written = wire::write(&mut self.wire.writer, &mut self.wire.output),
@@ -326,6 +332,7 @@ impl Connection {
                 () = wait_for_wills(&mut self.former_wills) => self.former_wills = None,
                 () = tokio::task::yield_now(), if self.retained.is_paused() => {}
                 () = wait_until(suback_by), if held && suback_by.is_some() => self.acknowledge_unread(),
+                () = wait_until(withheld_until), if withheld_until.is_some() => {}
                 () = self.broker.capacity(&self.local, self.waits_for),
                     if wants_packets && !has_capacity => {}
                 () = async { sleep(MEMORY_POLL_INTERVAL).await }, if !is_input_affordable => {}
@@ -334,7 +341,7 @@ impl Connection {
                 // The senders live as long as the broker.
                 _ = lease.changed() => {}
                 drain_state = self.drain_state.next(&self.broker.drain, &mut stage) => self.leave(drain_state),
-                _ = access.changed() => access.mark_changed(),
+                _ = self.access.changed() => self.access.mark_changed(),
                 () = &mut deadline => {
                     if !reads && self.has_output_capacity() {
                         // The client may have sent packets that this node is not reading.
@@ -350,11 +357,7 @@ impl Connection {
     }
 
     /// Does all the work that is possible without waiting.
-    fn work(
-        &mut self,
-        lease: &mut watch::Receiver<LeaseState>,
-        access: &mut watch::Receiver<Arc<AccessPolicy>>,
-    ) -> Result<(), End> {
+    fn work(&mut self, lease: &mut watch::Receiver<LeaseState>) -> Result<(), End> {
         match *lease.borrow_and_update() {
             LeaseState::Held | LeaseState::Lost => {}
             LeaseState::Closing => {
@@ -363,16 +366,16 @@ impl Connection {
         }
         self.now = clock::timestamp();
         self.arrived = Instant::now();
-        // Apply a reloaded policy before processing anything else.
-        if access.has_changed().unwrap_or(false) {
-            let policy = Arc::clone(&access.borrow_and_update());
-            self.apply_policy(policy)?;
-        }
-        if self.wants_mail(self.broker.lease.is_held()) {
+        let held = self.broker.lease.is_held();
+        self.refresh_policy()?;
+        if self.wants_mail(held) {
             self.take_mail()?;
         }
         self.take_packets()?;
         self.read_retained()?;
+        if held {
+            self.advance_withheld();
+        }
         self.complete_discarded()?;
         self.propose_acknowledgements();
         if self.broker.lease.is_held() {
@@ -441,6 +444,7 @@ impl Connection {
             if !self.broker.lease.is_held() && !self.next_needs_no_lease() {
                 return Ok(());
             }
+            self.refresh_policy()?;
             let packet = match self.wire.decoder.decode(&mut self.wire.input) {
                 Ok(Some(packet)) => packet,
                 Ok(None) => {

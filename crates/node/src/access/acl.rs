@@ -2,14 +2,16 @@
 //!
 //! Invariants:
 //! - The first matching rule applies. If no rule matches, access is denied. If there are no rules
-//!   at all, everything is allowed.
+//!   at all, `auth.acl_default` decides.
 //! - A username or client identifier never widens a rule. If `%u` or `%c` would add a wildcard, a
 //!   level or a leading `$` to a filter, an allow rule does not match, and a deny rule applies to
 //!   every topic that the filter could stand for.
-//! - A subscription is granted only if one allow rule covers every topic that it can match. Topics
-//!   that an earlier rule denies are filtered out on delivery.
+//! - A subscription is granted only if one allow rule covers every topic that it can match, or with
+//!   `auth.acl_wide_subscriptions` any of them. Denied topics are filtered out on delivery.
 //! - Results are not cached per topic. The cost of a check is linear in the connection's rules.
 
+mod compare;
+mod history;
 mod rights;
 
 use std::sync::Arc;
@@ -17,9 +19,46 @@ use std::sync::Arc;
 use codec::TopicFilter;
 
 use crate::base::pattern::matches_pattern;
-use crate::config::{AclRule, Actions, Permission, Who};
+use crate::config::{AclDefault, AclRule, Actions, Permission, Who, WideSubscriptions};
 
+pub(crate) use crate::config::{ClientRule, QosSet, RuleTopic};
+pub(crate) use compare::RightsChange;
+pub(crate) use history::{AclHistory, EarlierRights};
 pub(crate) use rights::{Grant, Rights};
+
+/// The ACL rules of a node in evaluation order, with the settings that affect their decisions.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Acl {
+    pub(crate) rules: Vec<AclRule>,
+    pub(crate) default: AclDefault,
+    pub(crate) wide_subscriptions: WideSubscriptions,
+}
+
+impl Acl {
+    /// Returns an ACL that allows nothing.
+    pub(crate) fn deny_all() -> Self {
+        Self {
+            rules: Vec::new(),
+            default: AclDefault::Deny,
+            wide_subscriptions: WideSubscriptions::Reject,
+        }
+    }
+
+    /// Returns an ACL with the default settings.
+    #[cfg(test)]
+    pub(crate) fn of(rules: Vec<AclRule>) -> Self {
+        Self {
+            rules,
+            default: AclDefault::AllowIfEmpty,
+            ..Self::deny_all()
+        }
+    }
+
+    /// Returns whether there is nothing to enforce.
+    pub(crate) fn allows_everything(&self) -> bool {
+        self.rules.is_empty() && self.default == AclDefault::AllowIfEmpty
+    }
+}
 
 /// The client that the rules are compiled for.
 #[derive(Clone, Copy, Debug)]
@@ -30,27 +69,56 @@ pub(crate) struct Subject<'a> {
     pub(crate) client_id: &'a str,
     /// The groups from the client's token, or of its cluster user.
     pub(crate) groups: &'a [String],
+    /// The rules from `auth.http` for this client, which are evaluated before all others.
+    pub(crate) rules: &'a [ClientRule],
 }
 
 /// A rule compiled for one connection.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 struct Rule {
     permission: Permission,
     actions: Actions,
     filters: Arc<[Box<str>]>,
+    matching: Matching,
+    qos: QosSet,
+    retain: Option<bool>,
+}
+
+/// How the filters of a rule are compared with a topic or a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Matching {
+    /// As topic filters.
+    Filter,
+    /// As plain text.
+    Exact,
 }
 
 /// Returns the rules that apply to a client, in order.
 fn compile(rules: &[AclRule], subject: Subject<'_>) -> Box<[Rule]> {
-    let applicable = rules.iter().filter(|rule| applies_to(&rule.who, subject));
-    applicable
-        .map(|rule| Rule {
+    let own = subject.rules.iter().map(|rule| {
+        let (matching, filter) = match &rule.topic {
+            RuleTopic::Filter(filter) => (Matching::Filter, filter),
+            RuleTopic::Exact(text) => (Matching::Exact, text),
+        };
+        Rule {
             permission: rule.permission,
             actions: rule.actions,
-            filters: filters(rule, subject),
-        })
-        .filter(|rule| !rule.filters.is_empty())
-        .collect()
+            filters: [filter.clone()].into(),
+            matching,
+            qos: rule.qos,
+            retain: rule.retain,
+        }
+    });
+    let applicable = rules.iter().filter(|rule| applies_to(&rule.who, subject));
+    let general = applicable.map(|rule| Rule {
+        permission: rule.permission,
+        actions: rule.actions,
+        filters: filters(rule, subject),
+        matching: Matching::Filter,
+        qos: QosSet::ALL,
+        retain: None,
+    });
+    own.chain(general).filter(|rule| !rule.filters.is_empty()).collect()
 }
 
 fn applies_to(who: &Who, subject: Subject<'_>) -> bool {
@@ -72,17 +140,20 @@ fn filters(rule: &AclRule, subject: Subject<'_>) -> Arc<[Box<str>]> {
     if !rule.topics.iter().any(|topic| has_placeholder(topic)) {
         return Arc::clone(&rule.topics);
     }
-    let own = rule.topics.iter().filter_map(|topic| {
+    let own = rule.topics.iter().flat_map(|topic| {
         if !has_placeholder(topic) {
-            return Some(topic.clone());
+            return [Some(topic.clone()), None];
         }
         let own = substituted(topic, subject);
+        // A name that starts with `$` must not reach `$SYS` or similar, unless the rule itself does.
+        let is_ordinary = own.as_ref().is_some_and(|own| !own.starts_with('$') || topic.starts_with('$'));
         match rule.permission {
-            Permission::Allow => own,
-            Permission::Deny => own.or_else(|| Some(covering_filter(topic))),
+            _ if is_ordinary => [own, None],
+            Permission::Allow => [None, None],
+            Permission::Deny => [own, Some(covering_filter(topic))],
         }
     });
-    own.collect()
+    own.flatten().collect()
 }
 
 /// Substitutes `%u` and `%c` in a filter. Returns `None` if a name is missing, or is not a literal
@@ -110,9 +181,7 @@ fn substituted(topic: &str, subject: Subject<'_>) -> Option<Box<str>> {
         rest = from.get(2..).unwrap_or_default();
     }
     filter.push_str(rest);
-    // A name that starts with `$` must not reach `$SYS` or similar, unless the rule itself does.
-    let is_ordinary = !filter.starts_with('$') || topic.starts_with('$');
-    (is_ordinary && TopicFilter::try_from(filter.as_str()).is_ok()).then(|| filter.into())
+    TopicFilter::try_from(filter.as_str()).is_ok().then(|| filter.into())
 }
 
 /// Returns a filter that covers every possible substitution of `%u` and `%c`.
@@ -127,11 +196,35 @@ fn covering_filter(topic: &str) -> Box<str> {
 mod tests {
     use super::*;
 
-    fn subject<'a>(user: Option<&'a str>, client_id: &'a str) -> Subject<'a> {
+    pub(super) fn rule(permission: Permission, who: Who, actions: &str, topics: &[&str]) -> AclRule {
+        AclRule {
+            who,
+            permission,
+            actions: Actions {
+                publish: actions.contains('p'),
+                subscribe: actions.contains('s'),
+            },
+            topics: topics.iter().map(|topic| Box::from(*topic)).collect(),
+        }
+    }
+
+    pub(super) fn rights(rules: &[AclRule], user: Option<&str>, groups: &[&str]) -> Rights {
+        let groups: Vec<String> = groups.iter().map(|name| (*name).to_owned()).collect();
+        let subject = Subject {
+            user,
+            client_id: "c1",
+            groups: &groups,
+ rules: &[],
+        };
+        Rights::new(&Acl::of(rules.to_vec()), subject)
+    }
+
+    pub(super) fn subject<'a>(user: Option<&'a str>, client_id: &'a str) -> Subject<'a> {
         Subject {
             user,
             client_id,
             groups: &[],
+            rules: &[],
         }
     }
 
@@ -146,11 +239,14 @@ mod tests {
             assert_eq!(whole(Some(name), "c"), None, "{name}");
             assert_eq!(whole(Some("u"), name), None, "{name}");
         }
-        let first = |name| substituted("%u/#", subject(Some(name), "c"));
-        assert_eq!(first("$SYS"), None);
-        assert_eq!(first("$share"), None);
-        let opened = substituted("$SYS/%u", subject(Some("$x"), "c"));
-        assert_eq!(opened.as_deref(), Some("$SYS/$x"));
+    }
+
+    #[test]
+    fn a_name_with_a_leading_dollar_sign_is_denied_but_not_allowed() {
+        let of = |permission, topic| filters(&rule(permission, Who::All, "s", &[topic]), subject(Some("$SYS"), "c")).join(" ");
+        assert_eq!(of(Permission::Allow, "%u/#"), "");
+        assert_eq!(of(Permission::Deny, "%u/#"), "$SYS/# #");
+        assert_eq!(of(Permission::Allow, "$SYS/%u"), "$SYS/$SYS");
     }
 
     #[test]

@@ -69,13 +69,12 @@ impl Bans {
     }
 
     /// Returns whether a client identifier or an address is banned.
-    pub(super) fn has_client(&self, client_id: &str, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        self.clients.contains(client_id)
-            || self
-                .networks
-                .iter()
-                .any(|network| network.contains(&address))
+    pub(super) fn has_client(&self, client_id: &str, address: Option<IpAddr>) -> bool {
+        let is_in = |address: IpAddr| {
+            let address = address.to_canonical();
+            self.networks.iter().any(|network| network.contains(&address))
+        };
+        self.clients.contains(client_id) || address.is_some_and(is_in)
     }
 
     /// Returns whether a username is banned.
@@ -108,7 +107,7 @@ mod tests {
         assert_eq!(bans.len(), 4);
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         let elsewhere = address("192.0.2.1");
-        assert!(bans.has_client("a:b", elsewhere) && !bans.has_client("a", elsewhere));
+        assert!(bans.has_client("a:b", Some(elsewhere)) && !bans.has_client("a", Some(elsewhere)));
         assert!(bans.has_user("mallory") && !bans.has_user("a:b"));
         for (text, expected) in [
             ("10.1.2.3", true),
@@ -117,7 +116,7 @@ mod tests {
             ("2001:db8::1", true),
             ("2001:db8::2", false),
         ] {
-            assert_eq!(bans.has_client("x", address(text)), expected, "{text}");
+            assert_eq!(bans.has_client("x", Some(address(text))), expected, "{text}");
         }
     }
 
@@ -126,8 +125,8 @@ mod tests {
         let bans = bans("user: mallory\nclient:meter-17 # stolen\nUSER : eve\t\n").unwrap();
         let nowhere = "192.0.2.1".parse().unwrap();
         assert!(bans.has_user("mallory") && bans.has_user("eve"));
-        assert!(bans.has_client("meter-17", nowhere));
-        assert!(bans.has_client("meter-17 # stolen", nowhere));
+        assert!(bans.has_client("meter-17", Some(nowhere)));
+        assert!(bans.has_client("meter-17 # stolen", Some(nowhere)));
     }
 
     #[test]

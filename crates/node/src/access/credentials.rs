@@ -18,6 +18,11 @@ impl Fingerprint {
         Self(Sha256::digest(text).into())
     }
 
+    /// Returns the first 64 bits, which are enough to detect a change.
+    pub(crate) fn short(self) -> u64 {
+        u64::from_be_bytes(self.0.first_chunk().copied().unwrap_or_default())
+    }
+
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }

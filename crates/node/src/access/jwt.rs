@@ -119,7 +119,12 @@ impl Tokens {
 
     /// Returns whether a key is still configured.
     pub(crate) fn has(&self, key: Fingerprint) -> bool {
-        self.keys.iter().any(|own| own.fingerprint == key)
+        self.fingerprints().any(|own| own == key)
+    }
+
+    /// Returns the fingerprints of all keys.
+    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = Fingerprint> {
+        self.keys.iter().map(|key| key.fingerprint)
     }
 
     /// Verifies a token at the time `now`, and returns its claims.

@@ -2,10 +2,13 @@
 //! the `[[acl]]` rules, and the users and ACL rules stored in the cluster. A reload, or a change in
 //! the cluster, replaces the snapshot.
 
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft_store::Settings;
 
+use crate::access::acl::{Acl, AclHistory};
 use crate::access::bans::Bans;
 use crate::access::http_auth::LoginService;
 use crate::access::jwt::Tokens;
@@ -14,16 +17,18 @@ use crate::access::refused::Refused;
 use crate::access::rules;
 use crate::access::scram::Scram;
 use crate::access::scram_file::ScramUsers;
-use crate::access::users::Users;
+use crate::access::users::{self, ClusterUser, Users};
 use crate::config::{AclRule, AnonymousAccess, AuthConfig};
 use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::transport::Origin;
 
 /// The credentials, bans and ACL rules in effect.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct AccessPolicy {
     anonymous: AnonymousAccess,
+    /// The name in `auth.first_user`.
+    first_user: Option<String>,
     pub(crate) users: Users,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) scram: Option<Arc<Scram>>,
@@ -33,7 +38,11 @@ pub(crate) struct AccessPolicy {
     /// The rules of `[[acl]]`, in order.
     configured: Arc<[AclRule]>,
     /// All rules: those of `[[acl]]`, then those of the cluster.
-    pub(crate) rules: Vec<AclRule>,
+    pub(crate) acl: Arc<Acl>,
+    /// `auth.acl_grace`.
+    pub(crate) grace: Duration,
+    /// The ACLs that were replaced within `grace`.
+    pub(crate) history: AclHistory,
 }
 
 impl AccessPolicy {
@@ -51,6 +60,7 @@ impl AccessPolicy {
         });
         Ok(Self {
             anonymous: auth.anonymous,
+            first_user: auth.first_user.as_ref().map(|user| user.name.clone()),
             users: Users {
                 file: passwords.transpose()?.map(Arc::new),
                 settings: Arc::default(),
@@ -60,26 +70,51 @@ impl AccessPolicy {
             service: service.transpose()?.map(Arc::new),
             bans: Arc::new(bans.transpose()?.unwrap_or_default()),
             configured: rules.into(),
-            rules: rules.to_vec(),
+            acl: Arc::new(Acl {
+                rules: rules.to_vec(),
+                default: auth.acl_default,
+                wide_subscriptions: auth.acl_wide_subscriptions,
+            }),
+            grace: auth.acl_grace,
+            history: AclHistory::new(),
         })
     }
 
-    /// Returns a copy of this policy with the cluster's users and ACL rules replaced by `settings`.
+    /// Returns the successor of this policy after the cluster's settings have changed.
     pub(crate) fn with_settings(&self, settings: &Arc<Settings>) -> Self {
-        let mut rules = self.configured.to_vec();
-        rules.extend(rules::from_settings(settings));
-        Self {
-            anonymous: self.anonymous,
-            users: Users {
-                file: self.users.file.clone(),
-                settings: Arc::clone(settings),
-            },
-            tokens: self.tokens.clone(),
-            scram: self.scram.clone(),
-            service: self.service.clone(),
-            bans: Arc::clone(&self.bans),
-            configured: Arc::clone(&self.configured),
-            rules,
+        let mut next = self.clone();
+        next.users.settings = Arc::clone(settings);
+        if ClusterUser::have_other_groups(&self.users.settings, settings) {
+            next.history.record_unknown();
+        }
+        next.succeed(self)
+    }
+
+    /// Returns the successor of this policy after `[auth]` and `[[acl]]` were loaded again.
+    pub(crate) fn with_configuration(&self, mut loaded: Self) -> Self {
+        loaded.users.settings = Arc::clone(&self.users.settings);
+        loaded.history = self.history.clone();
+        loaded.succeed(self)
+    }
+
+    /// Combines the ACL rules, and records `previous` in the history if they have changed.
+    fn succeed(mut self, previous: &Self) -> Self {
+        let acl = self.acl_with(rules::from_settings(&self.users.settings));
+        if acl == *previous.acl {
+            self.acl = Arc::clone(&previous.acl);
+        } else {
+            self.history.record(&previous.acl, self.grace);
+            self.acl = Arc::new(acl);
+        }
+        self
+    }
+
+    /// Returns the ACL that this node has if the cluster stores these rules.
+    pub(crate) fn acl_with(&self, stored: Vec<AclRule>) -> Acl {
+        Acl {
+            rules: self.configured.iter().cloned().chain(stored).collect(),
+            default: self.acl.default,
+            wide_subscriptions: self.acl.wide_subscriptions,
         }
     }
 
@@ -88,10 +123,10 @@ impl AccessPolicy {
         &self.configured
     }
 
-    /// Returns whether an anonymous client from `origin` is admitted.
-    pub(crate) fn admits_anonymous(&self, origin: &Origin) -> bool {
+    /// Returns whether an anonymous client is admitted, given whether it is on this host.
+    pub(crate) fn admits_anonymous(&self, is_local: bool) -> bool {
         match self.anonymous {
-            AnonymousAccess::Loopback => origin.is_local,
+            AnonymousAccess::Loopback => is_local,
             AnonymousAccess::Always => true,
             AnonymousAccess::Never => false,
         }
@@ -99,7 +134,32 @@ impl AccessPolicy {
 
     /// Returns whether the username and password in CONNECT are checked.
     pub(crate) fn checks_passwords(&self) -> bool {
-        self.users.are_configured() || self.tokens.is_some() || self.service.is_some()
+        self.users.are_configured() || self.first_user.is_some() || self.has_external_users()
+    }
+
+    /// Returns whether users that the broker does not know can log in, with a token or through
+    /// `auth.http`.
+    pub(crate) fn has_external_users(&self) -> bool {
+        self.tokens.is_some() || self.service.is_some()
+    }
+
+    /// Returns whether `auth.scram_file` has the user.
+    pub(crate) fn has_scram_user(&self, user: &str) -> bool {
+        self.scram.as_ref().is_some_and(|scram| scram.fingerprint(user).is_some())
+    }
+
+    /// Returns whether `user` is `auth.first_user`, and is about to be created.
+    pub(crate) fn is_about_to_create(&self, user: &str) -> bool {
+        let settings = &self.users.settings;
+        self.first_user.as_deref() == Some(user)
+            && !self.users.is_in_file(user)
+            && !settings.contains_key(&users::first_user_setting())
+            && !ClusterUser::any(settings)
+    }
+
+    /// Returns whether the ban file lists the client ID, the username or the address.
+    pub(crate) fn is_banned(&self, client_id: &str, user: Option<&str>, address: Option<IpAddr>) -> bool {
+        self.bans.has_client(client_id, address) || user.is_some_and(|user| self.bans.has_user(user))
     }
 
     /// Checks a client against the ban file.
@@ -112,9 +172,7 @@ impl AccessPolicy {
         user: Option<&str>,
         origin: &Origin,
     ) -> Result<(), Refused> {
-        let is_banned = self.bans.has_client(client_id, origin.address.ip())
-            || user.is_some_and(|user| self.bans.has_user(user));
-        if !is_banned {
+        if !self.is_banned(client_id, user, Some(origin.address.ip())) {
             return Ok(());
         }
         Err(Refused::of(RejectCause::Banned))
@@ -127,7 +185,7 @@ impl AccessPolicy {
             scram_users = self.scram.as_ref().map(|scram| scram.len()),
             token_keys = self.tokens.as_ref().map(|tokens| tokens.len()),
             bans = self.bans.len(),
-            rules = self.rules.len(),
+            rules = self.acl.rules.len(),
             "{message}"
         );
     }

@@ -1,6 +1,5 @@
 //! The authenticated identity of a client, and whether it remains valid after a reload.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use codec::Utf8;
@@ -9,9 +8,9 @@ use tokio::time::Instant;
 use crate::access::acl::{Rights, Subject};
 use crate::access::credentials::Fingerprint;
 use crate::access::policy::AccessPolicy;
-use crate::config::AclRule;
+use crate::config::ClientRule;
 use crate::metrics::causes::CloseCause;
-use crate::transport::Origin;
+use crate::transport::{Origin, TlsStore};
 
 /// The authenticated identity of a client.
 #[derive(Debug)]
@@ -21,7 +20,7 @@ pub(crate) struct Principal {
     /// The groups that ACL rules can match.
     pub(crate) groups: Vec<String>,
     /// ACL rules from `auth.http` for this client, which are evaluated before all others.
-    pub(crate) rules: Arc<[AclRule]>,
+    pub(crate) rules: Arc<[ClientRule]>,
     /// How the client authenticated.
     pub(crate) evidence: Evidence,
 }
@@ -66,19 +65,34 @@ impl Principal {
 
     /// Compiles the rights of this principal for a client identifier.
     pub(crate) fn rights(&self, policy: &AccessPolicy, client_id: &str) -> Rights {
-        let rules = if self.evidence == Evidence::Bridge {
-            Cow::default()
-        } else if self.rules.is_empty() {
-            Cow::Borrowed(policy.rules.as_slice())
-        } else {
-            Cow::Owned([&self.rules, policy.rules.as_slice()].concat())
-        };
-        let subject = Subject {
+        if self.evidence == Evidence::Bridge {
+            return Rights::ALL;
+        }
+        Rights::new(&policy.acl, self.subject(client_id))
+    }
+
+    /// Returns the attributes that ACL rules match.
+    pub(crate) fn subject<'a>(&'a self, client_id: &'a str) -> Subject<'a> {
+        Subject {
             user: self.user(),
             client_id,
             groups: &self.groups,
-        };
-        Rights::new(&rules, subject)
+            rules: &self.rules,
+        }
+    }
+
+    /// Returns the groups, unless they are those of a cluster user, which can change.
+    pub(crate) fn fixed_groups(&self) -> Option<&[String]> {
+        (!matches!(self.evidence, Evidence::Password(_))).then_some(&self.groups)
+    }
+
+    /// Takes the groups of a cluster user from `policy`. Returns whether they have changed.
+    pub(crate) fn update_groups(&mut self, policy: &AccessPolicy) -> bool {
+        if self.fixed_groups().is_some() {
+            return false;
+        }
+        let groups = policy.users.groups(self.user().unwrap_or_default());
+        groups != std::mem::replace(&mut self.groups, groups.clone())
     }
 
     /// Returns the username, if there is one.
@@ -106,6 +120,7 @@ impl Principal {
     pub(crate) fn recheck(
         &self,
         policy: &AccessPolicy,
+        tls: &TlsStore,
         client_id: &str,
         origin: &Origin,
     ) -> Result<(), CloseCause> {
@@ -114,9 +129,10 @@ impl Principal {
             .map_err(|_refused| CloseCause::Banned)?;
         let user = self.user().unwrap_or_default();
         let is_still_valid = match self.evidence {
-            Evidence::None => policy.admits_anonymous(origin),
+            Evidence::None => policy.admits_anonymous(origin.is_local),
             Evidence::Certificate | Evidence::Bridge => true,
-            Evidence::Service { .. } => policy.service.is_some(),
+            // The service decides only on users that the broker does not know.
+            Evidence::Service { .. } => policy.service.is_some() && !policy.users.contains(user),
             Evidence::Password(fingerprint) => policy.users.fingerprint(user) == Some(fingerprint),
             Evidence::Scram(fingerprint) => {
                 let scram = policy.scram.as_ref();
@@ -127,7 +143,8 @@ impl Principal {
                 tokens.is_some_and(|tokens| tokens.has(key))
             }
         };
-        if is_still_valid {
+        let certificate = origin.certificate.as_deref();
+        if is_still_valid && !certificate.is_some_and(|certificate| tls.is_revoked(certificate)) {
             return Ok(());
         }
         Err(CloseCause::CredentialsRevoked)

@@ -23,14 +23,17 @@ pub(crate) fn rule_texts(settings: &Settings) -> (Option<Vec<RuleText>>, u64) {
     (serde_json::from_slice(&setting.value).ok(), setting.version)
 }
 
+/// Parses the value of the setting. Returns `None` unless every rule is valid.
+pub(crate) fn parse(value: &[u8]) -> Option<Vec<AclRule>> {
+    let texts: Vec<RuleText> = serde_json::from_slice(value).ok()?;
+    texts.iter().map(|text| AclRule::parse(text).ok()).collect()
+}
+
 /// Returns the cluster's rules. If they cannot be parsed, for example because a newer version wrote
 /// them, returns a rule that denies everything: a deny rule must never be skipped.
 pub(crate) fn from_settings(settings: &Settings) -> Vec<AclRule> {
-    let rules = rule_texts(settings).0;
-    let rules = rules.and_then(|rules| {
-        let rules = rules.iter().map(AclRule::parse);
-        rules.collect::<Result<Vec<_>, _>>().ok()
-    });
+    let stored = settings.get(&setting());
+    let rules = stored.map_or(Some(Vec::new()), |stored| parse(&stored.value));
     rules.unwrap_or_else(|| {
         tracing::error!(
             "cannot parse the cluster's ACL rules; denying everything that [[acl]] does not allow"

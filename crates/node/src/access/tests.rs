@@ -143,9 +143,9 @@ proptest! {
         let bans = Bans::read(&file(directory.path(), &edited(text, &edits))).unwrap();
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         prop_assert_eq!(bans.len(), 3);
-        prop_assert!(bans.has_client("meter-17", address("192.0.2.1")));
+        prop_assert!(bans.has_client("meter-17", Some(address("192.0.2.1"))));
         prop_assert!(bans.has_user("mallory"));
-        prop_assert!(bans.has_client("x", address("203.0.113.9")));
+        prop_assert!(bans.has_client("x", Some(address("203.0.113.9"))));
     }
 
     /// A typo either causes an error with the line number, or yields a different valid entry.

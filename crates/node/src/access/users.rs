@@ -5,18 +5,23 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use codec::Utf8;
-use raft_store::Settings;
+use raft_store::{Setting, Settings};
 use serde::{Deserialize, Serialize};
 
 use crate::access::credentials::Fingerprint;
 use crate::access::passwords::{PasswordHash, Passwords};
 
 /// The prefix of the name of a user's setting.
-const PREFIX: &str = "user/";
+pub(crate) const PREFIX: &str = "user/";
+/// The name of the setting which records that `auth.first_user` was created or not needed.
+const FIRST_USER: &str = "first_user";
 
-/// A user stored in the cluster.
+/// A user stored in the cluster. A user with an unknown field cannot log in, because the field may
+/// be a restriction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct ClusterUser {
     /// The password hash, in the format of the password file.
     pub(crate) hash: String,
@@ -54,9 +59,40 @@ impl ClusterUser {
         users.filter_map(|(name, user)| Some((name, user?)))
     }
 
+    /// Returns whether the cluster has any user, even one that this version cannot parse.
+    pub(crate) fn any(settings: &Settings) -> bool {
+        let first = Utf8::try_from(PREFIX).unwrap_or_default();
+        let next = settings.range(first..).next();
+        next.is_some_and(|(name, _)| name.as_str().starts_with(PREFIX))
+    }
+
+    /// Returns whether a user that exists in both versions of the settings has other groups.
+    pub(crate) fn have_other_groups(before: &Settings, after: &Settings) -> bool {
+        let groups = |setting: &Setting| {
+            let user = serde_json::from_slice::<Self>(&setting.value);
+            user.ok().map(|user| user.groups)
+        };
+        let newest = before.values().map(|setting| setting.version).max();
+        let mut changed = after.iter().filter(|(name, setting)| {
+            Some(setting.version) > newest && name.as_str().starts_with(PREFIX)
+        });
+        changed.any(|(name, new)| before.get(name).is_some_and(|old| groups(old) != groups(new)))
+    }
+
+    /// Returns the value of the user's setting.
+    pub(crate) fn encode(&self) -> Bytes {
+        // Strings always serialize.
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
     fn stored(&self) -> Option<PasswordHash> {
         PasswordHash::parse(&self.hash).ok()
     }
+}
+
+/// Returns the name of the setting which records that `auth.first_user` was created or not needed.
+pub(crate) fn first_user_setting() -> Utf8 {
+    Utf8::try_from(FIRST_USER).unwrap_or_default()
 }
 
 /// All users that have a password.
@@ -69,7 +105,18 @@ pub(crate) struct Users {
 impl Users {
     /// Returns whether there is a password file or a cluster user. If so, passwords are checked.
     pub(crate) fn are_configured(&self) -> bool {
-        self.file.is_some() || ClusterUser::all_from(&self.settings, "").next().is_some()
+        self.file.is_some() || ClusterUser::any(&self.settings)
+    }
+
+    /// Returns whether the user exists. A user that this version cannot parse exists, and cannot
+    /// log in.
+    pub(crate) fn contains(&self, user: &str) -> bool {
+        self.is_in_file(user) || ClusterUser::setting(user).is_some_and(|name| self.settings.contains_key(&name))
+    }
+
+    /// Returns whether the password file has the user.
+    pub(crate) fn is_in_file(&self, user: &str) -> bool {
+        self.file.as_ref().is_some_and(|file| file.fingerprint(user).is_some())
     }
 
     /// Returns the fingerprint of a user's password hash.
@@ -112,8 +159,7 @@ impl Users {
 
     /// Returns the groups of a cluster user. Users in the file have no groups.
     pub(crate) fn groups(&self, user: &str) -> Vec<String> {
-        let in_file = self.file.as_ref().and_then(|file| file.fingerprint(user));
-        if in_file.is_some() {
+        if self.is_in_file(user) {
             return Vec::new();
         }
         let cluster = ClusterUser::find(&self.settings, user);

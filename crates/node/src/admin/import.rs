@@ -15,10 +15,11 @@ use tokio::time::timeout;
 use super::problem::Problem;
 use super::request::{Name, NoParams, Params, read_json};
 use super::response::{Reply, ok};
-use super::sessions::propose;
 use super::{AdminState, publish};
+use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::cluster::broker::Broker;
+use crate::cluster::session_purge::propose;
 use crate::cluster::upgrade::WITH_SETTINGS;
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
@@ -69,6 +70,12 @@ fn validate(
     body: NewSession,
     broker: &Broker,
 ) -> Result<ImportSession, Problem> {
+    if reserved::is_reserved(client_id.as_str()) {
+        let client_id = client_id.as_str();
+        return Err(Problem::bad_request(format!(
+            "client ID {client_id:?} is reserved for the broker: use another one"
+        )));
+    }
     let mqtt = &broker.config.mqtt;
     let limits = broker.limits().of_session(mqtt.receive_maximum, false);
     let filters = body

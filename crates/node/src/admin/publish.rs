@@ -19,6 +19,7 @@ use super::request::{BODY_BYTES_MAX, NoParams, Params, read_json};
 use super::response::{Reply, ok};
 use super::sessions::propose;
 use super::subscriptions::topic_name;
+use crate::access::reserved;
 use crate::access::sys_topics;
 use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
@@ -36,7 +37,7 @@ use crate::delivery::shared_choice::SharedRoute;
 use crate::delivery::waiter::{CommandWaiter, LiveWaiter};
 
 /// The prefix of the client IDs under which the admin API publishes.
-pub(super) const PUBLISHER: &str = "$admin";
+pub(super) const PUBLISHER: &str = reserved::ADMIN;
 /// An epoch that is newer than that of any connection with the same client ID.
 const NEVER_FENCED: Epoch = Epoch(u64::MAX);
 /// How long to wait for all shards and nodes to accept the message.

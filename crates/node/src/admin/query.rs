@@ -15,10 +15,13 @@ use codec::TopicFilter;
 use raft_store::{CloseReason, ConnectionId, Incarnation, NodeId, ShardId};
 use tonic::{Request, Response, Status};
 
+use super::rules_preview::{self, Scope};
+use super::user_warnings::login_sources;
+use crate::access::rules;
 use crate::base::proto::query::query_server::{Query, QueryServer};
 use crate::base::proto::query::{
     Connection, ConnectionsReply, ConnectionsRequest, DrainReply, DrainRequest, EndedReply,
-    EndedRequest, KickReply, KickRequest, NodeReply, NodeRequest, Subscription, TrailReply,
+    EndedRequest, KickReply, KickRequest, LoginSourcesReply, LoginSourcesRequest, PreviewRulesReply, PreviewRulesRequest, NodeReply, NodeRequest, Subscription, TrailReply,
     TrailRequest, TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
@@ -166,6 +169,26 @@ impl Query for QueryService {
         self.admit(&request.into_inner().cluster)?;
         self.broker.undrain();
         Ok(Response::new(UndrainReply {}))
+    }
+
+    async fn preview_rules(&self, request: Request<PreviewRulesRequest>) -> Result<Response<PreviewRulesReply>, Status> {
+        let request = request.into_inner();
+        self.admit(&request.cluster)?;
+        let rules = rules::parse(&request.rules);
+        let rules = rules.ok_or_else(|| Status::invalid_argument("cannot parse the ACL rules"))?;
+        if self.broker.serving().is_none() {
+            return Err(Status::unavailable("not serving"));
+        }
+        let preview = rules_preview::scan(&self.broker, rules, Scope::Connected).await;
+        let preview = preview.map_err(|busy| Status::unavailable(busy.to_string()))?;
+        let json = serde_json::to_vec(&preview).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(PreviewRulesReply { document: json.into() }))
+    }
+
+    async fn login_sources(&self, request: Request<LoginSourcesRequest>) -> Result<Response<LoginSourcesReply>, Status> {
+        let request = request.into_inner();
+        self.admit(&request.cluster)?;
+        Ok(Response::new(login_sources(&self.broker, &request.users)))
     }
 }
 

@@ -10,12 +10,13 @@ use super::AdminState;
 use super::problem::Problem;
 use super::request::{NoParams, Params, read_json};
 use super::response::{Reply, ok};
+use super::rules_preview::{self, Scope};
 use crate::access::rules;
 use crate::api::UnknownFields;
-use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
+use crate::api::rules::{NewRules, Rule, Rules, RulesPreview, RulesReplaced};
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
-use crate::config::{AclRule, RuleText};
+use crate::config::{AclDefault, AclRule, RuleText};
 
 /// The maximum request size. All rules are stored as a single value in the cluster's log.
 const RULES_BYTES_MAX: usize = 512 * 1024;
@@ -25,7 +26,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Rules> {
-    let access = state.cluster()?.broker.access();
+    let access = state.cluster()?.broker.current_access().await?;
     let (stored, version) = rules::rule_texts(&access.users.settings);
     let stored = stored.ok_or_else(|| {
         Problem::conflict("cannot parse ACL rules written by a newer release: upgrade this node")
@@ -35,6 +36,7 @@ pub(super) async fn list(
         rules: stored.into_iter().map(Rule::from).collect(),
         version,
         configured: configured.map(Rule::from).collect(),
+        denies_by_default: access.acl.default == AclDefault::Deny,
     })
 }
 
@@ -45,26 +47,73 @@ pub(super) async fn replace(
     request: Request,
 ) -> Reply<RulesReplaced> {
     let broker = &state.cluster()?.broker;
-    let body: NewRules<RuleText> = read_json(request, RULES_BYTES_MAX).await?;
-    for (index, rule) in body.rules.iter().enumerate() {
-        let rule = AclRule::parse(rule);
-        rule.map_err(|problem| Problem::bad_request(format!("rules.{index}.{problem}")))?;
-    }
-    let value = serde_json::to_vec(&body.rules);
-    let value = value.map_err(|error| Problem::bad_request(error.to_string()))?;
-    let value = (!body.rules.is_empty()).then(|| Bytes::from(value));
+    let new = Validated::read(request).await?;
+    let value = (!new.rules.is_empty()).then_some(&new.value);
     let replace = |settings: &Settings| {
-        let (_, version) = rules::rule_texts(settings);
-        if body.version.is_some_and(|known| known != version) {
-            return Err(ChangeError::RulesChanged);
-        }
-        Ok(Wanted::from([(rules::setting(), value.clone())]))
+        new.check_version(settings)?;
+        Ok(Wanted::from([(rules::setting(), value.cloned())]))
     };
     broker.change_settings(replace).await?;
-    tracing::info!(count = body.rules.len(), "ACL rules updated");
+    tracing::info!(count = new.rules.len(), "ACL rules updated");
     ok(RulesReplaced {
-        rules: body.rules.len(),
+        rules: new.rules.len(),
     })
+}
+
+/// Handles `POST /rules/preview`: reports what `PUT /rules` would do, and changes nothing.
+pub(super) async fn preview(
+    State(state): State<Arc<AdminState>>,
+    _: Params<NoParams>,
+    request: Request,
+) -> Reply<RulesPreview> {
+    let cluster = state.cluster()?;
+    let new = Validated::read(request).await?;
+    new.check_version(&cluster.broker.current_access().await?.users.settings)?;
+    let peers = cluster.preview_rules(&new.value).await;
+    let responded = peers.iter().filter(|(_, part)| part.is_some());
+    let scope = Scope::Except(responded.map(|(node, _)| *node).collect());
+    let total = rules_preview::scan(&cluster.broker, new.rules, scope).await;
+    let mut total = total.map_err(|busy| Problem::unavailable(busy.to_string()))?;
+    for (node, part) in peers {
+        if let Some(part) = part {
+            rules_preview::merge(&mut total, part);
+        } else {
+            total.unreachable_nodes.push(node.0);
+            total.is_estimate = true;
+        }
+    }
+    ok(total)
+}
+
+/// A valid request to replace the rules.
+struct Validated {
+    rules: Vec<AclRule>,
+    /// The rules as the cluster stores them.
+    value: Bytes,
+    version: Option<u64>,
+}
+
+impl Validated {
+    async fn read(request: Request) -> Result<Self, Problem> {
+        let body: NewRules<RuleText> = read_json(request, RULES_BYTES_MAX).await?;
+        let rules = body.rules.iter().enumerate().map(|(index, rule)| {
+            AclRule::parse(rule).map_err(|problem| Problem::bad_request(format!("rules.{index}.{problem}")))
+        });
+        let value = serde_json::to_vec(&body.rules);
+        Ok(Self {
+            rules: rules.collect::<Result<_, _>>()?,
+            value: value.map_err(|error| Problem::bad_request(error.to_string()))?.into(),
+            version: body.version,
+        })
+    }
+
+    fn check_version(&self, settings: &Settings) -> Result<(), ChangeError> {
+        let (_, version) = rules::rule_texts(settings);
+        if self.version.is_some_and(|known| known != version) {
+            return Err(ChangeError::RulesChanged);
+        }
+        Ok(())
+    }
 }
 
 impl From<RuleText> for Rule {

@@ -1,18 +1,12 @@
 //! `/sessions/{id}`: inspects a session and its messages, and deletes it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use codec::ClientId;
-use raft_store::{
-    Command, Connect, Ending, Holder, Response as ShardResponse, SessionView, ShardId,
-    model::command,
-};
+use raft_store::{SessionView, ShardId};
 use serde::{Deserialize, Serialize};
-use session::{DeliveryPhase, DeliveryRecord, SessionLimits};
-use tokio::sync::oneshot;
-use tokio::time::timeout;
+use session::{DeliveryPhase, DeliveryRecord};
 
 use super::AdminState;
 use super::clients::{close, find, losses_of};
@@ -27,13 +21,7 @@ use crate::api::sessions::{
     Delivery, DeliveryState, InFlightPage, QueuePage, Session, SessionDetails, SessionEnded,
 };
 use crate::cluster::broker::Broker;
-use crate::delivery::backlog::LiveLimits;
-use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::mailbox::Mailbox;
-use crate::delivery::waiter::CommandWaiter;
-
-/// A shard that does not respond within this time is assumed to have no leader.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::cluster::session_purge::{self, NoResponse, PurgeError};
 
 /// Query for one page of a list: `?limit&cursor`.
 #[derive(Debug, Deserialize)]
@@ -218,88 +206,33 @@ fn delivery(
 
 /// Handles `DELETE /sessions/{id}`: closes the connection, if any, and ends the session, which
 /// discards its messages.
-///
-/// This node opens the session as a client with Clean Start would, and disconnects immediately.
-/// Everything that depends on the end of a session, in particular its Will Message, therefore
-/// follows the MQTT standard.
 pub(super) async fn purge(
     State(state): State<Arc<AdminState>>,
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<SessionEnded> {
     let cluster = state.cluster()?;
-    let (shard, view) = find(cluster, &name)?;
+    let (_, view) = find(cluster, &name)?;
     if let Some(holder) = view.holder {
         close(cluster, &view, holder).await?;
     }
     let broker = &cluster.broker;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    // The mailbox is never read: anything that the shard sends to this short-lived connection is
-    // dropped.
-    let limits = LiveLimits {
-        messages_max: 1,
-        bytes_max: 1,
-    };
-    let mailbox = Arc::new(Mailbox::new(limits, &broker.pressure));
-    let connection = local.registry.open(&mailbox);
-    let holder = local.holder(connection);
-    let ended = end_session(&local, shard, &view, holder).await;
-    local.registry.close(connection);
-    mailbox.abandon();
-    ended?;
+    session_purge::purge(broker, &local, &view).await?;
     ok(SessionEnded { ended: true })
 }
 
-async fn end_session(
-    local: &LocalIncarnation,
-    shard: ShardId,
-    view: &SessionView,
-    holder: Holder,
-) -> Result<(), Problem> {
-    let client_id = &view.client_id;
-    let connect = Command::Connect(Box::new(Connect {
-        client_id: client_id.clone(),
-        holder,
-        clean_start: true,
-        session_expiry_interval_s: 0,
-        receive_maximum: 1,
-        limits: SessionLimits::default(),
-        will: None,
-        // Connect as the session's owner, because no other user may end it.
-        owner: view.owner.clone(),
-    }));
-    let response = propose(local, shard, &connect).await?;
-    let ShardResponse::Connected { epoch, .. } = response else {
-        tracing::warn!(answer = ?response, "failed to end session");
-        return Err(Problem::unavailable("the shard refused to end the session"));
-    };
-    let disconnect = Command::Disconnect(command::Disconnect {
-        client_id: client_id.clone(),
-        epoch,
-        session_expiry_interval_s: None,
-        ending: Ending::Normal,
-    });
-    propose(local, shard, &disconnect).await.map(drop)
+impl From<NoResponse> for Problem {
+    fn from(error: NoResponse) -> Self {
+        Self::unavailable(error.to_string()).code(ProblemCode::UnknownOutcome)
+    }
 }
 
-/// Proposes a command as this incarnation, which applies it in order and exactly once, and returns
-/// the shard's response.
-pub(super) async fn propose(
-    local: &LocalIncarnation,
-    shard: ShardId,
-    command: &Command,
-) -> Result<ShardResponse, Problem> {
-    let (sender, receiver) = oneshot::channel();
-    local.propose(shard, command, CommandWaiter::Task(sender));
-    let received = local
-        .ended
-        .run_until_cancelled(timeout(PROPOSAL_TIMEOUT, receiver))
-        .await;
-    match received {
-        Some(Ok(Ok(response))) => Ok(response),
-        Some(Ok(Err(_)) | Err(_)) | None => Err(Problem::unavailable(format!(
-            "shard {shard} did not respond; the request may still take effect"
-        ))
-        .code(ProblemCode::UnknownOutcome)),
+impl From<PurgeError> for Problem {
+    fn from(error: PurgeError) -> Self {
+        match error {
+            PurgeError::NoResponse(error) => error.into(),
+            PurgeError::Refused => Self::unavailable(error.to_string()),
+        }
     }
 }

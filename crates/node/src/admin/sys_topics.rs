@@ -15,6 +15,7 @@ use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message, mode
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::load::Loads;
+use crate::access::reserved;
 use crate::base::clock;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{LivePublish, StatisticsReply};
@@ -27,7 +28,7 @@ use crate::delivery::registry::LiveMessage;
 /// The topic prefix reserved for the broker.
 const PREFIX: &str = "$SYS/";
 /// The internal client ID of the publisher, which is never sent to clients.
-const PUBLISHER: &str = "$SYS";
+const PUBLISHER: &str = reserved::SYS;
 /// An epoch that is newer than that of any connection with the same client ID.
 const NEVER_FENCED: Epoch = Epoch(u64::MAX);
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use bytes::Bytes;
+use codec::Utf8;
 use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,7 @@ use super::cursor;
 use super::problem::Problem;
 use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use super::response::{Reply, ok};
+use super::user_warnings::{self, Change};
 use crate::access::passwords::PasswordHash;
 use crate::access::users::ClusterUser;
 use crate::api::users::{
@@ -49,11 +50,11 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<UserPage> {
-    let settings = state.cluster()?.broker.settings();
+    let access = state.cluster()?.broker.current_access().await?;
     let limit = limit(params.limit)?;
     let start: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let first = start.map(|start| start.first).unwrap_or_default();
-    let mut users = ClusterUser::all_from(&settings, &first);
+    let mut users = ClusterUser::all_from(&access.users.settings, &first);
     let page = users.by_ref().take(limit);
     let page = page.map(|(name, user)| User {
         name: name.to_owned(),
@@ -76,7 +77,8 @@ pub(super) async fn add(
     _: Params<NoParams>,
     request: Request,
 ) -> Reply<UsersAdded> {
-    let broker = &state.cluster()?.broker;
+    let cluster = state.cluster()?;
+    let broker = &cluster.broker;
     let body: NewUsers = read_json(request, USERS_BYTES_MAX).await?;
     let with_password = |user: &&NewUser| user.password.is_some();
     if body.users.iter().filter(with_password).count() > PASSWORDS_MAX {
@@ -93,6 +95,7 @@ pub(super) async fn add(
         groups,
     } in body.users
     {
+        let setting = setting_of(&name)?;
         let hash = hash_to_store(broker, password, hash)
             .await?
             .ok_or_else(|| {
@@ -103,27 +106,34 @@ pub(super) async fn add(
                 "user {name:?} is listed more than once"
             )));
         }
-        added.insert(name, ClusterUser { hash, groups });
+        added.insert(name, (setting, hash, groups));
     }
     if added.is_empty() {
         return Err(Problem::bad_request(
             "users is empty: specify at least one user",
         ));
     }
-    let wanted = to_settings(&added)?;
     let add = |settings: &Settings| {
-        let known = added
-            .keys()
-            .find(|name| ClusterUser::find(settings, name).is_some());
-        match known {
-            Some(name) if !body.replace => Err(ChangeError::UserExists { name: name.clone() }),
-            Some(_) | None => Ok(wanted.clone()),
-        }
+        let users = added.iter().map(|(name, (setting, hash, groups))| {
+            if settings.contains_key(setting) && !body.replace {
+                return Err(ChangeError::UserExists { name: name.clone() });
+            }
+            let groups = match groups {
+                Some(groups) => groups.clone(),
+                None => find(settings, name)?.map(|user| user.groups).unwrap_or_default(),
+            };
+            let hash = hash.clone();
+            Ok((setting.clone(), Some(ClusterUser { hash, groups }.encode())))
+        });
+        users.collect()
     };
     broker.change_settings(add).await?;
     let names: Vec<&String> = added.keys().take(LOGGED_MAX).collect();
     tracing::info!(?names, count = added.len(), "users added");
-    ok(UsersAdded { added: added.len() })
+    ok(UsersAdded {
+        added: added.len(),
+        warnings: user_warnings::collect(cluster, added.into_keys().collect(), Change::Set).await,
+    })
 }
 
 /// Handles `PUT /users/{name}`: changes a user's password or groups.
@@ -133,26 +143,28 @@ pub(super) async fn change(
     _: Params<NoParams>,
     Json(body): Json<UserChange>,
 ) -> Reply<UserChanged> {
-    let broker = &state.cluster()?.broker;
+    let cluster = state.cluster()?;
+    let broker = &cluster.broker;
     let hash = hash_to_store(broker, body.password, body.hash).await?;
     if hash.is_none() && body.groups.is_none() {
         return Err(Problem::bad_request(
             "nothing to change: specify password, hash or groups",
         ));
     }
+    let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(&name))?;
     let change = |settings: &Settings| {
-        let mut user = ClusterUser::find(settings, &name.0).ok_or_else(|| unknown_user(&name))?;
+        let mut user = find(settings, &name.0)?.ok_or_else(|| unknown_user(&name))?;
         if let Some(hash) = &hash {
             user.hash.clone_from(hash);
         }
         if let Some(groups) = &body.groups {
             user.groups.clone_from(groups);
         }
-        let wanted = to_settings(&BTreeMap::from([(name.0.clone(), user)]));
-        wanted.map_err(|_problem| unknown_user(&name))
+        Ok(Wanted::from([(setting.clone(), Some(user.encode()))]))
     };
     broker.change_settings(change).await?;
-    ok(UserChanged { name: name.0 })
+    let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Set).await;
+    ok(UserChanged { name: name.0, warnings })
 }
 
 /// Handles `DELETE /users/{name}`. The user's connections are closed, and its sessions are kept.
@@ -161,7 +173,8 @@ pub(super) async fn remove(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<UserRemoved> {
-    let broker = &state.cluster()?.broker;
+    let cluster = state.cluster()?;
+    let broker = &cluster.broker;
     let remove = |settings: &Settings| {
         let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(&name))?;
         if !settings.contains_key(&setting) {
@@ -170,7 +183,8 @@ pub(super) async fn remove(
         Ok(Wanted::from([(setting, None)]))
     };
     broker.change_settings(remove).await?;
-    ok(UserRemoved { removed: name.0 })
+    let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Removed).await;
+    ok(UserRemoved { removed: name.0, warnings })
 }
 
 fn unknown_user(name: &Name) -> ChangeError {
@@ -179,22 +193,24 @@ fn unknown_user(name: &Name) -> ChangeError {
     }
 }
 
-/// Returns the cluster settings that store these users.
-fn to_settings(users: &BTreeMap<String, ClusterUser>) -> Result<Wanted, Problem> {
-    let settings = users.iter().map(|(name, user)| {
-        let is_name = name.len() <= NAME_BYTES_MAX && !name.contains(['\n', '\r']);
-        let setting = ClusterUser::setting(name).filter(|_| is_name);
-        let setting = setting.ok_or_else(|| {
-            Problem::bad_request(format!(
-                "invalid username {name:?}: expected 1 to {NAME_BYTES_MAX} bytes without line \
-                 breaks"
-            ))
-        })?;
-        let value = serde_json::to_vec(user);
-        let value = value.map_err(|error| Problem::bad_request(error.to_string()))?;
-        Ok((setting, Some(Bytes::from(value))))
-    });
-    settings.collect()
+/// Looks up a user that is to be changed. One that cannot be parsed must not be overwritten,
+/// because that would remove its groups.
+fn find(settings: &Settings, name: &str) -> Result<Option<ClusterUser>, ChangeError> {
+    let exists = ClusterUser::setting(name).is_some_and(|setting| settings.contains_key(&setting));
+    match ClusterUser::find(settings, name) {
+        None if exists => Err(ChangeError::UnparsableUser { name: name.to_owned() }),
+        user => Ok(user),
+    }
+}
+
+/// Validates a new username, and returns the name of its setting.
+fn setting_of(name: &str) -> Result<Utf8, Problem> {
+    let is_name = name.len() <= NAME_BYTES_MAX && !name.contains(['\n', '\r']);
+    ClusterUser::setting(name).filter(|_| is_name).ok_or_else(|| {
+        Problem::bad_request(format!(
+            "invalid username {name:?}: expected 1 to {NAME_BYTES_MAX} bytes without line breaks"
+        ))
+    })
 }
 
 /// Hashes `password` or validates `hash`. Returns `None` if neither is given.

@@ -87,6 +87,6 @@ pub(crate) struct RulesPreview {
     /// Whether the counts are estimates: time ran out, or an offline session had an identity with
     /// attributes that only its next login reveals.
     pub(crate) is_estimate: bool,
-    /// The nodes whose connected clients are missing from the counts.
+    /// The nodes that did not respond. Their clients are judged by their stored sessions only.
     pub(crate) unreachable_nodes: Vec<u16>,
 }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::access::AccessPolicy;
 use crate::access::login_cache::Logins;
+use crate::access::will_author::WillCheck;
 use crate::cluster::disk::Disk;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
@@ -27,7 +28,7 @@ use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::reachability::Reachability;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
-use crate::config::{AclRule, AuthConfig, Config, LimitsConfig, QueueOverflow};
+use crate::config::{AclRule, AuthConfig, Config, IdentityFrom, LimitsConfig, QueueOverflow};
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
@@ -249,9 +250,25 @@ impl Broker {
         })
     }
 
-    /// Returns the current authentication and authorization policy.
+    /// Returns the authentication and authorization policy that this node has applied. It includes
+    /// every completed change only if the node was serving before this call.
     pub(crate) fn access(&self) -> Arc<AccessPolicy> {
         Arc::clone(&self.dispatch.access.borrow())
+    }
+
+    /// Makes every connection check its credentials again.
+    pub(crate) fn recheck_access(&self) {
+        self.dispatch.access.send_modify(|access| *access = Arc::new(AccessPolicy::clone(access)));
+    }
+
+    /// Returns the check for wills under `policy`.
+    pub(crate) fn will_check<'a>(&'a self, policy: &'a AccessPolicy) -> WillCheck<'a> {
+        let mut listeners = self.config.listeners.iter();
+        WillCheck {
+            policy,
+            tls: &self.tls,
+            has_certificate_users: listeners.any(|listener| listener.identity_from != IdentityFrom::Username),
+        }
     }
 
     /// Reloads the access files and applies them together with `rules`, including to connected
@@ -267,7 +284,7 @@ impl Broker {
     ) -> Result<(), StartError> {
         let loaded = AccessPolicy::load(auth, rules)?;
         self.dispatch.access.send_modify(|access| {
-            *access = Arc::new(loaded.with_settings(&access.users.settings));
+            *access = Arc::new(access.with_configuration(loaded));
         });
         self.access().log_summary("access control reloaded");
         Ok(())

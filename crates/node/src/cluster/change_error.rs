@@ -55,12 +55,21 @@ pub(crate) enum ChangeError {
     /// The user to add already exists.
     #[error("user {name:?} already exists: change its password, or remove it first")]
     UserExists { name: String },
+    /// The user to change was stored by a newer release.
+    #[error("cannot parse user {name:?}, which a newer release has stored: upgrade this node")]
+    UnparsableUser { name: String },
     /// The ACL rules are no longer at the version that the request names.
     #[error("the ACL rules were changed concurrently: fetch them again and retry")]
     RulesChanged,
-    /// The change would exceed the maximum number of settings.
+    /// The change would exceed the maximum number of users.
     #[error("the cluster can store at most {max} users: use tokens or auth.password_file instead")]
-    TooManySettings { max: usize },
+    TooManyUsers { max: usize },
+    /// The change would exceed the maximum number of traces.
+    #[error("the cluster can store at most {max} traces: stop some first")]
+    TooManyTraces { max: usize },
+    /// This node may not have the newest settings.
+    #[error("this node is starting, catching up or without a quorum, so its users and ACL rules may be outdated: retry, or use another node")]
+    NotCurrent,
     /// A settings change was not confirmed in time, and may still take effect.
     #[error("timed out waiting for a quorum to confirm the change: check whether it was applied")]
     SettingsTimeout,
@@ -124,13 +133,16 @@ impl ChangeError {
             | Self::LastMember { .. }
             | Self::RemovalLosesQuorum { .. }
             | Self::UserExists { .. }
-            | Self::RulesChanged
-            | Self::TooManySettings { .. }
+            | Self::UnparsableUser { .. }
+| Self::RulesChanged
+            | Self::TooManyUsers { .. }
+| Self::TooManyTraces { .. }
             | Self::VersionTooLow { .. }
             | Self::OutdatedMembers { .. }
             | Self::MembersDown { .. } => ChangeErrorKind::Conflict,
             Self::MembersTimeout
-            | Self::SettingsTimeout
+            | Self::NotCurrent
+| Self::SettingsTimeout
             | Self::VersionUnconfirmed { .. }
             | Self::FinalizeTimeout => ChangeErrorKind::Unavailable,
         }

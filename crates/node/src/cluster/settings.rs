@@ -13,18 +13,23 @@ use raft_store::{Command, Refusal, Response, SettingChange, Settings, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::access;
-use crate::access::users::ClusterUser;
+use crate::access::users::{self, ClusterUser};
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::upgrade::{self, WITH_SETTINGS};
 use crate::config::FirstUser;
 use crate::delivery::seen::Seen;
+use crate::trace;
 
 /// Timeout of a settings change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Maximum number of settings. Every node holds them in memory, and each change copies the list.
-const SETTINGS_MAX: usize = 200_000;
+/// How long a read waits for this node to become current.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of users. Every node holds the settings in memory, and each change copies them.
+const USERS_MAX: usize = 200_000;
+/// Maximum number of traces, including expired ones.
+const TRACES_MAX: usize = 10_000;
 
 /// New values by name; `None` removes the setting.
 pub(crate) type Wanted = BTreeMap<Utf8, Option<Bytes>>;
@@ -33,6 +38,22 @@ impl Broker {
     /// Returns the settings in effect on this node.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.access().users.settings)
+    }
+
+    /// Returns the access policy with every change that was complete before the call.
+    ///
+    /// # Errors
+    /// This node is starting, catching up or without a quorum.
+    pub(crate) async fn current_access(&self) -> Result<Arc<access::AccessPolicy>, ChangeError> {
+        let served = timeout(READ_TIMEOUT, self.wait_until_serving()).await;
+        served.map_err(|_elapsed| ChangeError::NotCurrent)?;
+        Ok(self.access())
+    }
+
+    async fn wait_until_serving(&self) {
+        while self.serving().is_none() {
+            sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Changes settings, and waits until they are in effect on all nodes. `change` computes the new
@@ -49,6 +70,8 @@ impl Broker {
             // The last proposed values: they may have been applied even if the response was lost.
             let mut proposed: Option<Wanted> = None;
             loop {
+                // Outdated settings could make a change look invalid, or already applied.
+                self.wait_until_serving().await;
                 let settings = self.settings();
                 let is_done = proposed
                     .take()
@@ -60,9 +83,7 @@ impl Broker {
                 if is_applied(&settings, &wanted) {
                     return Ok(());
                 }
-                if grows_beyond(&settings, &wanted, SETTINGS_MAX) {
-                    return Err(ChangeError::TooManySettings { max: SETTINGS_MAX });
-                }
+                check_limits(&settings, &wanted)?;
                 let changes = changes(&settings, &wanted);
                 let command = [Command::SetSettings(changes.clone())];
                 self.require_version(WITH_SETTINGS, "changing users, ACL rules or traces")
@@ -134,17 +155,29 @@ fn is_applied(settings: &Settings, wanted: &Wanted) -> bool {
         .all(|(name, value)| settings.get(name).map(|setting| &setting.value) == value.as_ref())
 }
 
-/// Returns whether `wanted` adds settings and leaves more than `max`.
-fn grows_beyond(settings: &Settings, wanted: &Wanted, max: usize) -> bool {
-    let mut count = settings.len();
-    for (name, value) in wanted {
+fn check_limits(settings: &Settings, wanted: &Wanted) -> Result<(), ChangeError> {
+    if grows_beyond(settings, wanted, users::PREFIX, USERS_MAX) {
+        return Err(ChangeError::TooManyUsers { max: USERS_MAX });
+    }
+    if grows_beyond(settings, wanted, trace::PREFIX, TRACES_MAX) {
+        return Err(ChangeError::TooManyTraces { max: TRACES_MAX });
+    }
+    Ok(())
+}
+
+/// Returns whether `wanted` increases the number of settings with `prefix` to more than `max`.
+fn grows_beyond(settings: &Settings, wanted: &Wanted, prefix: &str, max: usize) -> bool {
+    let has_prefix = |name: &Utf8| name.as_str().starts_with(prefix);
+    let (mut added, mut removed) = (0, 0);
+    for (name, value) in wanted.iter().filter(|(name, _)| has_prefix(name)) {
         match (settings.contains_key(name), value) {
-            (false, Some(_)) => count += 1,
-            (true, None) => count -= 1,
+            (false, Some(_)) => added += 1,
+            (true, None) => removed += 1,
             (true, Some(_)) | (false, None) => {}
         }
     }
-    count > settings.len().max(max)
+    let count = || settings.keys().filter(|name| has_prefix(name)).count();
+    added > removed && count() + added - removed > max
 }
 
 fn version(settings: &Settings, name: &Utf8) -> u64 {
@@ -164,7 +197,7 @@ fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
     changes.collect()
 }
 
-/// Creates `auth.first_user` if the cluster has no users.
+/// Creates `auth.first_user` if the cluster has no users, once in the life of the cluster.
 pub(crate) async fn create_first_user(broker: Arc<Broker>) {
     let Some(FirstUser { name, password }) = &broker.config.auth.first_user else {
         return;
@@ -172,6 +205,10 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
     // Wait for an upgrade to be finalized instead of forcing it.
     while broker.serving().is_none() || upgrade::version(&broker).active < WITH_SETTINGS {
         sleep(RETRY_DELAY).await;
+    }
+    let marker = users::first_user_setting();
+    if broker.settings().contains_key(&marker) {
+        return;
     }
     let hash = broker.hash_password(password.clone()).await;
     let (Some(hash), Some(setting)) = (hash, ClusterUser::setting(name)) else {
@@ -182,14 +219,20 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
         return;
     };
     let groups = Vec::new();
-    let value = serde_json::to_vec(&ClusterUser { hash, groups }).unwrap_or_default();
+    let value = ClusterUser { hash, groups }.encode();
     let create = |settings: &Settings| {
-        let has_users = ClusterUser::all_from(settings, "").next().is_some();
-        let first = (setting.clone(), Some(Bytes::from(value.clone())));
-        Ok((!has_users).then_some(first).into_iter().collect())
+        let mut wanted = Wanted::new();
+        if !settings.contains_key(&marker) {
+            wanted.insert(marker.clone(), Some(Bytes::from_static(b"{}")));
+            if !ClusterUser::any(settings) {
+                wanted.insert(setting.clone(), Some(value.clone()));
+            }
+        }
+        Ok(wanted)
     };
     while let Err(refused) = broker.change_settings(create).await {
         tracing::warn!(%refused, "failed to create auth.first_user; retrying");
+        sleep(RETRY_DELAY).await;
     }
     tracing::info!(
         user = name,
@@ -211,10 +254,11 @@ mod tests {
             version: 1,
             value: value.clone(),
         };
-        let full = Settings::from([(name("a"), setting)]);
-        let exceeds = |text, value| grows_beyond(&full, &Wanted::from([(name(text), value)]), 1);
-        assert!(!exceeds("a", None));
-        assert!(!exceeds("a", Some(value.clone())));
-        assert!(exceeds("b", Some(value)));
+        let full = Settings::from([(name("user/a"), setting)]);
+        let exceeds = |text, value| grows_beyond(&full, &Wanted::from([(name(text), value)]), "user/", 1);
+        assert!(!exceeds("user/a", None));
+        assert!(!exceeds("user/a", Some(value.clone())));
+        assert!(!exceeds("rules", Some(value.clone())));
+        assert!(exceeds("user/b", Some(value)));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! `PublishWill` consumes a will and forwards its message in one step, so it is published once even
 //! if several leaders try. The preceding steps may be repeated: a retained will is stored first,
-//! and is stored again if the leader fails in between.
+//! and is stored again if the leader fails in between. A will that is no longer authorized is
+//! consumed without any target.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use raft_store::{
 };
 use tokio::time::{sleep, timeout_at};
 
+use crate::access::will_author::WillDenied;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -67,31 +69,72 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     if due.is_empty() {
         return false;
     }
-    let is_full = due.len() == BATCH_MAX;
+    // Check the lease again, so that the policy has every change that was complete when the wills
+    // became due.
+    if broker.serving().is_none() {
+        return false;
+    }
+    let (is_full, count) = (due.len() == BATCH_MAX, due.len());
+    let (due, denied) = authorize(broker, due);
     let stored = store_retained(broker, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
     let Some(local) = broker.serving() else {
         return false;
     };
-    let commands: Vec<Command> = due
-        .iter()
-        .filter_map(|will| {
-            let retained_version = if is_stored(broker, will) {
-                *stored.get(&will.epoch)?
-            } else {
-                None
-            };
-            Some(publish_will(&local, will, retained_version))
-        })
-        .collect();
+    let discarded = denied.iter().map(|(will, _)| discard_will(will));
+    let published = due.iter().filter_map(|will| {
+        let retained_version = if is_stored(broker, will) {
+            *stored.get(&will.epoch)?
+        } else {
+            None
+        };
+        Some(publish_will(&local, will, retained_version))
+    });
+    let commands: Vec<Command> = discarded.chain(published).collect();
     match broker.propose_idempotent(shard, &commands).await {
-        Ok(_) => is_full && commands.len() == due.len(),
+        Ok(responses) => {
+            for ((will, reason), response) in denied.iter().zip(responses.iter()) {
+                if *response == (Response::Claimed { claimed: true }) {
+                    let client_id = will.client_id.as_str();
+                    tracing::info!(client_id, %reason, "will discarded");
+                    record_loss(will, LossCause::Acl);
+                }
+            }
+            is_full && commands.len() == count
+        }
         Err(error) => {
             tracing::debug!(%shard, %error, "failed to publish wills; retrying");
             sleep(POLL_INTERVAL).await;
             false
         }
     }
+}
+
+/// Splits wills into those that are still authorized, and those that are not.
+fn authorize(broker: &Broker, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
+    let policy = broker.access();
+    let check = broker.will_check(&policy);
+    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    for will in due {
+        match check.due(&will) {
+            Ok(()) => allowed.push(will),
+            Err(reason) => denied.push((will, reason)),
+        }
+    }
+    (allowed, denied)
+}
+
+fn record_loss(will: &DueWill, reason: LossCause) {
+    count::dropped(reason);
+    let loss = Loss {
+        client_id: will.client_id.as_str(),
+        // A will has no connection, and so no user.
+        user: None,
+        topic: will.message.topic.as_str(),
+        reason,
+        direction: Direction::FromClient,
+    };
+    losses::record(&loss, true);
 }
 
 fn is_stored(broker: &Broker, will: &DueWill) -> bool {
@@ -131,21 +174,25 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Opt
             if let Response::RetainedSet { version } = response {
                 stored.insert(will.epoch, Some(*version));
             } else {
-                count::dropped(LossCause::RetainedFull);
-                let loss = Loss {
-                    client_id: will.client_id.as_str(),
-                    // A will has no connection, and so no user.
-                    user: None,
-                    topic: will.message.topic.as_str(),
-                    reason: LossCause::RetainedFull,
-                    direction: Direction::FromClient,
-                };
-                losses::record(&loss, true);
+                record_loss(will, LossCause::RetainedFull);
                 stored.insert(will.epoch, None);
             }
         }
     }
     stored
+}
+
+/// Builds the command that consumes the will without sending it.
+fn discard_will(will: &DueWill) -> Command {
+    Command::PublishWill(command::PublishWill {
+        epoch: will.epoch,
+        retained_version: None,
+        targets: command::Targets {
+            shards: Vec::new(),
+            nodes: Vec::new(),
+            shared: Vec::new(),
+        },
+    })
 }
 
 /// Builds the command that consumes the will and sends it to all currently matching subscribers.

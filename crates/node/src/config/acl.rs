@@ -10,8 +10,8 @@ use super::error::{Problem, ValueError};
 use super::reader::{Reader, Section};
 use super::value::{Origin, Table, quote};
 
-/// One `[[acl]]` rule. The first matching rule applies. Without rules, an admitted client may do
-/// anything. With at least one rule, anything that no rule allows is denied.
+/// One `[[acl]]` rule. The first matching rule applies. Anything that no rule allows is denied;
+/// without any rules, `auth.acl_default` decides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AclRule {
     /// `who`: the clients that the rule applies to. Required.

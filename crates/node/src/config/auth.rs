@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::auth_http::{self, HttpAuthConfig};
 use super::error::ValueError;
 use super::listener::file;
 use super::reader::{Reader, Section, text};
@@ -19,7 +20,7 @@ pub(crate) struct AuthConfig {
     /// hash-password` or `mosquitto_passwd`. With `None` (the default, `""`), no password file is
     /// consulted.
     pub(crate) password_file: Option<PathBuf>,
-    /// `first_user` and `first_password`: a user that is created if the cluster has none; see
+    /// `first_user` and `first_password`: a user that is created once, if the cluster has none; see
     /// `holdfast users`. With `None` (the default, `""`), no user is created.
     pub(crate) first_user: Option<FirstUser>,
     /// `jwt`: JSON Web Tokens, sent as the password.
@@ -32,6 +33,12 @@ pub(crate) struct AuthConfig {
     /// `scram_file`: SCRAM-SHA-256 users, one per line, as printed by `holdfast hash-password
     /// --scram`. With `None` (the default, `""`), the authentication method is disabled.
     pub(crate) scram_file: Option<PathBuf>,
+    /// `acl_default`: what is allowed if there are no ACL rules.
+    pub(crate) acl_default: AclDefault,
+    /// `acl_wide_subscriptions`: what happens to a subscription that no single rule covers.
+    pub(crate) acl_wide_subscriptions: WideSubscriptions,
+    /// `acl_grace`, default 10m: how long queued messages are kept after a change denies them.
+    pub(crate) acl_grace: Duration,
 }
 
 impl AuthConfig {
@@ -40,6 +47,9 @@ impl AuthConfig {
         let Self {
             anonymous: _,
             first_user: _,
+            acl_default: _,
+            acl_wide_subscriptions: _,
+            acl_grace: _,
             password_file,
             jwt,
             http,
@@ -71,21 +81,6 @@ impl fmt::Debug for FirstUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("FirstUser").field(&self.name).finish()
     }
-}
-
-/// `auth.http`: an HTTP service that authenticates users unknown to the broker.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HttpAuthConfig {
-    /// `url`, `http://` or `https://`: receives a POST request for each login. `""` (the default)
-    /// disables the service.
-    pub(crate) url: String,
-    /// `timeout`, default 2s: how long to wait before the service is considered unavailable.
-    pub(crate) timeout: Duration,
-    /// `cache`, default 60s: how long a response is reused for identical logins.
-    pub(crate) cache: Duration,
-    /// `ca`: PEM file with the trusted CAs. With `None` (the default, `""`), the system CAs are
-    /// used.
-    pub(crate) ca: Option<PathBuf>,
 }
 
 /// `auth.jwt`: how JSON Web Tokens are validated.
@@ -123,25 +118,27 @@ pub(crate) enum AnonymousAccess {
     Never,
 }
 
+/// What is allowed if there are no ACL rules. With rules, anything that they do not allow is denied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AclDefault {
+    /// `"allow_if_empty"` (the default): everything.
+    AllowIfEmpty,
+    /// `"deny"`: nothing.
+    Deny,
+}
+
+/// What happens to a subscription that is wider than the client's rights.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WideSubscriptions {
+    /// `"reject"` (the default): SUBACK reports that it is not authorized.
+    Reject,
+    /// `"filter"`: it is granted if any of its topics is allowed, and only those are delivered.
+    Filter,
+}
+
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
     let mut section = reader.section(root, "auth");
-    let default = (AnonymousAccess::Loopback, "\"loopback\"".to_owned());
-    let anonymous = section.read("anonymous", default, |value| {
-        let expected = "\"loopback\", true or false";
-        if let Kind::Boolean(always) = value.kind {
-            return Ok(if always {
-                AnonymousAccess::Always
-            } else {
-                AnonymousAccess::Never
-            });
-        }
-        match text(value, expected)? {
-            "loopback" => Ok(AnonymousAccess::Loopback),
-            "true" => Ok(AnonymousAccess::Always),
-            "false" => Ok(AnonymousAccess::Never),
-            _ => Err(ValueError::expected(expected)),
-        }
-    });
+    let anonymous = anonymous(&mut section);
     let password_file = file(&mut section, "password_file");
     let any = |text: &str| Some(text.to_owned());
     let name = section.parsed("first_user", (String::new(), ""), "a username", any);
@@ -159,7 +156,11 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
     tokens.finish();
     let scram_file = file(&mut section, "scram_file");
     let ban_file = file(&mut section, "ban_file");
-    let http = http(&mut section);
+    let http = auth_http::read(&mut section);
+    let acl_default = acl_default(&mut section);
+    let acl_wide_subscriptions = wide_subscriptions(&mut section);
+    let range = Duration::ZERO..=Duration::from_hours(24);
+    let acl_grace = section.duration("acl_grace", Duration::from_mins(10), range);
     section.finish();
     for (key, claim) in [
         ("auth.jwt.audience", &jwt.audience),
@@ -191,29 +192,44 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
         http,
         ban_file,
         scram_file,
+        acl_default,
+        acl_wide_subscriptions,
+        acl_grace,
     }
 }
 
-fn http(section: &mut Section<'_>) -> Option<HttpAuthConfig> {
-    let mut http = section.sub("http");
-    let url = http.http_url("url");
-    let second = Duration::from_secs(1);
-    let timeout = http.duration(
-        "timeout",
-        2 * second,
-        Duration::from_millis(10)..=10 * second,
-    );
-    let cache = http.duration(
-        "cache",
-        60 * second,
-        Duration::ZERO..=Duration::from_hours(24),
-    );
-    let ca = file(&mut http, "ca");
-    http.finish();
-    (!url.is_empty()).then_some(HttpAuthConfig {
-        url,
-        timeout,
-        cache,
-        ca,
+fn anonymous(section: &mut Section<'_>) -> AnonymousAccess {
+    let default = (AnonymousAccess::Loopback, "\"loopback\"".to_owned());
+    section.read("anonymous", default, |value| {
+        let expected = "\"loopback\", true or false";
+        if let Kind::Boolean(always) = value.kind {
+            return Ok(if always {
+                AnonymousAccess::Always
+            } else {
+                AnonymousAccess::Never
+            });
+        }
+        match text(value, expected)? {
+            "loopback" => Ok(AnonymousAccess::Loopback),
+            "true" => Ok(AnonymousAccess::Always),
+            "false" => Ok(AnonymousAccess::Never),
+            _ => Err(ValueError::expected(expected)),
+        }
     })
+}
+
+fn acl_default(section: &mut Section<'_>) -> AclDefault {
+    let choices = [
+        ("allow_if_empty", AclDefault::AllowIfEmpty),
+        ("deny", AclDefault::Deny),
+    ];
+    section.choice("acl_default", "allow_if_empty", &choices, AclDefault::AllowIfEmpty)
+}
+
+fn wide_subscriptions(section: &mut Section<'_>) -> WideSubscriptions {
+    let choices = [
+        ("reject", WideSubscriptions::Reject),
+        ("filter", WideSubscriptions::Filter),
+    ];
+    section.choice("acl_wide_subscriptions", "reject", &choices, WideSubscriptions::Reject)
 }

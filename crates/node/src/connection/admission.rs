@@ -2,27 +2,83 @@
 
 use std::sync::Arc;
 
-use codec::{ClientId, Connect, ProtocolVersion};
+use bytes::Bytes;
+use codec::{ClientId, Connect, Message, MessageProperties, ProtocolVersion, Will};
 
 use crate::access::AccessPolicy;
 use crate::access::Principal;
 use crate::access::acl::Rights;
 use crate::access::refused::Refused;
+use crate::access::reserved;
+use crate::access::will_author::WillAuthor;
 use crate::cluster::broker::Broker;
+use crate::connection::login::{self, LoginMethod};
 use crate::delivery::backlog::LiveLimits;
-use crate::metrics::causes::RejectCause;
+use crate::metrics::causes::{CloseCause, RejectCause};
 use crate::metrics::count::{self, AclAction};
+use crate::transport::Origin;
 
 /// An authenticated client and the policy that admitted it.
 pub(super) struct Admitted {
+    pub(super) method: LoginMethod,
     pub(super) principal: Principal,
     pub(super) policy: Arc<AccessPolicy>,
 }
 
 impl Admitted {
+    /// Checks the client under the current policy, because a login takes time. A CONNECT can discard a
+    /// session, so it must not be proposed with credentials that are already revoked.
+    ///
+    /// # Errors
+    /// The current policy may not admit the client with the same identity.
+    pub(super) fn refresh(&mut self, broker: &Broker, connect: &Connect, origin: &Origin) -> Result<(), Refused> {
+        let policy = broker.access();
+        let method = login::method(&policy, connect, origin)?;
+        let client_id = connect.client_id.as_str();
+        match self.principal.recheck(&policy, &broker.tls, client_id, origin) {
+            Ok(()) if method == self.method => {}
+            Err(CloseCause::Banned) => return Err(Refused::of(RejectCause::Banned)),
+            Ok(()) | Err(_) => return Err(Refused::of(RejectCause::AccessChanged)),
+        }
+        self.principal.update_groups(&policy);
+        self.policy = policy;
+        Ok(())
+    }
+
     /// Returns the client's permissions for its client identifier, which may be an assigned one.
     pub(super) fn rights(&self, client_id: &ClientId) -> Rights {
         self.principal.rights(&self.policy, client_id.as_str())
+    }
+
+    /// Returns what is stored with the client's will.
+    pub(super) fn will_author(&self, origin: &Origin, will: &Will) -> WillAuthor {
+        WillAuthor::new(&self.principal, origin, &self.policy, will)
+    }
+}
+
+/// Checks that the client ID is not one of the broker's own.
+///
+/// # Errors
+/// The client ID is reserved.
+pub(super) fn check_client_id(connect: &Connect, origin: &Origin) -> Result<(), Refused> {
+    if reserved::is_reserved(connect.client_id.as_str()) && !origin.is_bridge {
+        return Err(Refused::of(RejectCause::ReservedClientId));
+    }
+    Ok(())
+}
+
+/// Returns the part of a will that authorization depends on.
+pub(super) fn without_content(will: &Will) -> Will {
+    let message = &will.message;
+    Will {
+        message: Message {
+            topic: message.topic.detached(),
+            payload: Bytes::new(),
+            qos: message.qos,
+            retain: message.retain,
+            properties: MessageProperties::default(),
+        },
+        delay_interval_s: will.delay_interval_s,
     }
 }
 
@@ -34,7 +90,7 @@ pub(super) fn check_will(rights: &Rights, connect: &Connect) -> Result<(), Refus
     let Some(will) = connect.will.as_ref().filter(|_| rights.are_limited()) else {
         return Ok(());
     };
-    let is_allowed = rights.may_publish(&will.message.topic);
+    let is_allowed = rights.may_publish_will(will);
     if count::acl_check(AclAction::Will, is_allowed) {
         return Ok(());
     }

@@ -69,14 +69,14 @@ impl Connection {
     }
 
     /// Returns the reason why this client may not publish to `topic`, if there is one.
-    pub(super) fn refusal(&self, topic: &TopicName) -> Option<LossCause> {
+    pub(super) fn refusal(&self, topic: &TopicName, publish: &Publish) -> Option<LossCause> {
         if !self.broker.config.mqtt.accepts_topic(topic.as_str()) {
             return Some(LossCause::Topic);
         }
         if !sys_topics::is_open(topic, self.client.client_id.as_str()) {
             return Some(LossCause::Reserved);
         }
-        if !self.may_publish(topic) {
+        if !self.may_publish(topic, publish) {
             return Some(LossCause::Acl);
         }
         None

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use codec::{ClientId, ProtocolVersion, TopicName};
+use codec::{ClientId, ProtocolVersion, TopicName, Will};
 use raft_store::{Command, Epoch, Holder, ShardId, model::command};
 
 use crate::access::AccessPolicy;
@@ -45,8 +45,8 @@ pub(super) struct Client {
     pub(super) policy: Arc<AccessPolicy>,
     /// What the ACL rules allow the client to publish and receive.
     pub(super) rights: Rights,
-    /// Topic of the client's will.
-    pub(super) will_topic: Option<TopicName>,
+    /// The client's will, without its payload and properties.
+    pub(super) will: Option<Arc<Will>>,
     /// User and method, if the client used enhanced authentication.
     pub(super) identity: Option<Arc<Identity>>,
     /// Whether the client accepts Reason Strings.
@@ -105,6 +105,9 @@ impl Client {
             version: self.version,
             keep_alive_s: self.keep_alive_s,
             user: self.principal.user().map(str::to_owned),
+            groups: self.principal.fixed_groups().map(Box::from),
+            rules: Arc::clone(&self.principal.rules),
+            will: self.will.clone(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use codec::{ClientId, Connect, Decoder, Limits, Packet, TopicName};
+use codec::{ClientId, Connect, Decoder, Limits, Packet};
 use raft_store::{Command, Ending, Epoch, Refusal, Response, ShardId, model::command};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::connection::Connection;
-use crate::connection::admission::{Admitted, check_will, live_limits};
+use crate::connection::admission::{Admitted, check_client_id, check_will, live_limits, without_content};
 use crate::connection::client::Client;
 use crate::connection::connect_wait::{Arrival, UNAVAILABLE};
 use crate::connection::end::End;
@@ -41,15 +41,19 @@ pub(crate) async fn accept(
     let wire = Wire::new(transport, decoder, &broker.pressure.budget);
     let (mut wire, packet) = first_packet(wire, &origin, deadline).await?;
     let connect: &Connect = &packet;
-    let policy = broker.access();
     let admitted = broker.drain.admit().and_then(|()| broker.overload.admit());
-    let admitted = admitted.and_then(|()| login::method(&policy, connect, &origin));
-    let checked = admitted.and_then(|method| Ok((method, Negotiated::new(&broker, connect)?)));
-    let (method, mut negotiated) = match checked {
-        Ok(checked) => checked,
+    let admitted = admitted.and_then(|()| check_client_id(connect, &origin));
+    let mut negotiated = match admitted.and_then(|()| Negotiated::new(&broker, connect)) {
+        Ok(negotiated) => negotiated,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
     let arrival = Arrival::new(&broker, &negotiated.client_id, origin.since, deadline);
+    let policy = arrival.current_policy(&broker, login::claimed(connect)).await;
+    let checked = policy.and_then(|policy| Ok((login::method(&policy, connect, &origin)?, policy)));
+    let (method, policy) = match checked {
+        Ok(checked) => checked,
+        Err(refused) => return refuse(wire, connect, &origin, refused).await,
+    };
     // Authenticate first, so that a failed login cannot take over a session [MQTT-3.1.4-2].
     let login = Login {
         broker: &broker,
@@ -83,14 +87,8 @@ pub(crate) async fn accept(
         negotiated,
         arrival,
     };
-    open(
-        broker,
-        wire,
-        request,
-        origin,
-        Admitted { principal, policy },
-    )
-    .await
+    let admitted = Admitted { method, principal, policy };
+    open(broker, wire, request, origin, admitted).await
 }
 
 /// Reads the client's CONNECT. Returns `None` on any other input, and on timeout.
@@ -140,7 +138,7 @@ async fn open(
     mut wire: Wire,
     mut request: Request,
     origin: Origin,
-    admitted: Admitted,
+    mut admitted: Admitted,
 ) -> Option<Connection> {
     let Request {
         connect,
@@ -148,7 +146,9 @@ async fn open(
         arrival,
     } = &mut request;
     let named = (!negotiated.assigned).then_some(&negotiated.client_id);
-    let local = match arrival.admit(&broker, &mut wire, named).await {
+    let local = arrival.admit(&broker, &mut wire, named).await;
+    let local = local.and_then(|local| admitted.refresh(&broker, connect, &origin).map(|()| local));
+    let local = match local {
         Ok(local) => local,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
@@ -169,7 +169,8 @@ async fn open(
     let is_discarded = connect.clean_start && broker.knows(&negotiated.client_id);
     let (sender, mut receiver) = oneshot::channel();
     let owner = admitted.principal.user.clone();
-    let command = negotiated.connect_command(connect, holder, owner);
+    let author = connect.will.as_ref().map(|will| admitted.will_author(&origin, will));
+    let command = negotiated.connect_command(connect, holder, owner, author.as_ref());
     let command = Command::Connect(Box::new(command));
     local.propose(shard, &command, CommandWaiter::Task(sender));
     let response = response(&broker, &local, &mut receiver).await;
@@ -196,7 +197,7 @@ async fn open(
         principal: admitted.principal,
         policy: admitted.policy,
         rights,
-        will_topic: will_topic(connect),
+        will: connect.will.as_ref().map(without_content).map(Arc::new),
         identity: negotiated.identity(),
         wants_reasons: reason_string::wants_reasons(connect),
         shard,
@@ -221,11 +222,6 @@ async fn response(
     let in_time = timeout(broker.config.mqtt.connect_timeout, receiver);
     let result = local.ended.run_until_cancelled(in_time).await;
     result?.ok()?.ok()
-}
-
-fn will_topic(connect: &Connect) -> Option<TopicName> {
-    let will = connect.will.as_ref()?;
-    Some(will.message.topic.detached())
 }
 
 /// A session that its shard has opened for a client.

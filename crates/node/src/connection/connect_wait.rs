@@ -14,6 +14,7 @@ use raft_store::{Command, Epoch};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::access::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
@@ -68,6 +69,21 @@ impl Arrival {
             is_old: newest.is_some(),
             newest: newest.unwrap_or_else(|| newest_epoch(broker.shards.shard(shard))),
             turn: None,
+        }
+    }
+
+    /// Waits until the node is current, and returns the policy for authenticating `user`. A node
+    /// that is starting or catching up may lack users and rules, or have revoked ones.
+    ///
+    /// # Errors
+    /// The node cannot serve in time, or `user` is `auth.first_user` and is not created in time.
+    pub(super) async fn current_policy(&self, broker: &Broker, user: Option<&str>) -> Result<Arc<AccessPolicy>, Refused> {
+        self.served(broker).await?;
+        let mut access = broker.dispatch.access.subscribe();
+        let is_ready = |policy: &Arc<AccessPolicy>| !user.is_some_and(|user| policy.is_about_to_create(user));
+        match timeout_at(self.deadline, access.wait_for(is_ready)).await {
+            Ok(Ok(policy)) => Ok(Arc::clone(&policy)),
+            Ok(Err(_)) | Err(_) => Err(Refused::of(RejectCause::AccessChanged)),
         }
     }
 

@@ -16,6 +16,7 @@ use crate::connection::Connection;
 use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
+use crate::connection::withheld::by_reference;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 use crate::trace;
@@ -40,13 +41,19 @@ impl Connection {
         }
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.is_resumed = true;
+            let positions = resend.iter().map(|resend| match resend {
+                Resend::Publish { position, .. } | Resend::Pubrel { position, .. } => *position,
+            });
+            hosted.resumed_position = positions.max().unwrap_or(0);
+            hosted.sent_position = hosted.sent_position.max(hosted.resumed_position);
             hosted.resend = resend.into();
             hosted.awaiting_pubrel.extend(awaiting_pubrel);
             hosted.subscriptions = subscriptions.len();
         }
         self.resume_retained_reads(subscriptions, unread);
         // These were granted on another connection, possibly under different ACL rules.
-        self.recheck_subscriptions(subscriptions.iter().map(|(filter, _)| filter));
+        self.recheck(subscriptions);
+        self.mark_backlog();
         self.resend_in_flight();
     }
 
@@ -63,7 +70,7 @@ impl Connection {
                     packet_id,
                     delivery,
                 } => {
-                    if position > hosted.sent_position && !hosted.waits_to_be_resent(position) {
+                    if position > hosted.sent_position {
                         self.on_send(position, packet_id, &delivery);
                     }
                 }
@@ -82,13 +89,13 @@ impl Connection {
     }
 
     /// Resends in-flight packets as far as the client's Receive Maximum allows [MQTT-4.4.0-1].
-    fn resend_in_flight(&mut self) {
+    pub(super) fn resend_in_flight(&mut self) {
         loop {
-            let receive_maximum = usize::from(self.client.receive_maximum);
             let SessionStore::Hosted(hosted) = &mut self.session_store else {
                 return;
             };
-            let full = hosted.resent.len() >= receive_maximum;
+            let quota = if hosted.is_paced { hosted.window } else { self.client.receive_maximum };
+            let full = hosted.resent.len() >= usize::from(quota);
             // A PUBREL takes no quota [MQTT-4.9.0-3].
             let waits = |resend: &Resend| full && matches!(resend, Resend::Publish { .. });
             match hosted.resend.pop_front_if(|resend| !waits(resend)) {
@@ -98,9 +105,9 @@ impl Connection {
                     delivery,
                 }) => {
                     hosted.resent.insert(packet_id);
-                    hosted.sent_position = hosted.sent_position.max(position);
-                    count::redelivered();
-                    self.send_hosted(packet_id, &delivery, Transmission::Repeated);
+                    if position <= hosted.resumed_position || !self.drop_if_expired(packet_id, &delivery) {
+                        self.send_hosted(position, packet_id, &delivery);
+                    }
                 }
                 Some(Resend::Pubrel {
                     packet_id,
@@ -118,8 +125,13 @@ impl Connection {
     pub(super) fn on_send(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery) {
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.sent_position = hosted.sent_position.max(position);
+            if hosted.is_paced {
+                let delivery = if hosted.resend.is_empty() { delivery.clone() } else { by_reference(delivery) };
+                hosted.resend.push_back(Resend::Publish { position, packet_id, delivery });
+                return self.resend_in_flight();
+            }
         }
-        self.send_hosted(packet_id, delivery, Transmission::First);
+        self.send_hosted(position, packet_id, delivery);
     }
 
     /// Sends a PUBREL of a hosted session.
@@ -138,12 +150,7 @@ impl Connection {
     }
 
     /// Sends a message from the session's shard. Its expiry is measured in shard time.
-    fn send_hosted(
-        &mut self,
-        packet_id: PacketId,
-        delivery: &Delivery,
-        transmission: Transmission,
-    ) {
+    fn send_hosted(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery) {
         let Some(stored) = self.content(&delivery.body) else {
             // The session has ended, and a `Close` will follow.
             tracing::debug!(
@@ -153,6 +160,18 @@ impl Connection {
             return;
         };
         self.record_live_version(&stored);
+        let topic = &stored.message.topic;
+        if !self.may_receive(topic) {
+            if !self.withhold(position, packet_id, delivery, topic) {
+                self.client.message_dropped(topic, LossCause::Acl);
+                self.complete_denied(position, packet_id, delivery.qos);
+            }
+            return;
+        }
+        let transmission = self.transmission(position);
+        if transmission == Transmission::Repeated {
+            count::redelivered();
+        }
         let now = match stored.expires_at {
             Some(_) => self.shard_time(),
             None => Timestamp::ZERO,
@@ -161,7 +180,26 @@ impl Connection {
         self.send_publish(Some(packet_id), delivery, &stored, waited_s, transmission);
     }
 
-    fn shard_time(&self) -> Timestamp {
+    fn transmission(&self, position: u64) -> Transmission {
+        match &self.session_store {
+            SessionStore::Hosted(hosted) if position <= hosted.resumed_position => Transmission::Repeated,
+            SessionStore::Hosted(_) | SessionStore::Transient(_) => Transmission::First,
+        }
+    }
+
+    /// Completes a message of a hosted session that the ACL rules deny.
+    pub(super) fn complete_denied(&mut self, position: u64, packet_id: PacketId, qos: Qos) {
+        // The client may have received this QoS 2 message on an earlier connection. It then holds
+        // the packet ID until PUBREL, so continue with PUBREL. A client that never received the
+        // message responds with 0x92.
+        let refusal = match self.transmission(position) {
+            Transmission::Repeated => ReasonCode::Success,
+            Transmission::First => ReasonCode::NotAuthorized,
+        };
+        self.complete_unsent(Some(packet_id), qos, refusal);
+    }
+
+    pub(super) fn shard_time(&self) -> Timestamp {
         let shard = self.broker.shards.shard(self.client.shard);
         shard.map_or(Timestamp::ZERO, |shard| shard.leader_time())
     }
@@ -210,6 +248,11 @@ impl Connection {
     /// Sends a message whose expiry is measured by this node's clock.
     fn send_live_copy(&mut self, packet_id: Option<PacketId>, delivery: &Delivery) {
         if let Body::Here(stored) = &delivery.body {
+            let topic = &stored.message.topic;
+            if !self.may_receive(topic) {
+                self.client.message_dropped(topic, LossCause::Acl);
+                return self.complete_unsent(packet_id, delivery.qos, ReasonCode::NotAuthorized);
+            }
             let waited_s = match stored.expires_at {
                 Some(_) => stored.waited_s(clock::timestamp()),
                 None => 0,
@@ -270,21 +313,6 @@ impl Connection {
         waited_s: u32,
         transmission: Transmission,
     ) {
-        if !self.may_receive(&stored.message.topic) {
-            self.client
-                .message_dropped(&stored.message.topic, LossCause::Acl);
-            // The client may have received this QoS 2 message on an earlier connection. It then
-            // holds the packet ID until PUBREL, so continue with PUBREL. A client that never
-            // received the message responds with 0x92.
-            let may_have_it = transmission == Transmission::Repeated;
-            let refusal = if may_have_it {
-                ReasonCode::Success
-            } else {
-                ReasonCode::NotAuthorized
-            };
-            self.complete_unsent(packet_id, delivery.qos, refusal);
-            return;
-        }
         let topic_form = self.outbound_aliases.form(&stored.message.topic);
         let mut header = PublishHeader {
             dup: transmission == Transmission::Repeated,
@@ -338,7 +366,7 @@ impl Connection {
 
     /// Completes an unsent message as if the client had acknowledged it, with `refusal` as the
     /// reason code at QoS 2.
-    fn complete_unsent(&mut self, packet_id: Option<PacketId>, qos: Qos, refusal: ReasonCode) {
+    pub(super) fn complete_unsent(&mut self, packet_id: Option<PacketId>, qos: Qos, refusal: ReasonCode) {
         let Some(packet_id) = packet_id else { return };
         // Deferred to avoid recursion: the next message may be discarded too.
         self.discarded.push_back(match qos {
@@ -385,6 +413,9 @@ impl Connection {
         match &mut self.session_store {
             SessionStore::Hosted(hosted) => {
                 hosted.acknowledgements.push(acknowledgement);
+                if let Some(withheld) = &mut hosted.withheld {
+                    withheld.acknowledged(acknowledgement);
+                }
                 let completed = completed_id(acknowledgement);
                 if completed.is_some_and(|packet_id| hosted.resent.remove(&packet_id)) {
                     self.resend_in_flight();

@@ -44,6 +44,11 @@ impl ExpectedAcks {
         self.0.len()
     }
 
+    /// Returns the packet IDs of the unacknowledged messages.
+    pub(super) fn packet_ids(&self) -> impl Iterator<Item = PacketId> {
+        self.0.keys().copied()
+    }
+
     /// Records a sent PUBREL.
     pub(super) fn pubrel_sent(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
         if reason_code == ReasonCode::Success {

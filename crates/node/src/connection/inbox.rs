@@ -47,14 +47,15 @@ impl Unsent {
 impl Connection {
     /// Processes mail until the mailbox is empty or the output buffer is full.
     pub(super) fn take_mail(&mut self) -> Result<(), End> {
-        // Check the lease only once: mail that was taken cannot be put back.
+        let taken = self.mailbox.take(&mut self.mail);
+        self.unsent.taken(taken);
+        // Check the lease and the policy afterward, so that they are newer than the mail.
         let held = self.broker.lease.is_held();
         if !held && !self.mailbox.is_closing() {
             return Ok(());
         }
+        self.refresh_policy()?;
         let mut mail = std::mem::take(&mut self.mail);
-        let taken = self.mailbox.take(&mut mail);
-        self.unsent.taken(taken);
         let mut result = Ok(());
         while let Some(piece) = mail.pop_front() {
             // Keep counting after the connection has ended: `drain` waits for the rest.

@@ -72,14 +72,14 @@ pub(super) fn method(
             LoginMethod::Password
         });
     }
-    if policy.admits_anonymous(origin) {
+    if policy.admits_anonymous(origin.is_local) {
         return Ok(LoginMethod::Anonymous);
     }
     Err(Refused::of(RejectCause::Anonymous))
 }
 
 /// Returns the username of CONNECT, treating an empty one as absent.
-fn claimed(connect: &Connect) -> Option<&str> {
+pub(super) fn claimed(connect: &Connect) -> Option<&str> {
     let claimed = connect.username.as_ref().map(Utf8::as_str);
     claimed.filter(|user| !user.is_empty())
 }
@@ -271,7 +271,7 @@ impl Login<'_> {
         let (logins, user) = (&broker.logins, claimed(connect));
         let name = user.unwrap_or_default();
         let line = policy.users.fingerprint(name);
-        if let (None, Some(service)) = (line, &policy.service) {
+        if let Some(service) = policy.service.as_ref().filter(|_| !policy.users.contains(name)) {
             return self.by_service(service).await;
         }
         let digest = logins.digest(name, line, connect.password.as_deref());

@@ -12,6 +12,7 @@ use session::{Input, Session, SessionLimits};
 
 use crate::access::refused::Refused;
 use crate::access::sys_topics;
+use crate::access::will_author::WillAuthor;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::connection::admission::keep_alive;
@@ -143,6 +144,7 @@ impl Negotiated {
         connect: &Connect,
         holder: Holder,
         owner: Option<Utf8>,
+        author: Option<&WillAuthor>,
     ) -> raft_store::Connect {
         raft_store::Connect {
             client_id: self.client_id.clone(),
@@ -155,6 +157,7 @@ impl Negotiated {
                 message: will.message.detached(),
                 delay_interval_s: will.delay_interval_s,
             }),
+            will_author: author.map(WillAuthor::encode),
             owner,
         }
     }

@@ -1,15 +1,15 @@
 //! ACL checks for publishing and receiving messages.
 
-use codec::TopicName;
+use codec::{Publish, TopicName};
 
 use crate::connection::Connection;
 use crate::metrics::count::{self, AclAction};
 
 impl Connection {
     /// Returns whether the ACL rules allow the client to publish to `topic`.
-    pub(super) fn may_publish(&self, topic: &TopicName) -> bool {
+    pub(super) fn may_publish(&self, topic: &TopicName, publish: &Publish) -> bool {
         let rights = &self.client.rights;
-        !rights.are_limited() || count::acl_check(AclAction::Publish, rights.may_publish(topic))
+        !rights.are_limited() || count::acl_check(AclAction::Publish, rights.may_publish(topic, publish.qos, publish.retain))
     }
 
     /// Returns whether the ACL rules allow the client to receive messages on `topic`. The rules are

@@ -39,7 +39,7 @@ impl Connection {
         // would reuse a packet ID that its session still holds.
         let was_taken = publish.qos == Qos::ExactlyOnce
             && (publish.packet_id).is_some_and(|id| self.session_store.holds_for_pubrel(id));
-        if !was_taken && let Some(refusal) = self.refusal(&topic) {
+        if !was_taken && let Some(refusal) = self.refusal(&topic, &publish) {
             self.reject_message(publish.packet_id, publish.qos, &topic, refusal);
             return Ok(());
         }

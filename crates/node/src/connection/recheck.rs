@@ -1,84 +1,118 @@
-//! Applies reloaded ACL rules and credentials to an open connection.
+//! Applies changed ACL rules and credentials to an open connection.
+//!
+//! Invariant: before a connection accepts a packet or sends a message, it checks the lease and then
+//! the policy. A node has no lease until it has applied every completed change.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use codec::TopicFilter;
-use tokio::sync::watch;
+use session::Subscription;
 
 use crate::access::acl::Grant;
 use crate::access::policy::AccessPolicy;
-use crate::access::principal::Evidence;
+use crate::access::suspended;
+use crate::access::will_author::WillAuthor;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::metrics::causes::CloseCause;
 
 impl Connection {
-    /// Schedules a recheck if the policy has changed since the client was admitted.
-    pub(super) fn check_policy_is_current(&self, access: &mut watch::Receiver<Arc<AccessPolicy>>) {
-        let is_stale = !Arc::ptr_eq(&access.borrow_and_update(), &self.client.policy);
-        if is_stale {
-            access.mark_changed();
-        }
-    }
-
-    /// Applies a new access policy.
+    /// Applies the node's policy if it has changed.
     ///
     /// # Errors
     /// The new policy rejects the client or its will.
-    pub(super) fn apply_policy(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
+    pub(super) fn refresh_policy(&mut self) -> Result<(), End> {
+        if !self.access.has_changed().unwrap_or(false) {
+            return Ok(());
+        }
+        let policy = Arc::clone(&self.access.borrow_and_update());
+        if Arc::ptr_eq(&policy, &self.client.policy) {
+            return Ok(());
+        }
+        self.apply_policy(policy)
+    }
+
+    fn apply_policy(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
         let client = &mut self.client;
         let client_id = client.client_id.as_str();
-        let admitted = client.principal.recheck(&policy, client_id, &client.origin);
-        if let Evidence::Password(_) = client.principal.evidence {
-            let user = client.principal.user().unwrap_or_default();
-            client.principal.groups = policy.users.groups(user);
+        let previous = std::mem::replace(&mut client.policy, policy);
+        let (policy, tls) = (&client.policy, &self.broker.tls);
+        if let Err(cause) = client.principal.recheck(policy, tls, client_id, &client.origin) {
+            return Err(self.revoked(&previous, cause));
         }
-        client.rights = client.principal.rights(&policy, client_id);
-        client.policy = policy;
-        let will = client.will_topic.as_ref();
-        let is_will_denied = will.is_some_and(|topic| !client.rights.may_publish(topic));
-        match admitted {
-            Ok(()) if is_will_denied => {
-                return Err(End::Revoked(CloseCause::Acl));
-            }
-            Ok(()) => {}
-            // The will of a banned client is discarded too.
-            Err(cause) if is_will_denied || cause == CloseCause::Banned => {
-                return Err(End::Revoked(cause));
-            }
-            Err(cause) => return Err(End::closed(cause)),
+        if !client.principal.update_groups(policy) && Arc::ptr_eq(&policy.acl, &previous.acl) {
+            return Ok(());
         }
-        let filters = self.local.registry.filters(self.client.holder.connection);
-        self.recheck_subscriptions(filters.iter());
+        let rights = client.principal.rights(policy, client_id);
+        if rights == client.rights {
+            return Ok(());
+        }
+        client.rights = rights;
+        if client.will.as_ref().is_some_and(|will| !client.rights.may_publish_will(will)) {
+            return Err(End::Revoked(CloseCause::Acl));
+        }
+        self.mark_backlog();
+        self.restore_withheld();
+        self.recheck_subscriptions();
         Ok(())
     }
 
-    /// Rechecks subscriptions that may have been granted under different ACL rules. Denied shared
-    /// subscriptions are removed. If the client's rights are limited, the topic of every later
-    /// delivery is checked: queued messages outlive their subscriptions, so the current
-    /// subscriptions do not show what is queued.
-    pub(super) fn recheck_subscriptions<'a>(
-        &mut self,
-        filters: impl Iterator<Item = &'a TopicFilter>,
-    ) {
-        self.filters_deliveries = self.client.rights.are_limited();
-        if !self.filters_deliveries {
-            return;
+    /// Returns the end of a connection whose credentials are no longer valid.
+    fn revoked(&self, admitted_by: &AccessPolicy, cause: CloseCause) -> End {
+        let client = &self.client;
+        let is_will_denied = client.will.as_deref().is_some_and(|will| {
+            let author = WillAuthor::new(&client.principal, &client.origin, admitted_by, will);
+            let check = self.broker.will_check(&client.policy);
+            check.by_author(&author, client.client_id.as_str(), &will.message).is_err()
+        });
+        if is_will_denied {
+            End::Revoked(cause)
+        } else {
+            End::closed(cause)
         }
-        let mut ended = Vec::new();
-        for filter in filters {
-            // A message denied to one member would be lost for the whole group.
-            if filter.is_shared() && self.client.rights.grant(filter) == Grant::Denied {
-                ended.push(filter.clone());
+    }
+
+    /// Rechecks subscriptions that may have been granted under different ACL rules. Shared
+    /// subscriptions are suspended while they are denied. If the client's rights are limited, the
+    /// topic of every later delivery is checked: queued messages outlive their subscriptions, so the
+    /// current subscriptions do not show what is queued.
+    pub(super) fn recheck_subscriptions(&mut self) {
+        let all = self.local.registry.subscriptions(self.client.holder.connection);
+        let all = all.into_iter().map(|(filter, router::Subscription { options, identifier })| {
+            (filter, Subscription { options, identifier })
+        });
+        self.recheck(&all.collect::<Vec<_>>());
+    }
+
+    /// Rechecks some of the session's subscriptions, as [`Self::recheck_subscriptions`] does.
+    pub(super) fn recheck(&mut self, subscriptions: &[(TopicFilter, Subscription)]) {
+        let rights = &self.client.rights;
+        self.filters_deliveries = rights.are_limited();
+        let (mut added, mut ended) = (Vec::new(), BTreeSet::new());
+        for (filter, subscription) in subscriptions {
+            let is_denied = |shared| rights.grant(shared, subscription.options.qos) == Grant::Denied;
+            let original = suspended::original(filter);
+            let replacement = match &original {
+                None if filter.is_shared() && is_denied(filter) => suspended::suspend(filter),
+                Some(shared) if !is_denied(shared) => original.clone(),
+                None | Some(_) => continue,
+            };
+            if !self.subscriptions.is_ending(filter) {
+                ended.insert(filter.clone());
+                added.extend(replacement.map(|filter| (filter, subscription.clone())));
             }
         }
-        if !ended.is_empty() {
-            tracing::info!(
-                client_id = self.client.client_id.as_str(),
-                count = ended.len(),
-                "removing shared subscriptions denied by ACL rules"
-            );
-            self.end_subscriptions(ended);
+        if ended.is_empty() {
+            return;
         }
+        let denied = ended.iter().filter(|filter| filter.is_shared()).count();
+        tracing::info!(
+            client_id = self.client.client_id.as_str(),
+            suspended = denied,
+            resumed = ended.len().saturating_sub(denied),
+            "ACL rules changed the shared subscriptions of a client"
+        );
+        self.replace_subscriptions(added, ended.into_iter().collect());
     }
 }

@@ -232,6 +232,7 @@ impl Connection {
                 .as_ref()
                 .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
             let (page, continue_after) = self.read_page(&wanted, shard);
+            self.refresh_policy()?;
             self.retained.advance(match continue_after {
                 Some(after) => Some((shard, Some(after))),
                 None if one_topic.is_some() => None,

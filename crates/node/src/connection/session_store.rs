@@ -7,6 +7,7 @@ use raft_store::Acknowledgement;
 use session::{Resend, Session};
 
 use crate::connection::ack_delay::AckDelay;
+use crate::connection::withheld::Withheld;
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// The session of one connection.
@@ -27,9 +28,17 @@ pub(super) struct HostedSession {
     pub(super) ack_delay: AckDelay,
     /// Whether the shard has delivered the session state. No packet is processed until then.
     pub(super) is_resumed: bool,
-    /// In flight from an earlier connection and not yet resent on this one, in order.
+    /// The maximum number of messages in flight to the client.
+    pub(super) window: u16,
+    /// Whether the shard's window may exceed `window`. Every message then passes through `resend`.
+    pub(super) is_paced: bool,
+    /// The backlog that an ACL change has denied.
+    pub(super) withheld: Option<Box<Withheld>>,
+    /// The highest position that an earlier connection may have sent.
+    pub(super) resumed_position: u64,
+    /// In flight in the shard and not yet sent on this connection, in order.
     pub(super) resend: VecDeque<Resend>,
-    /// Resent on this connection and not yet acknowledged. Never exceeds the client's Receive
+    /// Sent from `resend` and not yet acknowledged. Never exceeds the client's Receive
     /// Maximum while `resend` is not empty [MQTT-3.3.4-9].
     pub(super) resent: BTreeSet<PacketId>,
     /// Highest position of a PUBLISH that was sent on this connection.
@@ -47,16 +56,9 @@ impl HostedSession {
     pub(super) fn new(window: u16) -> Self {
         Self {
             ack_delay: AckDelay::new(window),
+            window,
             ..Self::default()
         }
-    }
-
-    /// Returns whether the PUBLISH at this position is still waiting to be resent.
-    pub(super) fn waits_to_be_resent(&self, sought: u64) -> bool {
-        self.resend.iter().any(|resend| match resend {
-            Resend::Publish { position, .. } => *position == sought,
-            Resend::Pubrel { .. } => false,
-        })
     }
 }
 
@@ -67,6 +69,11 @@ impl SessionStore {
             Self::Hosted(hosted) => hosted.is_resumed,
             Self::Transient(_) => true,
         }
+    }
+
+    /// Returns whether the connection limits the messages in flight, instead of the shard.
+    pub(super) fn is_paced(&self) -> bool {
+        matches!(self, Self::Hosted(hosted) if hosted.is_paced)
     }
 
     /// Returns whether a hosted session holds this QoS 2 packet ID until PUBREL. Always `false` for

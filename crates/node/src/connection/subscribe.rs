@@ -15,6 +15,7 @@ use raft_store::{Command, Response, model::command};
 use session::{Input, Subscription};
 
 use crate::access::acl::Grant;
+use crate::access::suspended;
 use crate::base::clock;
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
@@ -179,7 +180,7 @@ impl Connection {
         if !config.accepts_topic(wanted.filter.as_str()) {
             return ReasonCode::TopicFilterInvalid;
         }
-        if !self.may_subscribe(&wanted.filter) {
+        if !self.may_subscribe(&wanted.filter, wanted.options.qos.min(config.max_qos)) {
             return ReasonCode::NotAuthorized;
         }
         let config = &self.broker.config.mqtt;
@@ -196,20 +197,37 @@ impl Connection {
 
     /// Checks a filter against the ACL rules. A partly allowed filter is granted, and denied topics
     /// are filtered out on delivery.
-    fn may_subscribe(&mut self, filter: &TopicFilter) -> bool {
+    fn may_subscribe(&mut self, filter: &TopicFilter, qos: Qos) -> bool {
+        if suspended::original(filter).is_some() {
+            return false;
+        }
         let rights = &self.client.rights;
         if !rights.are_limited() {
             return true;
         }
-        let grant = rights.grant(filter);
+        let grant = rights.grant(filter, qos);
         self.filters_deliveries |= grant == Grant::Partial;
         count::acl_check(AclAction::Subscribe, grant != Grant::Denied)
     }
 
-    /// Adds a transient session's subscriptions on this node and announces them to the peers.
+    /// Handles the SUBSCRIBE of a transient session.
     fn subscribe_here(&mut self, tag: u64, accepted: Vec<(TopicFilter, Subscription)>) {
+        let (existed, newest) = self.add_here(accepted);
+        if let Some(Pending::Subscribe {
+            accepted, wanted, ..
+        }) = self.subscriptions.pending.get_mut(&tag)
+        {
+            keep_new(wanted, accepted, &existed);
+            accepted.clear();
+        }
+        self.await_visible(tag, Change::Announcement(self.local.id, newest));
+    }
+
+    /// Adds a transient session's subscriptions on this node and announces them to the peers.
+    /// Returns whether each existed, and the announcement that covers them all.
+    fn add_here(&mut self, accepted: Vec<(TopicFilter, Subscription)>) -> (Vec<bool>, u64) {
         let SessionStore::Transient(session) = &mut self.session_store else {
-            return;
+            return (Vec::new(), 0);
         };
         let connection = self.client.holder.connection;
         let mut existed = Vec::with_capacity(accepted.len());
@@ -231,14 +249,21 @@ impl Connection {
             };
             session.apply(clock::timestamp(), input, &mut outputs);
         }
-        if let Some(Pending::Subscribe {
-            accepted, wanted, ..
-        }) = self.subscriptions.pending.get_mut(&tag)
-        {
-            keep_new(wanted, accepted, &existed);
-            accepted.clear();
+        (existed, newest)
+    }
+
+    /// Records subscriptions that the session's shard has added.
+    fn added_in_shard(&mut self, accepted: &[(TopicFilter, Subscription)], existed: &[bool]) {
+        let connection = self.client.holder.connection;
+        for (filter, subscription) in accepted {
+            self.local.registry.subscribe(connection, filter, subscription);
         }
-        self.await_visible(tag, Change::Announcement(self.local.id, newest));
+        if let SessionStore::Hosted(hosted) = &mut self.session_store {
+            let added = existed.iter().filter(|existed| !**existed).count();
+            hosted.subscriptions = hosted.subscriptions.saturating_add(added);
+        }
+        // The ACL rules may have changed since the filters were accepted.
+        self.recheck(accepted);
     }
 
     /// Handles the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
@@ -254,16 +279,13 @@ impl Connection {
             ) => {
                 keep_new(wanted, accepted, existed);
                 let accepted = mem::take(accepted);
-                for (filter, subscription) in &accepted {
-                    registry.subscribe(connection, filter, subscription);
-                }
-                if let SessionStore::Hosted(hosted) = &mut self.session_store {
-                    let added = existed.iter().filter(|existed| !**existed).count();
-                    hosted.subscriptions = hosted.subscriptions.saturating_add(added);
-                }
                 self.await_visible(tag, Change::Shard(self.client.shard, index));
-                // The ACL rules may have changed since the filters were accepted.
-                self.recheck_subscriptions(accepted.iter().map(|(filter, _)| filter));
+                self.added_in_shard(&accepted, existed);
+            }
+            (Some(Pending::Replacement { added }), Response::Subscribed { existed }) => {
+                let added = mem::take(added);
+                self.subscriptions.pending.remove(&tag);
+                self.added_in_shard(&added, existed);
             }
             (Some(Pending::Unsubscribe { .. }), Response::Unsubscribed { existed }) => {
                 let Some(Pending::Unsubscribe { packet_id, filters }) =
@@ -322,7 +344,7 @@ impl Connection {
                 self.subscriptions.pending.remove(&tag);
                 self.begin_retained_read(tag, wanted);
             }
-            Some(Pending::Unsubscribe { .. }) | None => {}
+            Some(Pending::Replacement { .. } | Pending::Unsubscribe { .. }) | None => {}
         }
     }
 
@@ -341,13 +363,33 @@ impl Connection {
         let Unsubscribe {
             packet_id, filters, ..
         } = unsubscribe;
+        let shared = filters.iter().filter(|filter| filter.is_shared());
+        let suspended: Vec<_> = shared.filter_map(suspended::suspend).collect();
+        // Without limited rights, a subscription is suspended only while it is being resumed.
+        if !suspended.is_empty() && (self.client.rights.are_limited() || !self.subscriptions.is_empty()) {
+            self.unsubscribe(suspended, None);
+        }
         self.unsubscribe(filters, Some(packet_id));
         Ok(())
     }
 
-    /// Removes subscriptions on the broker's initiative, without an UNSUBACK.
-    pub(super) fn end_subscriptions(&mut self, filters: Vec<TopicFilter>) {
-        self.unsubscribe(filters, None);
+    /// Adds and then removes subscriptions on the broker's initiative, without a SUBACK or UNSUBACK.
+    pub(super) fn replace_subscriptions(&mut self, added: Vec<(TopicFilter, Subscription)>, ended: Vec<TopicFilter>) {
+        match &self.session_store {
+            SessionStore::Transient(_) => drop(self.add_here(added)),
+            SessionStore::Hosted(_) => {
+                let tag = self.tag();
+                let command = Command::Subscribe(command::Subscribe {
+                    client_id: self.client.client_id.clone(),
+                    epoch: self.client.epoch,
+                    filters: added.clone(),
+                    reads_retained: false,
+                });
+                self.subscriptions.pending.insert(tag, Pending::Replacement { added });
+                self.command(self.client.shard, tag, &command);
+            }
+        }
+        self.unsubscribe(ended, None);
     }
 
     fn unsubscribe(&mut self, filters: Vec<TopicFilter>, packet_id: Option<PacketId>) {

@@ -1,9 +1,12 @@
 //! Details of a local connection, as reported by the admin API.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Instant, SystemTime};
 
-use codec::{ClientId, ProtocolVersion};
+use codec::{ClientId, ProtocolVersion, Will};
+
+use crate::config::ClientRule;
 
 /// The properties of a connection that do not change while it is open.
 #[derive(Clone, Debug)]
@@ -24,6 +27,12 @@ pub(crate) struct ConnectionDetails {
     pub(crate) keep_alive_s: u16,
     /// The authenticated user, if any.
     pub(crate) user: Option<String>,
+    /// The groups that ACL rules can match; `None` for those of the cluster user.
+    pub(crate) groups: Option<Box<[String]>>,
+    /// The ACL rules from `auth.http`.
+    pub(crate) rules: Arc<[ClientRule]>,
+    /// The will, without its payload and properties.
+    pub(crate) will: Option<Arc<Will>>,
 }
 
 /// Byte counters of one connection, updated by its own task.

@@ -9,6 +9,8 @@ use codec::ReasonCode;
 /// Why a connection is rejected. Values of `reason` in `CONNECTIONS_REJECTED_TOTAL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RejectCause {
+    /// The credentials changed during the login, or `auth.first_user` does not exist yet.
+    AccessChanged,
     Acl,
     Anonymous,
     Authentication,
@@ -34,6 +36,8 @@ pub(crate) enum RejectCause {
     PayloadFormat,
     Protocol,
     ProxyProtocol,
+    /// The client ID is one that the broker uses. Shares the label and reason code of `ClientId`.
+    ReservedClientId,
     Retain,
     SessionsMax,
     Takeover,
@@ -72,6 +76,11 @@ impl RejectCause {
                 "acl",
                 ReasonCode::NotAuthorized,
                 "the ACL rules do not allow publishing to the will topic",
+            ),
+            Self::AccessChanged => row(
+                "access_changed",
+                ReasonCode::ServerUnavailable,
+                "the users are being changed; try again",
             ),
             Self::Anonymous => row(
                 "anonymous",
@@ -169,6 +178,10 @@ impl RejectCause {
             ),
             Self::Protocol => row("protocol", ReasonCode::ProtocolError, ""),
             Self::ProxyProtocol => row("proxy_protocol", ReasonCode::ProtocolError, ""),
+            Self::ReservedClientId => Row {
+                text: "client IDs under $admin, $bridge and $SYS are reserved for the broker",
+                ..Self::ClientId.row()
+            },
             Self::Retain => row(
                 "retain",
                 ReasonCode::RetainNotSupported,

@@ -1,16 +1,17 @@
 //! Checks publishes, deliveries and subscriptions against the ACL rules of one connection.
 
-use codec::{TopicFilter, TopicName};
+use codec::{Qos, TopicFilter, TopicName, Will};
 use router::{covers, overlap};
 
-use super::{Rule, Subject, compile};
-use crate::config::{AclRule, Actions, Permission};
+use super::{Acl, Matching, QosSet, Rule, Subject, compile};
+use crate::config::{Permission, WideSubscriptions};
 
 /// The permissions of one connection, valid until the ACL rules change.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
-    /// `None` if there are no ACL rules, which allows everything.
-    rules: Option<Box<[Rule]>>,
+    /// `None` allows everything.
+    pub(super) rules: Option<Box<[Rule]>>,
+    wide_subscriptions: WideSubscriptions,
 }
 
 /// The result of authorizing a subscription.
@@ -25,103 +26,144 @@ pub(crate) enum Grant {
 }
 
 impl Rights {
+    /// Permissions without any limit.
+    pub(crate) const ALL: Self = Self {
+        rules: None,
+        wide_subscriptions: WideSubscriptions::Reject,
+    };
+
     /// Compiles the rules that apply to one client.
-    pub(crate) fn new(rules: &[AclRule], subject: Subject<'_>) -> Self {
+    pub(crate) fn new(acl: &Acl, subject: Subject<'_>) -> Self {
+        if acl.allows_everything() && subject.rules.is_empty() {
+            return Self::ALL;
+        }
         Self {
-            rules: (!rules.is_empty()).then(|| compile(rules, subject)),
+            rules: Some(compile(&acl.rules, subject)),
+            wide_subscriptions: acl.wide_subscriptions,
         }
     }
 
-    /// Returns whether there are any ACL rules to check.
+    /// Returns whether anything may be denied.
     pub(crate) fn are_limited(&self) -> bool {
         self.rules.is_some()
     }
 
-    /// Returns whether the client may publish to a topic, directly or with its Will Message.
-    pub(crate) fn may_publish(&self, topic: &TopicName) -> bool {
-        self.may(topic, |actions| actions.publish)
+    /// Returns whether the client may publish a message.
+    pub(crate) fn may_publish(&self, topic: &TopicName, qos: Qos, retain: bool) -> bool {
+        let Some(rules) = &self.rules else {
+            return true;
+        };
+        let is_match = |rule: &&Rule| {
+            rule.actions.publish
+                && rule.qos.contains(qos)
+                && rule.retain.is_none_or(|wanted| wanted == retain)
+                && rule.covers(topic.as_str())
+        };
+        let first = rules.iter().find(is_match);
+        first.is_some_and(|rule| rule.permission == Permission::Allow)
     }
 
-    /// Returns whether the client may receive messages on a topic.
+    /// Returns whether the client may publish a Will Message.
+    pub(crate) fn may_publish_will(&self, Will { message, .. }: &Will) -> bool {
+        self.may_publish(&message.topic, message.qos, message.retain)
+    }
+
+    /// Returns whether the client may receive messages on a topic, which it may if it can subscribe
+    /// to them at any QoS.
     pub(crate) fn may_receive(&self, topic: &TopicName) -> bool {
-        self.may(topic, |actions| actions.subscribe)
-    }
-
-    fn may(&self, topic: &TopicName, has_action: impl Fn(Actions) -> bool) -> bool {
         let Some(rules) = &self.rules else {
             return true;
         };
         let topic = topic.as_str();
-        let is_match = |rule: &&Rule| {
-            has_action(rule.actions) && rule.filters.iter().any(|filter| covers(filter, topic))
-        };
-        rules
-            .iter()
-            .find(is_match)
-            .is_some_and(|rule| rule.permission == Permission::Allow)
+        let mut undecided = QosSet::ALL;
+        for rule in rules.iter().filter(|rule| rule.actions.subscribe) {
+            match rule.permission {
+                Permission::Allow if rule.reaches(topic) && rule.qos.intersects(undecided) => {
+                    return true;
+                }
+                Permission::Deny if rule.covers(topic) => undecided = undecided.without(rule.qos),
+                Permission::Allow | Permission::Deny => {}
+            }
+            if undecided.is_empty() {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Returns `false` if no rule allows the client to receive anything.
+    pub(crate) fn may_receive_some(&self) -> bool {
+        let allows = |rule: &Rule| rule.actions.subscribe && rule.permission == Permission::Allow;
+        self.rules.as_ref().is_none_or(|rules| rules.iter().any(allows))
     }
 
     /// Authorizes a subscription. A shared subscription is checked by the filter after its share
     /// name, and is never granted partially: a filtered message would be lost to the other members.
-    pub(crate) fn grant(&self, filter: &TopicFilter) -> Grant {
+    pub(crate) fn grant(&self, filter: &TopicFilter, qos: Qos) -> Grant {
+        let Some((_, inner)) = filter.share() else {
+            return self.grant_ordinary(filter.as_str(), qos);
+        };
+        match self.grant_ordinary(inner.as_str(), qos) {
+            Grant::Full => Grant::Full,
+            Grant::Partial | Grant::Denied => Grant::Denied,
+        }
+    }
+
+    fn grant_ordinary(&self, filter: &str, qos: Qos) -> Grant {
         let Some(rules) = &self.rules else {
             return Grant::Full;
         };
-        let inner = filter.share().map(|(_, inner)| inner);
-        let is_shared = inner.is_some();
-        let filter = inner.as_ref().unwrap_or(filter).as_str();
-        let mut granted = Grant::Full;
-        for rule in rules.iter().filter(|rule| rule.actions.subscribe) {
-            let is_covered = rule.filters.iter().any(|own| covers(own, filter));
-            match rule.permission {
-                Permission::Allow if is_covered => {
-                    let is_refused = is_shared && granted == Grant::Partial;
-                    return if is_refused { Grant::Denied } else { granted };
-                }
-                Permission::Deny if is_covered => return Grant::Denied,
-                Permission::Deny if rule.filters.iter().any(|own| overlap(own, filter)) => {
-                    granted = Grant::Partial;
-                }
-                Permission::Allow | Permission::Deny => {}
+        let (mut has_allowed_part, mut has_denied_part) = (false, false);
+        let applies = |rule: &&Rule| rule.actions.subscribe && rule.qos.contains(qos);
+        for rule in rules.iter().filter(applies) {
+            match (rule.permission, rule.covers(filter)) {
+                (Permission::Allow, true) if has_denied_part => return Grant::Partial,
+                (Permission::Allow, true) => return Grant::Full,
+                (Permission::Deny, true) => break,
+                (Permission::Allow, false) => has_allowed_part |= rule.overlaps(filter),
+                (Permission::Deny, false) => has_denied_part |= rule.overlaps(filter),
             }
         }
-        Grant::Denied
+        match self.wide_subscriptions {
+            WideSubscriptions::Filter if has_allowed_part => Grant::Partial,
+            WideSubscriptions::Filter | WideSubscriptions::Reject => Grant::Denied,
+        }
+    }
+}
+
+impl Rule {
+    /// Returns whether the rule decides on a topic, or on a whole filter.
+    fn covers(&self, wanted: &str) -> bool {
+        match self.matching {
+            Matching::Filter => self.reaches(wanted),
+            Matching::Exact => self.filters.iter().any(|own| **own == *wanted),
+        }
+    }
+
+    /// Returns whether a subscription with one of the rule's filters receives all of `wanted`.
+    fn reaches(&self, wanted: &str) -> bool {
+        self.filters.iter().any(|own| covers(own, wanted))
+    }
+
+    /// Returns whether the rule decides on some topic of `wanted`.
+    fn overlaps(&self, wanted: &str) -> bool {
+        let names_topics = |own: &str| self.matching == Matching::Filter || !own.contains(['+', '#']);
+        self.filters.iter().any(|own| names_topics(own) && overlap(own, wanted))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Who;
-
-    fn rule(permission: Permission, who: Who, actions: &str, topics: &[&str]) -> AclRule {
-        AclRule {
-            who,
-            permission,
-            actions: Actions {
-                publish: actions.contains('p'),
-                subscribe: actions.contains('s'),
-            },
-            topics: topics.iter().map(|topic| Box::from(*topic)).collect(),
-        }
-    }
-
-    fn rights(rules: &[AclRule], user: Option<&str>, groups: &[&str]) -> Rights {
-        let groups: Vec<String> = groups.iter().map(|name| (*name).to_owned()).collect();
-        let subject = Subject {
-            user,
-            client_id: "c1",
-            groups: &groups,
-        };
-        Rights::new(rules, subject)
-    }
+    use crate::access::acl::tests::{rights, rule, subject};
+    use crate::config::{Actions, ClientRule, RuleTopic, Who};
 
     fn topic(text: &str) -> TopicName {
         TopicName::try_from(text).unwrap()
     }
 
     fn grant(rights: &Rights, filter: &str) -> Grant {
-        rights.grant(&TopicFilter::try_from(filter).unwrap())
+        rights.grant(&TopicFilter::try_from(filter).unwrap(), Qos::AtLeastOnce)
     }
 
     use Permission::{Allow, Deny};
@@ -129,15 +171,15 @@ mod tests {
     #[test]
     fn the_default_is_allow_without_rules_and_deny_with_rules() {
         let open = rights(&[], None, &[]);
-        assert!(!open.are_limited() && open.may_publish(&topic("a")));
+        assert!(!open.are_limited() && open.may_publish(&topic("a"), Qos::AtMostOnce, false));
         assert_eq!(grant(&open, "#"), Grant::Full);
         let rules = [rule(Allow, Who::User("alice".to_owned()), "p", &["a/#"])];
         let alice = rights(&rules, Some("alice"), &[]);
-        assert!(alice.may_publish(&topic("a/b")) && !alice.may_publish(&topic("b")));
+        assert!(alice.may_publish(&topic("a/b"), Qos::AtMostOnce, false) && !alice.may_publish(&topic("b"), Qos::AtMostOnce, false));
         assert!(!alice.may_receive(&topic("a/b")));
         assert_eq!(grant(&alice, "a/b"), Grant::Denied);
         for other in [Some("bob"), None] {
-            assert!(!rights(&rules, other, &[]).may_publish(&topic("a/b")));
+            assert!(!rights(&rules, other, &[]).may_publish(&topic("a/b"), Qos::AtMostOnce, false));
         }
     }
 
@@ -149,8 +191,8 @@ mod tests {
             rule(Deny, Who::All, "ps", &["a/late"]),
         ];
         let rights = rights(&rules, None, &[]);
-        assert!(!rights.may_publish(&topic("a/secret/x")));
-        assert!(rights.may_publish(&topic("a/x")) && rights.may_publish(&topic("a/late")));
+        assert!(!rights.may_publish(&topic("a/secret/x"), Qos::AtMostOnce, false));
+        assert!(rights.may_publish(&topic("a/x"), Qos::AtMostOnce, false) && rights.may_publish(&topic("a/late"), Qos::AtMostOnce, false));
         assert!(!rights.may_receive(&topic("a/secret")) && rights.may_receive(&topic("a")));
         for (filter, expected) in [
             ("a/x", Grant::Full),
@@ -175,8 +217,8 @@ mod tests {
             rule(Allow, Who::Group("ops".to_owned()), "s", &["#", "$SYS/#"]),
         ];
         let sensor = rights(&rules, Some("s-1"), &[]);
-        assert!(sensor.may_publish(&topic("of/s-1/t")) && !sensor.may_publish(&topic("of/s-2/t")));
-        assert!(sensor.may_publish(&topic("clients/c1")));
+        assert!(sensor.may_publish(&topic("of/s-1/t"), Qos::AtMostOnce, false) && !sensor.may_publish(&topic("of/s-2/t"), Qos::AtMostOnce, false));
+        assert!(sensor.may_publish(&topic("clients/c1"), Qos::AtMostOnce, false));
         assert_eq!(grant(&sensor, "of/s-1/#"), Grant::Full);
         assert_eq!(grant(&sensor, "of/+/t"), Grant::Denied);
         let operator = rights(&rules, Some("olga"), &["dev", "ops"]);
@@ -186,7 +228,7 @@ mod tests {
         // A username that contains a wildcard is not expanded, and matches nothing.
         let attacker = rights(&rules, Some("s-+"), &[]);
         assert!(
-            !attacker.may_publish(&topic("of/s-1x/t")) && !attacker.may_publish(&topic("of/s-1/t"))
+            !attacker.may_publish(&topic("of/s-1x/t"), Qos::AtMostOnce, false) && !attacker.may_publish(&topic("of/s-1/t"), Qos::AtMostOnce, false)
         );
         assert_eq!(grant(&attacker, "of/+/t"), Grant::Denied);
     }
@@ -207,5 +249,71 @@ mod tests {
         assert!(
             !alice.may_receive(&topic("private/alice")) && alice.may_receive(&topic("private/x"))
         );
+    }
+
+    #[test]
+    fn an_explicit_default_denies_everything_without_rules() {
+        let closed = Rights::new(&Acl::deny_all(), subject(Some("alice"), "c"));
+        assert!(!closed.may_publish(&topic("a"), Qos::AtMostOnce, false));
+        assert!(!closed.may_receive(&topic("a")) && !closed.may_receive_some());
+        assert_eq!(grant(&closed, "a"), Grant::Denied);
+    }
+
+    #[test]
+    fn a_wide_subscription_can_be_filtered_instead_of_rejected() {
+        let acl = Acl {
+            wide_subscriptions: WideSubscriptions::Filter,
+            ..Acl::of(vec![
+                rule(Deny, Who::All, "s", &["a/secret/#"]),
+                rule(Allow, Who::All, "s", &["a/#"]),
+                rule(Allow, Who::All, "p", &["b/#"]),
+            ])
+        };
+        let rights = Rights::new(&acl, subject(None, "c"));
+        for (filter, expected) in [
+            ("#", Grant::Partial),
+            ("+/x", Grant::Partial),
+            ("a/x", Grant::Full),
+            ("a/secret/#", Grant::Denied),
+            ("b/#", Grant::Denied),
+            ("$SYS/#", Grant::Denied),
+            ("$share/g/#", Grant::Denied),
+        ] {
+            assert_eq!(grant(&rights, filter), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn the_rules_of_a_client_can_be_exact_and_depend_on_qos_and_retain() {
+        let own = |permission, topic, qos: &[Qos], retain| ClientRule {
+            permission,
+            actions: Actions { publish: true, subscribe: true },
+            topic,
+            qos: qos.iter().copied().collect(),
+            retain,
+        };
+        let any = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
+        let rules = [
+            own(Deny, RuleTopic::Exact("a/#".into()), &any, None),
+            own(Deny, RuleTopic::Filter("a/q".into()), &[Qos::AtLeastOnce], None),
+            own(Allow, RuleTopic::Filter("a/#".into()), &any, Some(false)),
+            own(Allow, RuleTopic::Exact("b/+".into()), &any, None),
+        ];
+        let subject = Subject { rules: &rules, ..subject(None, "c") };
+        let rights = Rights::new(&Acl::of(Vec::new()), subject);
+        for (filter, expected) in [
+            ("a/#", Grant::Denied),
+            ("a/x/#", Grant::Full),
+            ("a/q", Grant::Denied),
+            ("b/+", Grant::Full),
+            ("b/x", Grant::Denied),
+        ] {
+            assert_eq!(grant(&rights, filter), expected, "{filter}");
+        }
+        assert!(rights.may_receive(&topic("a/q")) && rights.may_receive(&topic("b/x")));
+        assert!(rights.may_publish(&topic("a/q"), Qos::AtMostOnce, false));
+        assert!(!rights.may_publish(&topic("a/q"), Qos::AtLeastOnce, false));
+        assert!(!rights.may_publish(&topic("a/x"), Qos::AtMostOnce, true));
+        assert!(!rights.may_publish(&topic("b/x"), Qos::AtMostOnce, false));
     }
 }

@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use raft_store::{ConnectionId, Holder, Incarnation, NodeId, PeerChannel, PerPeer, ShardId};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::{TransferFailure, connections, kick, steps, transfer};
+use crate::admin::rules_preview::SCAN_TIMEOUT;
+use crate::admin::user_warnings::login_sources;
 use crate::api::nodes::{Node, NodeHistory};
+use crate::api::rules::RulesPreview;
 use crate::base::proto::query::query_client::QueryClient;
 use crate::base::proto::query::{
-    Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest, LastEnd, NodeRequest,
+    Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest, LastEnd, LoginSourcesReply, LoginSourcesRequest, NodeRequest, PreviewRulesRequest,
     TrailRequest, TrailStep, TransferRequest, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
@@ -22,6 +26,8 @@ use crate::metrics::history;
 
 /// A peer that does not respond within this time counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of a query whose result is only a warning.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than the five seconds that a leadership transfer may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -362,6 +368,39 @@ impl Cluster {
             }
             Ok(Err(_)) | Err(_) => Err(Unreachable(node)),
         }
+    }
+
+    /// Returns what `rules` would do to the connections of each peer that is up, or `None` for a
+    /// peer that does not respond.
+    pub(crate) async fn preview_rules(&self, rules: &Bytes) -> Vec<(NodeId, Option<RulesPreview>)> {
+        let peers = self.broker.live_nodes().into_keys();
+        let peers = peers.filter(|node| *node != self.broker.node);
+        join_all(peers.map(|node| async move { (node, self.fetch_preview(node, rules).await) })).await
+    }
+
+    async fn fetch_preview(&self, node: NodeId, rules: &Bytes) -> Option<RulesPreview> {
+        let request = PreviewRulesRequest { cluster: self.name(), rules: rules.clone() };
+        let mut peer = self.peer(node).ok()?;
+        let reply = timeout(SCAN_TIMEOUT + RESPONSE_TIMEOUT, peer.preview_rules(request)).await;
+        serde_json::from_slice(&reply.ok()?.ok()?.into_inner().document).ok()
+    }
+
+    /// Returns how `users` can log in on each member, or `None` for one that does not respond.
+    pub(crate) async fn login_sources(&self, users: Vec<String>) -> Vec<(NodeId, Option<LoginSourcesReply>)> {
+        let (live, users) = (&self.broker.live_nodes(), &users);
+        let members = self.broker.members();
+        let queries = members.members.keys().map(|node| async move {
+            if *node == self.broker.node {
+                return (*node, Some(login_sources(&self.broker, users)));
+            }
+            let Some(mut peer) = self.peer(*node).ok().filter(|_| live.contains_key(node)) else {
+                return (*node, None);
+            };
+            let request = LoginSourcesRequest { cluster: self.name(), users: users.clone() };
+            let reply = timeout(WARNING_TIMEOUT, peer.login_sources(request)).await;
+            (*node, reply.ok().and_then(Result::ok).map(tonic::Response::into_inner))
+        });
+        join_all(queries).await
     }
 
     /// Cancels the drain of a node.

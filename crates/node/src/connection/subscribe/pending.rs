@@ -27,6 +27,8 @@ pub(super) enum Pending {
     },
     /// Subscriptions whose retained read an earlier connection left unfinished.
     Earlier { wanted: Vec<FilterRead> },
+    /// Subscriptions that the broker adds in place of others.
+    Replacement { added: Vec<(TopicFilter, Subscription)> },
     Unsubscribe {
         /// `None` if the broker removes the subscriptions on its own initiative.
         packet_id: Option<PacketId>,
@@ -45,6 +47,13 @@ impl PendingSubscriptions {
         self.pending.is_empty()
     }
 
+    /// Returns whether a subscription is being removed.
+    pub(crate) fn is_ending(&self, filter: &TopicFilter) -> bool {
+        self.pending.values().any(|pending| {
+            matches!(pending, Pending::Unsubscribe { filters, .. } if filters.contains(filter))
+        })
+    }
+
     /// Removes and returns the next SUBACK if it is ready.
     pub(super) fn take_due(&mut self) -> Option<(PacketId, Vec<ReasonCode>)> {
         let mut pending = self.pending.iter();
@@ -59,7 +68,7 @@ impl PendingSubscriptions {
                 reason_codes,
                 ..
             } => Some((packet_id, reason_codes)),
-            Pending::Earlier { .. } | Pending::Unsubscribe { .. } => None,
+            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => None,
         }
     }
 
@@ -70,7 +79,7 @@ impl PendingSubscriptions {
             .filter_map(|pending| match pending {
                 Pending::Subscribe { wanted, .. } => wanted.as_mut(),
                 Pending::Earlier { wanted } => Some(wanted),
-                Pending::Unsubscribe { .. } => None,
+                Pending::Replacement { .. } | Pending::Unsubscribe { .. } => None,
             })
     }
 
@@ -78,7 +87,7 @@ impl PendingSubscriptions {
     pub(super) fn accepted(&self) -> usize {
         let accepted = |pending: &Pending| match pending {
             Pending::Subscribe { accepted, .. } => accepted.len(),
-            Pending::Earlier { .. } | Pending::Unsubscribe { .. } => 0,
+            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => 0,
         };
         self.pending.values().map(accepted).sum()
     }

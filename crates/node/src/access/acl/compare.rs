@@ -1,0 +1,156 @@
+//! Finds out whether a change of the ACL rules takes something away from a client.
+//!
+//! Rules divide the topics into regions, which are intersections of their filters. One sample topic
+//! is checked for each intersection of a changed filter with at most one other filter.
+
+use codec::{Qos, TopicFilter, TopicName};
+use router::overlap;
+
+use super::Rights;
+
+/// The level that stands for `+` in a sample topic.
+const ANY_LEVEL: &str = "\u{fffd}";
+/// The number of levels that stand for `#`, so that no filter without `#` is likely to match.
+const ANY_DEPTH: usize = 32;
+
+/// The permissions of one client before and after a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RightsChange<'a> {
+    pub(crate) before: &'a Rights,
+    pub(crate) after: &'a Rights,
+}
+
+impl RightsChange<'_> {
+    /// Returns whether the client loses the right to publish to or receive any topic.
+    pub(crate) fn restricts(self) -> bool {
+        self.regions().any(|region| {
+            sample(&region).is_some_and(|topic| self.stops_publishing(&topic) || self.stops_receiving(&topic))
+        })
+    }
+
+    /// Returns whether the client gains the right to publish to or receive any topic.
+    pub(crate) fn widens(self) -> bool {
+        let (before, after) = (self.after, self.before);
+        Self { before, after }.restricts()
+    }
+
+    /// Returns whether a subscription loses some or all of its topics.
+    pub(crate) fn restricts_subscription(self, filter: &TopicFilter) -> bool {
+        let inner = filter.share().map(|(_, inner)| inner);
+        let filter = inner.as_ref().unwrap_or(filter).as_str();
+        let parts = self.regions().filter_map(|region| intersection(&region, filter));
+        let mut parts = [filter.to_owned()].into_iter().chain(parts);
+        parts.any(|part| sample(&part).is_some_and(|topic| self.stops_receiving(&topic)))
+    }
+
+    /// Returns whether the client loses the right to receive a topic.
+    pub(crate) fn stops_receiving(self, topic: &TopicName) -> bool {
+        self.before.may_receive(topic) && !self.after.may_receive(topic)
+    }
+
+    fn stops_publishing(self, topic: &TopicName) -> bool {
+        let may = |rights: &Rights| rights.may_publish(topic, Qos::AtMostOnce, false);
+        may(self.before) && !may(self.after)
+    }
+
+    /// Returns the filters in which the decisions may differ.
+    fn regions(self) -> impl Iterator<Item = String> {
+        let before = self.before.rules.as_deref().unwrap_or_default();
+        let after = self.after.rules.as_deref().unwrap_or_default();
+        // A common prefix and suffix decide the same.
+        let same = |(one, other): &(_, _)| one == other;
+        let start = before.iter().zip(after).take_while(same).count();
+        let (old, new) = (before.iter().skip(start), after.iter().skip(start));
+        let end = old.clone().rev().zip(new.clone().rev()).take_while(same).count();
+        let changed = old.rev().skip(end).chain(new.rev().skip(end));
+        let changed = changed.flat_map(|rule| rule.filters.iter().map(|filter| &**filter));
+        let has_other_default = self.before.are_limited() != self.after.are_limited();
+        let defaults = ["#", "$SYS/#"].into_iter().filter(move |_| has_other_default);
+        defaults.chain(changed).flat_map(move |changed| {
+            let others = before.iter().chain(after).flat_map(|rule| rule.filters.iter());
+            let parts = others.filter_map(move |other| intersection(changed, other));
+            [changed.to_owned()].into_iter().chain(parts)
+        })
+    }
+}
+
+/// Returns the filter that matches the topics that both filters match, if there are any.
+fn intersection(one: &str, other: &str) -> Option<String> {
+    if !overlap(one, other) {
+        return None;
+    }
+    let (mut one, mut other) = (one.split('/'), other.split('/'));
+    let mut levels = Vec::new();
+    loop {
+        match (one.next(), other.next()) {
+            (Some("#"), level) => {
+                levels.extend(level.into_iter().chain(other));
+                break;
+            }
+            (level, Some("#")) => {
+                levels.extend(level.into_iter().chain(one));
+                break;
+            }
+            (Some("+"), Some(level)) | (Some(level), Some(_)) => levels.push(level),
+            (None, _) | (_, None) => break,
+        }
+    }
+    Some(levels.join("/"))
+}
+
+/// Returns a topic that matches `filter`, and as few narrower filters as possible.
+fn sample(filter: &str) -> Option<TopicName> {
+    let deep = [ANY_LEVEL; ANY_DEPTH].join("/");
+    let topic = filter.replace('+', ANY_LEVEL).replace('#', &deep);
+    TopicName::try_from(topic.as_str()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::acl::tests::{rights, rule};
+    use crate::config::Permission::{Allow, Deny};
+    use crate::config::{AclRule, Who};
+
+    /// Returns whether the change restricts, widens, and restricts a subscription to `a/+`.
+    fn effect(before: &[AclRule], after: &[AclRule]) -> (bool, bool, bool) {
+        let (before, after) = (&rights(before, None, &[]), &rights(after, None, &[]));
+        let change = RightsChange { before, after };
+        let filter = TopicFilter::try_from("a/+").unwrap();
+        (change.restricts(), change.widens(), change.restricts_subscription(&filter))
+    }
+
+    #[test]
+    fn a_change_is_judged_by_its_decisions() {
+        let allow = |topic| rule(Allow, Who::All, "ps", &[topic]);
+        let deny = |topic| rule(Deny, Who::All, "ps", &[topic]);
+        let of_other = rule(Allow, Who::User("other".to_owned()), "ps", &["#"]);
+        for (before, after, expected) in [
+            (vec![], vec![of_other.clone()], (true, false, true)),
+            (vec![], vec![allow("a/#")], (true, false, false)),
+            (vec![allow("a/#")], vec![], (false, true, false)),
+            (vec![allow("a/#")], vec![allow("a/#"), of_other], (false, false, false)),
+            (vec![allow("a/#")], vec![allow("a/#"), deny("a/b")], (false, false, false)),
+            (vec![allow("a/+")], vec![deny("+/b"), allow("a/+")], (true, false, true)),
+            (vec![allow("#")], vec![deny("b/#"), allow("#")], (true, false, false)),
+            (vec![allow("a/#")], vec![allow("a/+"), allow("b")], (true, true, false)),
+        ] {
+            assert_eq!(effect(&before, &after), expected, "{before:?} to {after:?}");
+        }
+    }
+
+    #[test]
+    fn filters_intersect_level_by_level() {
+        for (one, other, expected) in [
+            ("a/+", "+/b", Some("a/b")),
+            ("a/#", "+/b/#", Some("a/b/#")),
+            ("a/#", "a", Some("a")),
+            ("+/+", "#", Some("+/+")),
+            ("a/+", "b/+", None),
+            ("#", "$SYS/#", None),
+        ] {
+            assert_eq!(intersection(one, other).as_deref(), expected);
+            assert_eq!(intersection(other, one).as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Authorizes a will when it is due, which may be long after its client has disconnected.
+//!
+//! The shard stores the identity of the client with the will. A will is discarded if its author
+//! could no longer log in or publish it. A changed password or key discards only a delayed will:
+//! one without a delay reports the disconnect that the change has caused.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use codec::{Message, Utf8, Will};
+use raft_store::{DueWill, WillOrigin};
+use serde::{Deserialize, Serialize};
+
+use crate::access::acl::{Acl, Rights, Subject};
+use crate::access::policy::AccessPolicy;
+use crate::access::principal::{Evidence, Principal};
+use crate::transport::{ClientCertificate, Origin, TlsStore};
+
+/// The identity of the client that set a will. It is stored as JSON, so fields are only added.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WillAuthor {
+    method: Method,
+    address: IpAddr,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    certificate: Option<ClientCertificate>,
+}
+
+/// How the author logged in. A `credential` must still be valid, and is set for a delayed will.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Method {
+    Anonymous { is_local: bool },
+    Bridge,
+    Certificate,
+    /// `credential` is set only for a cluster user, because the files of the nodes may have
+    /// different hashes for one password.
+    Password { credential: Option<u64> },
+    Scram,
+    /// `is_granted` is set if the service's rules for the client allow the will.
+    Service { is_granted: bool },
+    Token { credential: Option<u64>, groups: Vec<String> },
+}
+
+/// Why a will is discarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum WillDenied {
+    #[error("the client is banned")]
+    Banned,
+    #[error("the client's credentials were revoked")]
+    Revoked,
+    #[error("the ACL rules deny the topic")]
+    Acl,
+    #[error("cannot parse the stored identity of the client")]
+    Unparsable,
+}
+
+/// Authorizes wills under the current policy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WillCheck<'a> {
+    pub(crate) policy: &'a AccessPolicy,
+    pub(crate) tls: &'a TlsStore,
+    /// Whether any listener takes usernames from certificates.
+    pub(crate) has_certificate_users: bool,
+}
+
+impl WillAuthor {
+    /// Describes a client that `policy` has admitted with `will`.
+    pub(crate) fn new(principal: &Principal, origin: &Origin, policy: &AccessPolicy, will: &Will) -> Self {
+        let is_delayed = will.delay_interval_s > 0;
+        let method = match principal.evidence {
+            Evidence::None => Method::Anonymous { is_local: origin.is_local },
+            Evidence::Bridge => Method::Bridge,
+            Evidence::Certificate => Method::Certificate,
+            Evidence::Password(hash) => {
+                let is_in_file = policy.users.is_in_file(principal.user().unwrap_or_default());
+                Method::Password { credential: (is_delayed && !is_in_file).then(|| hash.short()) }
+            }
+            Evidence::Scram(_) => Method::Scram,
+            Evidence::Service { .. } => {
+                let own = Rights::new(&Acl::deny_all(), principal.subject(""));
+                Method::Service { is_granted: own.may_publish_will(will) }
+            }
+            Evidence::Token { key, .. } => Method::Token {
+                credential: is_delayed.then(|| key.short()),
+                groups: principal.groups.clone(),
+            },
+        };
+        Self {
+            method,
+            address: origin.address.ip(),
+            user: principal.user().map(str::to_owned),
+            certificate: origin.certificate.as_deref().cloned(),
+        }
+    }
+
+    /// Returns the form that the shard stores.
+    pub(crate) fn encode(&self) -> Bytes {
+        // Serialization cannot fail; an empty value would discard the will.
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+}
+
+impl WillCheck<'_> {
+    /// Authorizes a will that is due.
+    ///
+    /// # Errors
+    /// The will must be discarded.
+    pub(crate) fn due(self, will: &DueWill) -> Result<(), WillDenied> {
+        let (client_id, message) = (will.client_id.as_str(), &will.message);
+        match &will.origin {
+            WillOrigin::Author(stored) => {
+                let author = serde_json::from_slice(stored).map_err(|_json| WillDenied::Unparsable)?;
+                self.by_author(&author, client_id, message)
+            }
+            WillOrigin::Owner(owner) => self.by_owner(owner.as_ref().map(Utf8::as_str), client_id, message),
+            // The will is due as soon as its connection ends, and the connection has checked it.
+            WillOrigin::Unknown => Ok(()),
+        }
+    }
+
+    /// Authorizes the will of a client whose identity is known.
+    ///
+    /// # Errors
+    /// The will must be discarded.
+    pub(crate) fn by_author(self, author: &WillAuthor, client_id: &str, message: &Message) -> Result<(), WillDenied> {
+        let user = author.user.as_deref();
+        if self.policy.is_banned(client_id, user, Some(author.address)) {
+            return Err(WillDenied::Banned);
+        }
+        let is_revoked = |certificate| self.tls.is_revoked(certificate);
+        if author.certificate.as_ref().is_some_and(is_revoked) || !self.may_log_in(author) {
+            return Err(WillDenied::Revoked);
+        }
+        let groups = match &author.method {
+            Method::Bridge | Method::Service { is_granted: true } => return Ok(()),
+            Method::Password { .. } => self.policy.users.groups(user.unwrap_or_default()),
+            Method::Token { groups, .. } => groups.clone(),
+            Method::Anonymous { .. } | Method::Certificate | Method::Scram | Method::Service { .. } => Vec::new(),
+        };
+        self.by_rules(Subject { user, client_id, groups: &groups, rules: &[] }, message)
+    }
+
+    fn may_log_in(self, author: &WillAuthor) -> bool {
+        let (policy, user) = (self.policy, author.user.as_deref().unwrap_or_default());
+        match author.method {
+            Method::Anonymous { is_local } => policy.admits_anonymous(is_local),
+            Method::Bridge | Method::Certificate => true,
+            Method::Password { credential } => policy.users.fingerprint(user).is_some_and(|hash| {
+                credential.is_none_or(|credential| credential == hash.short())
+            }),
+            Method::Scram => policy.has_scram_user(user),
+            Method::Service { .. } => policy.service.is_some(),
+            Method::Token { credential, .. } => policy.tokens.as_ref().is_some_and(|tokens| {
+                credential.is_none_or(|key| tokens.fingerprints().any(|known| known.short() == key))
+            }),
+        }
+    }
+
+    /// Authorizes a will that an earlier cluster version stored, as far as its username allows.
+    fn by_owner(self, user: Option<&str>, client_id: &str, message: &Message) -> Result<(), WillDenied> {
+        let policy = self.policy;
+        if policy.is_banned(client_id, user, None) {
+            return Err(WillDenied::Banned);
+        }
+        let name = user.unwrap_or_default();
+        let is_known = match user {
+            None => policy.admits_anonymous(true),
+            Some(_) => policy.users.contains(name) || policy.has_scram_user(name),
+        };
+        if !is_known && user.is_some() && policy.has_external_users() {
+            // The groups and rules of such a user are unknown.
+            return Ok(());
+        }
+        if !is_known && !(user.is_some() && self.has_certificate_users) {
+            return Err(WillDenied::Revoked);
+        }
+        let groups = policy.users.groups(name);
+        self.by_rules(Subject { user, client_id, groups: &groups, rules: &[] }, message)
+    }
+
+    fn by_rules(self, subject: Subject<'_>, message: &Message) -> Result<(), WillDenied> {
+        let rights = Rights::new(&self.policy.acl, subject);
+        rights.may_publish(&message.topic, message.qos, message.retain).then_some(()).ok_or(WillDenied::Acl)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Shards and backups contain this format.
+    #[test]
+    fn the_stored_format_is_stable() {
+        let stored = r#"{"method":{"password":{"credential":7}},"address":"192.0.2.1","user":"ann"}"#;
+        let author = WillAuthor {
+            method: Method::Password { credential: Some(7) },
+            address: [192, 0, 2, 1].into(),
+            user: Some("ann".to_owned()),
+            certificate: None,
+        };
+        assert_eq!(author.encode(), stored);
+        assert_eq!(serde_json::from_str::<WillAuthor>(stored).unwrap(), author);
+    }
+}

@@ -1,0 +1,100 @@
+//! Ends a session on behalf of the broker or an operator.
+//!
+//! This node opens the session as a client with Clean Start would, and disconnects immediately.
+//! Everything that depends on the end of a session, in particular its Will Message, therefore
+//! follows the MQTT standard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::{Command, Connect, Ending, Holder, Response, SessionView, ShardId, model::command};
+use session::SessionLimits;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::cluster::broker::Broker;
+use crate::delivery::backlog::LiveLimits;
+use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::mailbox::Mailbox;
+use crate::delivery::waiter::CommandWaiter;
+
+/// A shard that does not respond within this time is assumed to have no leader.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A shard did not respond to a command in time.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("shard {0} did not respond; the request may still take effect")]
+pub(crate) struct NoResponse(pub(crate) ShardId);
+
+/// Why a session was not ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PurgeError {
+    #[error(transparent)]
+    NoResponse(#[from] NoResponse),
+    #[error("the shard refused to end the session")]
+    Refused,
+}
+
+/// Ends the session of `view`, which discards its messages and takes over its connection.
+///
+/// # Errors
+/// The shard does not respond, or the session now has another owner.
+pub(crate) async fn purge(broker: &Broker, local: &LocalIncarnation, view: &SessionView) -> Result<(), PurgeError> {
+    // The mailbox is never read: anything that the shard sends to this short-lived connection is
+    // dropped.
+    let limits = LiveLimits {
+        messages_max: 1,
+        bytes_max: 1,
+    };
+    let mailbox = Arc::new(Mailbox::new(limits, &broker.pressure));
+    let connection = local.registry.open(&mailbox);
+    let shard = broker.shard_of(&view.client_id);
+    let ended = end_session(local, shard, view, local.holder(connection)).await;
+    local.registry.close(connection);
+    mailbox.abandon();
+    ended
+}
+
+async fn end_session(local: &LocalIncarnation, shard: ShardId, view: &SessionView, holder: Holder) -> Result<(), PurgeError> {
+    let client_id = &view.client_id;
+    let connect = Command::Connect(Box::new(Connect {
+        client_id: client_id.clone(),
+        holder,
+        clean_start: true,
+        session_expiry_interval_s: 0,
+        receive_maximum: 1,
+        limits: SessionLimits::default(),
+        will: None,
+        will_author: None,
+        // Connect as the session's owner, because no other user may end it.
+        owner: view.owner.clone(),
+    }));
+    let response = propose(local, shard, &connect).await?;
+    let Response::Connected { epoch, .. } = response else {
+        tracing::warn!(answer = ?response, "failed to end session");
+        return Err(PurgeError::Refused);
+    };
+    let disconnect = Command::Disconnect(command::Disconnect {
+        client_id: client_id.clone(),
+        epoch,
+        session_expiry_interval_s: None,
+        ending: Ending::Normal,
+    });
+    propose(local, shard, &disconnect).await?;
+    Ok(())
+}
+
+/// Proposes a command as this incarnation, which applies it in order and exactly once, and returns
+/// the shard's response.
+///
+/// # Errors
+/// The shard does not respond in time, or the incarnation ends.
+pub(crate) async fn propose(local: &LocalIncarnation, shard: ShardId, command: &Command) -> Result<Response, NoResponse> {
+    let (sender, receiver) = oneshot::channel();
+    local.propose(shard, command, CommandWaiter::Task(sender));
+    let received = timeout(PROPOSAL_TIMEOUT, receiver);
+    match local.ended.run_until_cancelled(received).await {
+        Some(Ok(Ok(response))) => Ok(response),
+        Some(Ok(Err(_)) | Err(_)) | None => Err(NoResponse(shard)),
+    }
+}

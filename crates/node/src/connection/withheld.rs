@@ -1,0 +1,223 @@
+//! Withholds the backlog of a persistent session that an ACL change has denied, so that undoing the
+//! change within `auth.acl_grace` restores it.
+//!
+//! A withheld message stays in flight in its shard, and is neither sent nor acknowledged. It
+//! therefore survives a reconnect or a failover, after which the next connection withholds it
+//! again. So that it does not block allowed messages, the connection widens the shard's window, and
+//! enforces the original window itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use codec::{PacketId, Qos, TopicName};
+use raft_store::{Acknowledgement, Command, model::command};
+use session::{Body, Delivery, DropCause, Resend};
+use tokio::time::Instant;
+
+use crate::access::acl::EarlierRights;
+use crate::connection::Connection;
+use crate::connection::session_store::{HostedSession, SessionStore};
+use crate::metrics::causes::LossCause;
+use crate::metrics::count;
+
+/// The most by which the window is widened. Beyond it, allowed messages wait for withheld ones.
+const EXTRA_WINDOW_MAX: usize = 32_768;
+/// The most by which the window is widened in one step, which bounds the work of a log entry.
+const STEP_MAX: usize = 2_048;
+
+/// The state of a connection whose backlog may be withheld.
+#[derive(Debug, Default)]
+pub(super) struct Withheld {
+    /// Deliveries before this position were queued before the client's rights last changed, or
+    /// before it connected.
+    backlog_end: u64,
+    /// What the client was allowed to receive recently. Compiled on first use.
+    earlier: Option<EarlierRights>,
+    messages: BTreeMap<PacketId, WithheldMessage>,
+    /// The end of the grace period of each of `messages`.
+    deadlines: BTreeSet<(Instant, PacketId)>,
+    /// By how much the shard's window was widened.
+    extra_window: usize,
+}
+
+#[derive(Debug)]
+struct WithheldMessage {
+    position: u64,
+    delivery: Delivery,
+    topic: TopicName,
+    until: Instant,
+}
+
+impl Withheld {
+    fn remove(&mut self, packet_id: PacketId) -> Option<WithheldMessage> {
+        let message = self.messages.remove(&packet_id)?;
+        self.deadlines.remove(&(message.until, packet_id));
+        Some(message)
+    }
+
+    /// Forgets a message that the client acknowledges, having received it on an earlier connection.
+    pub(super) fn acknowledged(&mut self, acknowledgement: Acknowledgement) {
+        let (packet_id, qos) = match acknowledgement {
+            Acknowledgement::Puback(id) => (id, Qos::AtLeastOnce),
+            Acknowledgement::Pubrec(id, _) => (id, Qos::ExactlyOnce),
+            Acknowledgement::Pubcomp(_) => return,
+        };
+        if self.messages.get(&packet_id).is_some_and(|message| message.delivery.qos == qos) {
+            self.remove(packet_id);
+        }
+    }
+
+    /// Returns the extra window that lets allowed messages pass the withheld ones. It runs ahead of
+    /// their number, so that a long backlog takes few log entries.
+    fn wanted_extra_window(&self) -> usize {
+        let withheld = self.messages.len();
+        if withheld > 0 && withheld <= self.extra_window {
+            return self.extra_window;
+        }
+        withheld.saturating_add(withheld.min(STEP_MAX)).min(EXTRA_WINDOW_MAX)
+    }
+}
+
+impl Connection {
+    /// Treats everything that the session has now as its backlog, if an ACL change may deny it.
+    pub(super) fn mark_backlog(&mut self) {
+        let policy = &self.client.policy;
+        if !self.client.rights.are_limited() || !policy.history.has_changed_within(policy.grace) {
+            return;
+        }
+        let SessionStore::Hosted(hosted) = &mut self.session_store else {
+            return;
+        };
+        let shard = self.broker.shards.shard(self.client.shard);
+        let client_id = &self.client.client_id;
+        let end = shard.and_then(|shard| shard.with_machine(|machine| machine.next_position(client_id)));
+        let withheld = hosted.withheld.get_or_insert_default();
+        withheld.backlog_end = end.unwrap_or(u64::MAX);
+        withheld.earlier = None;
+    }
+
+    /// Withholds a denied message. Returns `false` if it is to be dropped instead.
+    pub(super) fn withhold(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery, topic: &TopicName) -> bool {
+        let SessionStore::Hosted(hosted) = &mut self.session_store else {
+            return false;
+        };
+        let withheld = hosted.withheld.as_deref_mut();
+        let Some(withheld) = withheld.filter(|withheld| position < withheld.backlog_end) else {
+            return false;
+        };
+        let client = &self.client;
+        let earlier = withheld.earlier.get_or_insert_with(|| {
+            let subject = client.principal.subject(client.client_id.as_str());
+            client.policy.history.rights(subject, client.policy.grace)
+        });
+        let Some(until) = earlier.withheld_until(topic) else {
+            return false;
+        };
+        let message = WithheldMessage {
+            position,
+            delivery: by_reference(delivery),
+            topic: topic.detached(),
+            until,
+        };
+        withheld.messages.insert(packet_id, message);
+        withheld.deadlines.insert((until, packet_id));
+        if !hosted.is_paced {
+            hosted.is_paced = true;
+            hosted.resent.extend(self.owed.packet_ids());
+            tracing::info!(client_id = client.client_id.as_str(), "withholding queued messages denied by an ACL change");
+        }
+        hosted.resent.remove(&packet_id);
+        count::withheld();
+        true
+    }
+
+    /// Queues the withheld messages that are allowed again, ahead of all later ones (G4).
+    pub(super) fn restore_withheld(&mut self) {
+        let SessionStore::Hosted(HostedSession { withheld: Some(withheld), resend, .. }) = &mut self.session_store else {
+            return;
+        };
+        let allowed = withheld.messages.iter();
+        let allowed = allowed.filter(|(_, message)| self.client.rights.may_receive(&message.topic));
+        let allowed: Vec<PacketId> = allowed.map(|(packet_id, _)| *packet_id).collect();
+        for packet_id in allowed {
+            if let Some(WithheldMessage { position, delivery, .. }) = withheld.remove(packet_id) {
+                resend.push_back(Resend::Publish { position, packet_id, delivery });
+                count::restored();
+            }
+        }
+        resend.make_contiguous().sort_by_key(|waiting| match waiting {
+            Resend::Pubrel { .. } => 0,
+            Resend::Publish { position, .. } => *position,
+        });
+    }
+
+    /// Returns when the next withheld message is dropped.
+    pub(super) fn withheld_until(&self) -> Option<Instant> {
+        let SessionStore::Hosted(hosted) = &self.session_store else {
+            return None;
+        };
+        hosted.withheld.as_ref()?.deadlines.first().map(|(until, _)| *until)
+    }
+
+    /// Sends restored messages, drops those whose grace period has ended, and adjusts the window.
+    /// Requires the lease and the current policy.
+    pub(super) fn advance_withheld(&mut self) {
+        if !self.session_store.is_paced() {
+            return;
+        }
+        self.resend_in_flight();
+        while let Some((packet_id, message)) = self.take_overdue() {
+            self.client.message_dropped(&message.topic, LossCause::Acl);
+            self.complete_denied(message.position, packet_id, message.delivery.qos);
+        }
+        self.adjust_window();
+    }
+
+    fn take_overdue(&mut self) -> Option<(PacketId, WithheldMessage)> {
+        let SessionStore::Hosted(hosted) = &mut self.session_store else {
+            return None;
+        };
+        let withheld = hosted.withheld.as_mut()?;
+        let (_, packet_id) = *withheld.deadlines.first().filter(|(until, _)| *until <= self.arrived)?;
+        Some((packet_id, withheld.remove(packet_id)?))
+    }
+
+    fn adjust_window(&mut self) {
+        let SessionStore::Hosted(HostedSession { withheld: Some(withheld), window, .. }) = &mut self.session_store else {
+            return;
+        };
+        // If nothing is allowed, the backlog may as well stay in the queue.
+        let wanted = if self.client.rights.may_receive_some() { withheld.wanted_extra_window() } else { 0 };
+        let shard = self.broker.shards.shard(self.client.shard);
+        let is_supported = || shard.is_some_and(|shard| shard.with_machine(|machine| machine.sets_windows()));
+        if wanted == withheld.extra_window || !is_supported() {
+            return;
+        }
+        withheld.extra_window = wanted;
+        let command = Command::SetWindow(command::SetWindow {
+            client_id: self.client.client_id.clone(),
+            epoch: self.client.epoch,
+            window: window.saturating_add(u16::try_from(wanted).unwrap_or(u16::MAX)),
+        });
+        let tag = self.tag();
+        self.command(self.client.shard, tag, &command);
+    }
+
+    /// Drops a message that has expired while this connection kept it waiting, and returns whether
+    /// it has [MQTT-3.3.2-5].
+    pub(super) fn drop_if_expired(&mut self, packet_id: PacketId, delivery: &Delivery) -> bool {
+        let is_expired = delivery.body.expires_at().is_some() && delivery.body.is_expired(self.shard_time());
+        if is_expired {
+            count::dropped_by_session(DropCause::Expired);
+            self.complete_unsent(Some(packet_id), delivery.qos, codec::ReasonCode::UnspecifiedError);
+        }
+        is_expired
+    }
+}
+
+/// Returns a copy that does not keep the message in memory.
+pub(super) fn by_reference(delivery: &Delivery) -> Delivery {
+    Delivery {
+        body: Body::Stored(delivery.body.reference()),
+        ..delivery.clone()
+    }
+}
