@@ -8,6 +8,7 @@ pub(crate) mod file_watch;
 pub(crate) mod memory;
 pub(crate) mod pattern;
 pub(crate) mod pem;
+pub(crate) mod printable;
 pub(crate) mod proto;
 pub(crate) mod public_key;
 pub(crate) mod reason_code;

@@ -6,7 +6,6 @@ mod input;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,7 +17,10 @@ use tokio::task::block_in_place;
 use self::create::create;
 use self::input::{Input, Verified};
 use super::api::ApiArguments;
-use super::output::{OutputFormat, counted, print_line, print_result, size, table, to_json};
+use super::output::{
+    OutputFormat, counted, print_line, print_result, print_to_stderr, printable, size, table,
+    to_json,
+};
 use super::{CliError, UsageError, example};
 use crate::base::data_dir::{DataDir, Identity};
 use crate::base::timestamp::rfc_3339;
@@ -148,10 +150,7 @@ pub(super) async fn backup(
                         format,
                     ));
                 }
-                Location::Standard => {
-                    let summary = summary(&verified, None, format);
-                    writeln!(io::stderr(), "{summary}").ok();
-                }
+                Location::Standard => print_to_stderr(&summary(&verified, None, format)),
             }
         }
         BackupCommand::Verify { file } => {
@@ -272,7 +271,7 @@ fn summary(verified: &Verified, name: Option<&str>, format: OutputFormat) -> Str
         "RETAINED (INCL. $SYS)",
         "SIZE",
     ];
-    let cluster = &manifest.cluster;
+    let cluster = printable(&manifest.cluster);
     let result = match name {
         Some(name) => format!("{name} contains a backup of cluster {cluster}"),
         None => format!("wrote a backup of cluster {cluster} to standard output"),

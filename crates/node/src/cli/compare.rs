@@ -1,7 +1,6 @@
 //! `holdfast compare`: verifies that all replicas of each shard hold the same data.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -10,7 +9,7 @@ use serde::Serialize;
 
 use super::api::ApiArguments;
 use super::duration::seconds;
-use super::output::{OutputFormat, cell, print_result, table};
+use super::output::{OutputFormat, cell, print_diagnostic, print_result, table};
 use super::{CliError, Failure, example};
 use crate::api::Empty;
 use crate::api::shards::{ComparisonResult, ComparisonStarted, Shards};
@@ -71,7 +70,7 @@ pub(super) fn compare(arguments: &CompareArguments, format: OutputFormat) -> Res
     print_result(format, &Report { copies: &results }, &describe(&results));
     for node in skipped {
         let warning = format!("node {node} was not compared: check it with `holdfast status`");
-        writeln!(io::stderr(), "holdfast: warning: {warning}").ok();
+        print_diagnostic(&format!("warning: {warning}"));
     }
     Ok(verdict(&results)?)
 }

@@ -103,8 +103,8 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             print_result(format, &Checked { ok: true }, &format!("ok: {kind}{scope}"));
         }
         ConfigCommand::Reload { api } => {
-            let reloaded: Document<ConfigReloaded> =
-                api.api()?.post("/api/v1/config/reload", &Empty {})?;
+            let reloaded = api.api()?.post("/api/v1/config/reload", &Empty {});
+            let reloaded: Document<ConfigReloaded> = reloaded.map_err(join_problems)?;
             print_result(format, &reloaded, &describe_reload(&reloaded));
         }
         ConfigCommand::Print { sources, effective } => {
@@ -123,6 +123,14 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
         }
     }
     Ok(())
+}
+
+/// Joins the configuration errors that a node reports, one per line.
+fn join_problems(mut error: CliError) -> CliError {
+    if let CliError::Rejected(rejection) = &mut error {
+        rejection.problem.detail = rejection.problem.detail.replace('\n', "; ");
+    }
+    error
 }
 
 fn describe_reload(reloaded: &ConfigReloaded) -> String {

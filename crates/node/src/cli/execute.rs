@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser as _};
 use clap_complete::Shell;
 
-use super::output::{OutputFormat, print_line, print_result};
+use super::output::{OutputFormat, print_diagnostic, print_line, print_result};
 use super::run::RunArguments;
 use super::{
-    Arguments, CliError, Command, backup, check, compare, config, drain, hash_password, import,
-    members, monitor, mqtt, recover, reference, retained, rules, sessions, status, tls, trace,
-    upgrade, users,
+    Arguments, CliError, Command, Failure, backup, check, compare, config, drain, hash_password,
+    import, members, monitor, mqtt, recover, reference, retained, rules, sessions, status, tls,
+    trace, upgrade, users,
 };
 use crate::api::probes::BuildInfo;
 use crate::config::logging;
@@ -23,13 +23,28 @@ pub fn main() -> ExitCode {
     match execute(&command, format) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // An error may list several problems, one per line.
-            for line in error.to_string().lines() {
-                writeln!(io::stderr(), "holdfast: {line}").ok();
+            for line in lines(&error) {
+                print_diagnostic(&line);
             }
             ExitCode::from(error.exit_code())
         }
     }
+}
+
+/// Splits an error that lists several problems into lines. In any other error, a line break may
+/// come from a client or a server, and is escaped.
+fn lines(error: &CliError) -> Vec<String> {
+    if let CliError::Failed(Failure::InvalidCertificates { problems }) = error {
+        return problems.clone();
+    }
+    let text = error.to_string();
+    if matches!(
+        error,
+        CliError::Start(_) | CliError::Usage(_) | CliError::Demo(_)
+    ) {
+        return text.lines().map(str::to_owned).collect();
+    }
+    vec![text]
 }
 
 fn execute(command: &Command, format: OutputFormat) -> Result<(), CliError> {

@@ -9,7 +9,7 @@ use clap::Args;
 use raft_store::storage::directory_sync::sync_parent;
 use serde::Serialize;
 
-use super::output::{OutputFormat, print_result};
+use super::output::{OutputFormat, print_exact, print_json};
 use super::{CliError, Failure, UsageError};
 use crate::access;
 use crate::access::ScramUser;
@@ -62,7 +62,10 @@ pub(super) fn hash_password(
     if let (Some(path), Some(user)) = (&arguments.append, user) {
         return update_file(path, user, &line).map_err(|error| CliError::write(path, error));
     }
-    print_result(format, &Entry { line: &line }, &line);
+    match format {
+        OutputFormat::Text => print_exact(&line),
+        OutputFormat::Json => print_json(&Entry { line: &line }),
+    }
     Ok(())
 }
 

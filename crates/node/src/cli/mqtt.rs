@@ -11,7 +11,7 @@ use codec::{Message, MessageProperties, Packet, PacketId, Publish, Qos, TopicFil
 use serde::Serialize;
 
 use super::mqtt_client::{BrokerArguments, Client, packet_id};
-use super::output::{OutputFormat, print_json, print_line};
+use super::output::{OutputFormat, print_exact, print_json};
 use super::{CliError, UsageError, example};
 
 /// Maximum number of unacknowledged messages; below the Receive Maximum of most brokers.
@@ -192,7 +192,7 @@ fn print_message(publish: &Publish, format: OutputFormat) {
     match format {
         OutputFormat::Text => {
             let payload = String::from_utf8_lossy(&publish.payload);
-            print_line(&format!("{topic} {payload}"));
+            print_exact(&format!("{topic} {payload}"));
         }
         OutputFormat::Json => print_json(&Received {
             topic,

@@ -1,10 +1,17 @@
 //! Output of commands: JSON documents, lines of text and tables.
+//!
+//! Client IDs, topics and other names are untrusted, so these functions escape control characters.
+//! Only the line breaks of a text pass: format a name with [`printable`] unless it is in a table.
 
 use std::fmt::Display;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use serde::Serialize;
 
+pub(crate) use crate::base::printable::printable;
+
+/// Clears the terminal and moves the cursor to the top left.
+const CLEAR: &str = "\x1b[2J\x1b[H";
 /// The table cell for a missing value.
 pub(super) const MISSING: &str = "-";
 
@@ -17,9 +24,39 @@ pub(super) enum OutputFormat {
     Json,
 }
 
-/// Prints a line to standard output. Write errors, such as a closed pipe, are ignored.
+/// Prints one or more lines to standard output. Write errors, such as a closed pipe, are ignored.
 pub(crate) fn print_line(line: &str) {
-    writeln!(io::stdout(), "{line}").ok();
+    writeln!(io::stdout(), "{}", printable_lines(line)).ok();
+}
+
+/// Prints one or more lines to standard error.
+pub(super) fn print_to_stderr(text: &str) {
+    writeln!(io::stderr(), "{}", printable_lines(text)).ok();
+}
+
+/// Prints an error or a warning to standard error, as one line with the name of the program.
+pub(super) fn print_diagnostic(line: &str) {
+    print_to_stderr(&format!("holdfast: {}", printable(line)));
+}
+
+/// Prints a value such as a payload: escaped on a terminal, and unchanged for a pipe or a file,
+/// whose reader needs the exact content.
+pub(super) fn print_exact(value: &str) {
+    if io::stdout().is_terminal() {
+        print_line(&printable(value));
+    } else {
+        writeln!(io::stdout(), "{value}").ok();
+    }
+}
+
+/// Clears the terminal before the next line is printed.
+pub(super) fn clear_screen() {
+    write!(io::stdout(), "{CLEAR}").ok();
+}
+
+fn printable_lines(text: &str) -> String {
+    let lines: Vec<_> = text.split('\n').map(printable).collect();
+    lines.join("\n")
 }
 
 /// Prints `document` as one line of JSON.
@@ -39,11 +76,20 @@ pub(super) fn print_result(format: OutputFormat, document: &impl Serialize, text
 pub(super) fn to_json(document: &impl Serialize) -> String {
     // Cannot fail: the documents contain only strings, numbers, and maps keyed by those.
     let sorted = serde_json::to_value(document).unwrap_or_default();
-    sorted.to_string()
+    printable(&sorted.to_string()).into_owned()
 }
 
-/// Formats a table with left-aligned columns. Every row must have one cell per heading.
+/// Formats a table with left-aligned columns, and escapes its cells. Every row must have one cell
+/// per heading.
 pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<String>> = rows
+        .iter()
+        .map(|row| {
+            row.iter()
+                .map(|cell| printable(cell).into_owned())
+                .collect()
+        })
+        .collect();
     let width = |column: usize, heading: &str| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         cells
@@ -62,7 +108,7 @@ pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
         .map(|heading| (*heading).to_owned())
         .collect();
     let lines: Vec<String> = std::iter::once(&headings)
-        .chain(rows)
+        .chain(&rows)
         .map(|row| {
             let cells = row.iter().zip(&widths);
             let padded = cells.map(|(cell, width)| format!("{cell:width$}"));
@@ -117,6 +163,18 @@ mod tests {
             vec!["a".to_owned(), String::new()],
         ];
         assert_eq!(table(&["id", "n"], &rows), "id      n\ngrößer  1\na");
+    }
+
+    #[test]
+    fn cells_are_escaped_before_they_are_measured() {
+        let rows = [vec!["a\nb".to_owned(), "\x1b".to_owned()]];
+        assert_eq!(table(&["id", "n"], &rows), "id    n\na\\nb  \\u001b");
+    }
+
+    #[test]
+    fn only_line_breaks_pass_in_text_and_nothing_in_json() {
+        assert_eq!(printable_lines("a\r\nb\x07\n"), "a\\r\nb\\u0007\n");
+        assert_eq!(to_json(&"\n\x7f\u{9b}"), r#""\n\u007f\u009b""#);
     }
 
     #[test]

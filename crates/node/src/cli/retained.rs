@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::list::{List, ListArguments, Page, Remainder};
-use super::output::{OutputFormat, cell, counted, print_result};
+use super::output::{OutputFormat, cell, counted, print_exact, print_json, print_result};
 use super::{CliError, example};
 use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
 
@@ -105,7 +105,10 @@ pub(super) fn retained(
             let path = format!("{PATH}/{}", escaped(topic));
             let message: Document<RetainedMessage> = api.api()?.get(&path)?;
             let payload = message.payload.as_ref().or(message.payload_base64.as_ref());
-            print_result(format, &message, &cell(payload));
+            match format {
+                OutputFormat::Text => print_exact(&cell(payload)),
+                OutputFormat::Json => print_json(&message),
+            }
             Ok(())
         }
         RetainedCommand::Delete { api, topic, filter } => {

@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::api::{ApiArguments, Document};
 use super::output::{
-    OutputFormat, cell, counted, print_json, print_line, print_result, size, table,
+    OutputFormat, cell, clear_screen, counted, print_json, print_line, print_result, printable,
+    size, table,
 };
 use super::{CliError, Failure, example};
 use crate::api::Empty;
@@ -16,8 +17,6 @@ use crate::api::shards::{ShardSummary, TransferRequest, Transfers};
 
 /// The refresh interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Clears the terminal and moves the cursor to the top left.
-const CLEAR: &str = "\x1b[2J\x1b[H";
 
 /// Arguments of `holdfast status`.
 #[derive(Debug, Args)]
@@ -89,10 +88,12 @@ struct Health<'a> {
 /// The node is unreachable, rejects the request, or has no quorum.
 pub(super) fn status(arguments: &StatusArguments, format: OutputFormat) -> Result<(), CliError> {
     let api = arguments.api.api()?;
-    let clear = if arguments.watch { CLEAR } else { "" };
     loop {
         let cluster: Document<Cluster> = api.get("/api/v1/cluster")?;
-        print_result(format, &cluster, &format!("{clear}{}", describe(&cluster)));
+        if arguments.watch && format == OutputFormat::Text {
+            clear_screen();
+        }
+        print_result(format, &cluster, &describe(&cluster));
         if arguments.watch {
             std::thread::sleep(WATCH_INTERVAL);
             continue;
@@ -109,7 +110,11 @@ pub(super) fn status(arguments: &StatusArguments, format: OutputFormat) -> Resul
 /// Formats the status. The Helm chart's test looks for `: healthy` in the first line.
 fn describe(cluster: &Cluster) -> String {
     let mut lines = vec![
-        format!("cluster {}: {}", cluster.name, health(cluster)),
+        format!(
+            "cluster {}: {}",
+            printable(&cluster.name),
+            printable(&health(cluster))
+        ),
         format!(
             "sessions {} ({} offline), retained messages {} (including $SYS)",
             cluster.sessions, cluster.sessions_disconnected, cluster.retained_messages
@@ -127,7 +132,7 @@ fn describe(cluster: &Cluster) -> String {
         shard_table(&cluster.shards),
     ];
     let conflicts = cluster.history_conflicts.iter();
-    blocks.extend(conflicts.map(|conflict| format!("conflict: {}", conflict.detail)));
+    blocks.extend(conflicts.map(|conflict| format!("conflict: {}", printable(&conflict.detail))));
     blocks.join("\n\n")
 }
 

@@ -4,6 +4,8 @@
 //! applies to those crates. Libraries stay at `warn`, and openraft at `error`, because it logs
 //! dozens of warnings per second while a peer is offline.
 
+mod escaping;
+
 use std::io::{self, IsTerminal as _};
 use std::sync::OnceLock;
 
@@ -16,6 +18,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+use self::escaping::{EscapedFields, EscapedJson};
 use crate::config::log_targets::{ByTarget, WithTarget};
 use crate::config::{LogConfig, LogFormat, LogTarget};
 
@@ -168,6 +171,7 @@ pub(crate) fn init(config: &LogConfig) {
     let (filter, handle) = reload::Layer::new(ByTarget(filter));
     let registry = tracing_subscriber::registry().with(filter);
     let initialized = if is_text {
+        let lines = lines.fmt_fields(EscapedFields);
         registry
             .with(lines.map_event_format(|format| WithTarget(format.with_ansi(is_terminal))))
             .try_init()
@@ -177,7 +181,7 @@ pub(crate) fn init(config: &LogConfig) {
                 lines
                     .json()
                     .flatten_event(true)
-                    .map_event_format(WithTarget),
+                    .map_event_format(|format| EscapedJson(WithTarget(format))),
             )
             .try_init()
     };

@@ -22,6 +22,7 @@ use crate::admin::EXPLICIT_CONFIRMATION;
 use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
 use crate::cli::api::Api;
+use crate::cli::output::print_diagnostic;
 use crate::cli::{CliError, Failure, UsageError};
 
 /// A backup contains messages and password hashes.
@@ -48,7 +49,7 @@ pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, CliErro
     {
         // Only a warning: on a failure, the caller would discard a valid backup.
         let warning = "the backup is complete, but the last-success metric was not updated";
-        writeln!(io::stderr(), "holdfast: warning: {warning}: {error}").ok();
+        print_diagnostic(&format!("warning: {warning}: {error}"));
     }
     Ok(verified)
 }

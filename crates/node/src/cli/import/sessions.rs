@@ -14,7 +14,7 @@ use crate::api::messages::NewMessage;
 use crate::api::sessions::{NewSession, QueuedMessage, SessionImported};
 use crate::cli::CliError;
 use crate::cli::api::{Api, escaped};
-use crate::cli::output::{OutputFormat, counted, print_json, print_line};
+use crate::cli::output::{OutputFormat, counted, print_json, print_line, printable};
 
 /// The result of the import, and its `--json` output.
 #[derive(Debug, Default, Serialize)]
@@ -80,7 +80,7 @@ impl Report {
             return print_json(self);
         }
         for (client_id, note) in &self.notes {
-            print_line(&format!("{client_id:?}: {note}"));
+            print_line(&format!("{client_id:?}: {}", printable(note)));
         }
         print_line(&format!(
             "imported {} with {} and {}",
