@@ -12,6 +12,8 @@ pub(crate) mod printable;
 pub(crate) mod proto;
 pub(crate) mod public_key;
 pub(crate) mod reason_code;
+pub(crate) mod redaction;
+pub(crate) mod secret_url;
 pub(crate) mod text_file;
 pub(crate) mod ticks;
 pub(crate) mod timestamp;

@@ -190,7 +190,7 @@ fn compare(current: &mut Vec<Entry>, new: Vec<Entry>) -> ConfigReloaded {
     let removed: Vec<Entry> = removed.cloned().collect();
     for entry in new {
         let old = find(current, &entry);
-        if old.is_some_and(|old| old.value == entry.value) {
+        if old.is_some_and(|old| old.has_same_value(&entry)) {
             effective.push(entry);
         } else if is_reloadable(&entry) {
             reloaded.changed.push(entry.full_key());
@@ -235,6 +235,7 @@ mod tests {
             section: section.to_owned(),
             key,
             value: value.to_owned(),
+            secret: None,
             origin: Origin::Default,
         }
     }

@@ -13,7 +13,7 @@ use crate::api::Empty;
 use crate::api::config::{
     ConfigEntry, ConfigReloaded, EffectiveConfig, LogLevel, NewLogLevel, TlsReloaded,
 };
-use crate::config::{Entry, logging};
+use crate::config::logging;
 
 /// Performs a reload, and returns what changed.
 pub(crate) type Reload<T> = Box<dyn Fn() -> Result<T, Box<dyn Error>> + Send + Sync>;
@@ -30,28 +30,10 @@ pub(super) async fn show(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<EffectiveConfig> {
-    let entries = state.entries.iter().map(redacted);
     ok(EffectiveConfig {
-        entries: entries.map(|entry| ConfigEntry::from(&entry)).collect(),
+        entries: state.entries.iter().map(ConfigEntry::from).collect(),
         log_level: logging::level(),
     })
-}
-
-/// Hides a value that could contain a secret. Secrets normally live in files, whose paths are
-/// shown.
-fn redacted(entry: &Entry) -> Entry {
-    let is_path = entry.key.ends_with("_file");
-    let may_be_secret = ["secret", "password", "token"]
-        .iter()
-        .any(|word| entry.key.contains(word))
-        && !is_path;
-    // A URL may contain a username and password.
-    let is_url = entry.value.contains("://") && entry.value.contains('@');
-    let mut entry = entry.clone();
-    if (may_be_secret || is_url) && entry.value != "\"\"" {
-        entry.value = "\"(not shown)\"".to_owned();
-    }
-    entry
 }
 
 /// Handles `PUT /log/level`. The level is not persisted across restarts.
@@ -88,28 +70,4 @@ fn reload<T>(hook: &OnceLock<Reload<T>>) -> Reply<T> {
     // The hook reads files.
     let reloaded = tokio::task::block_in_place(hook);
     ok(reloaded.map_err(|error| Problem::conflict(error.to_string()))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::value::Origin;
-
-    #[test]
-    fn possible_secrets_are_redacted() {
-        let shown = |key: &'static str, value: &str| {
-            redacted(&Entry {
-                section: "auth".to_owned(),
-                key,
-                value: value.to_owned(),
-                origin: Origin::Default,
-            })
-            .value
-        };
-        assert_eq!(shown("secret", "\"x\""), "\"(not shown)\"");
-        assert_eq!(shown("secret", "\"\""), "\"\"");
-        assert_eq!(shown("secret_file", "\"/run/secret\""), "\"/run/secret\"");
-        assert_eq!(shown("url", "\"http://x:p@x/\""), "\"(not shown)\"");
-        assert_eq!(shown("bind", "\"127.0.0.1:1\""), "\"127.0.0.1:1\"");
-    }
 }

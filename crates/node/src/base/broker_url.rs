@@ -5,6 +5,8 @@ use std::net::Ipv6Addr;
 use http::Uri;
 use http::uri::InvalidUri;
 
+use super::secret_url::SecretUrl;
+
 /// The WebSocket path of a URL that has none.
 const DEFAULT_PATH: &str = "/mqtt";
 
@@ -16,7 +18,7 @@ pub(crate) struct BrokerUrl {
     pub(crate) port: u16,
     pub(crate) is_tls: bool,
     /// The path and query of a WebSocket URL, or `None` for MQTT without WebSocket.
-    pub(crate) path: Option<String>,
+    pub(crate) path: Option<SecretUrl>,
 }
 
 /// Why a broker URL is invalid. The message does not repeat the URL.
@@ -81,7 +83,7 @@ impl BrokerUrl {
             host: host.to_owned(),
             port,
             is_tls,
-            path,
+            path: path.map(SecretUrl::from),
         })
     }
 }
@@ -113,7 +115,7 @@ mod tests {
                 host: "localhost".to_owned(),
                 port,
                 is_tls,
-                path: path.map(str::to_owned),
+                path: path.map(SecretUrl::from),
             };
             assert_eq!(BrokerUrl::parse(url).unwrap(), expected, "{url}");
         }
@@ -157,7 +159,7 @@ mod tests {
             ("ws://localhost/#x", "/"),
         ] {
             let parsed = BrokerUrl::parse(url).unwrap();
-            assert_eq!(parsed.path.as_deref(), Some(path), "{url}");
+            assert_eq!(parsed.path.unwrap().expose(), path, "{url}");
         }
     }
 

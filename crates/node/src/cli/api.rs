@@ -20,6 +20,7 @@ use super::{CliError, UsageError};
 use crate::admin::digest_in;
 use crate::api::Empty;
 use crate::api::problem::{ProblemCode, ProblemDetails};
+use crate::base::secret_url::SecretUrl;
 use crate::base::text_file;
 use crate::transport::trust::{HttpLimits, http_agent};
 
@@ -50,10 +51,11 @@ pub(super) struct ApiArguments {
         long,
         value_name = "URL",
         env = "HOLDFAST_URL",
+        hide_env_values = true,
         default_value = "http://127.0.0.1:8080",
         help_heading = HEADING
     )]
-    url: String,
+    url: SecretUrl,
     /// File containing the admin token, alone or as a `ROLE TOKEN` line of `admin.token_file`.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_TOKEN_FILE", help_heading = HEADING)]
     token_file: Option<PathBuf>,
@@ -64,12 +66,13 @@ pub(super) struct ApiArguments {
 /// A client of one node's admin port. All methods block.
 pub(super) struct Api {
     agent: Agent,
-    url: String,
+    url: SecretUrl,
     token: Option<String>,
 }
 
 /// A response that has been read but not parsed.
 pub(super) struct Response {
+    /// The URL of the request, without secrets.
     url: String,
     pub(super) status: u16,
     pub(super) body: String,
@@ -87,8 +90,8 @@ impl ApiArguments {
     pub(super) fn api(&self) -> Result<Api, CliError> {
         let token = self.token_file.as_deref().map(read_token).transpose()?;
         Ok(Api {
-            agent: http_agent(&self.url, self.trust.ca(), LIMITS)?,
-            url: self.url.trim_end_matches('/').to_owned(),
+            agent: http_agent(self.url.expose(), self.trust.ca(), LIMITS)?,
+            url: self.url.expose().trim_end_matches('/').into(),
             token,
         })
     }
@@ -154,11 +157,15 @@ impl Api {
     }
 
     pub(super) fn invalid_response(&self, path: &str, source: serde_json::Error) -> CliError {
-        let url = self.url_of(path);
+        let url = self.redacted_url_of(path);
         CliError::InvalidResponse { url, source }
     }
 
     fn url_of(&self, path: &str) -> String {
+        format!("{}{path}", self.url.expose())
+    }
+
+    fn redacted_url_of(&self, path: &str) -> String {
         format!("{}{path}", self.url)
     }
 
@@ -200,14 +207,14 @@ impl Api {
         let status = response.status().as_u16();
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
         Ok(Response {
-            url: self.url_of(path),
+            url: self.redacted_url_of(path),
             status,
             body: body.read_to_string().map_err(unreachable)?,
         })
     }
 
     fn unreachable(&self, source: ureq::Error) -> CliError {
-        let url = self.url.clone();
+        let url = self.url.to_string();
         CliError::Unreachable { url, source }
     }
 }

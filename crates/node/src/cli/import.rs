@@ -18,12 +18,13 @@ use serde::Serialize;
 
 use self::mosquitto::Converted;
 use self::mosquitto_db::{Database, DatabaseError};
-use self::mosquitto_notes::Note;
+use self::mosquitto_notes::{Note, Warning};
 use super::api::ApiArguments;
 use super::mqtt::publish_all;
 use super::mqtt_client::BrokerArguments;
 use super::output::{OutputFormat, counted, print_json, print_line, print_result};
 use super::{CliError, example};
+use crate::base::redaction;
 use crate::config::{Loaded, Sources};
 
 /// Generated files may contain passwords, so only their owner can read them.
@@ -132,7 +133,8 @@ pub(super) async fn import(
         ImportCommand::Mosquitto { file, to } => {
             // Absolute, because the broker will run in a different working directory.
             let to = &std::path::absolute(to).map_err(|error| CliError::read(to, error))?;
-            let converted = mosquitto::convert(file, to)?;
+            let mut converted = mosquitto::convert(file, to)?;
+            converted.notes.iter_mut().for_each(hide_secrets);
             let written = write(&converted, to)?;
             print_notes(&converted.notes, &written, format);
             validate(&written)
@@ -199,6 +201,18 @@ fn write(converted: &Converted, directory: &Path) -> Result<PathBuf, CliError> {
         written.map_err(|error| CliError::write(&path, error))?;
     }
     Ok(configuration)
+}
+
+/// Removes secrets from the line that a note quotes. Any option of a plugin may be one.
+fn hide_secrets(note: &mut Note) {
+    let Some((name, value)) = note.text.split_once(char::is_whitespace) else {
+        return;
+    };
+    if note.warning == Warning::PluginOption || redaction::is_secret_key(name) {
+        note.text = name.to_owned();
+    } else if value.contains("://") || name.starts_with("address") {
+        note.text = format!("{name} {}", redaction::url(value.trim()));
+    }
 }
 
 fn print_notes(notes: &[Note], written: &Path, format: OutputFormat) {

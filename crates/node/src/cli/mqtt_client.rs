@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::trust::TrustArguments;
 use super::{CliError, Failure, UsageError};
+use crate::base::secret_url::SecretUrl;
 use crate::base::text_file;
 use crate::transport::dial::{Stream, dial};
 
@@ -35,10 +36,11 @@ pub(super) struct BrokerArguments {
         long,
         value_name = "URL",
         env = "HOLDFAST_MQTT_URL",
+        hide_env_values = true,
         default_value = "mqtt://127.0.0.1:1883",
         help_heading = HEADING
     )]
-    url: String,
+    url: SecretUrl,
     /// Username to authenticate with.
     #[arg(long, value_name = "USER", help_heading = HEADING)]
     user: Option<String>,
@@ -62,7 +64,7 @@ pub(super) struct Client {
     stream: Box<dyn Stream>,
     input: BytesMut,
     decoder: Decoder,
-    url: String,
+    url: SecretUrl,
     /// Packet IDs of QoS 2 messages that await PUBREL, used to suppress duplicates.
     unreleased: BTreeSet<PacketId>,
 }
@@ -260,7 +262,7 @@ impl Client {
 
     fn unreachable(&self, source: io::Error) -> CliError {
         CliError::BrokerUnreachable {
-            url: self.url.clone(),
+            url: self.url.to_string(),
             source,
         }
     }

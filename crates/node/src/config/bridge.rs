@@ -8,6 +8,7 @@ use super::error::{Problem, ValueError};
 use super::reader::{Reader, Section};
 use super::value::{Origin, Table};
 use crate::base::broker_url::BrokerUrl;
+use crate::base::secret_url::SecretUrl;
 
 /// One `[[bridge]]`: a remote broker and the topics forwarded to or from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub(crate) struct BridgeConfig {
     /// sessions. Required, and must be the same on all nodes.
     pub(crate) name: String,
     /// `url` of the remote broker: `mqtt://`, `mqtts://`, `ws://` or `wss://`. Required.
-    pub(crate) url: String,
+    pub(crate) url: SecretUrl,
     /// `topics`, each in the syntax of Mosquitto's `topic` option: `"FILTER [DIRECTION [QOS
     /// [LOCAL-PREFIX [REMOTE-PREFIX]]]]"`. Required.
     pub(crate) topics: Vec<BridgeTopic>,
@@ -116,10 +117,9 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
         "1 to 64 letters, digits, '_' or '-'",
         |text| is_name(text).then(|| text.to_owned()),
     );
-    let url = section.read("url", (String::new(), "\"\"".to_owned()), |value| {
-        let url = super::reader::text(value, URL)?;
+    let url = section.url("url", URL, |url| {
         BrokerUrl::parse(url)?;
-        Ok(url.to_owned())
+        Ok(())
     });
     let topics = section.list("topics", (Vec::new(), &[]), topic);
     let user = optional_string(&mut section, "user");
@@ -168,7 +168,7 @@ fn check(reader: &mut Reader, index: usize, origin: Origin, bridge: &BridgeConfi
     );
     require(
         "url",
-        !bridge.url.is_empty(),
+        !bridge.url.expose().is_empty(),
         "the URL of the remote broker, such as \"mqtt://example.com\"",
     );
     require(

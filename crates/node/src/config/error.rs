@@ -12,6 +12,7 @@ use super::acl::TopicError;
 use super::units::{show_duration, show_size};
 use super::value::{Origin, quote};
 use crate::base::broker_url::UrlError;
+use crate::base::redaction;
 
 /// A single error in the configuration.
 ///
@@ -108,7 +109,7 @@ impl ValueError {
     /// Returns the error for an entry of a list that does not match `expected`.
     pub(super) fn entry(entry: &str, expected: &'static str) -> Self {
         Self::Entry {
-            entry: entry.to_owned(),
+            entry: redaction::setting("", entry),
             expected,
         }
     }

@@ -35,6 +35,9 @@ const OUR_CRATES: [&str; 6] = [
 /// The target of the audit log, which has one line per administrative change.
 const AUDIT: &str = "holdfast::audit";
 
+/// The libraries that log URLs and message bodies, and therefore secrets, at `trace`.
+const LIMITED_TO_DEBUG: [&str; 2] = ["ureq", "tungstenite"];
+
 /// The syntax of `log.level`, for error messages.
 pub(super) const LEVELS: &str =
     "error, warn, info, debug, trace, off, or a list such as \"info,holdfast::raft=debug\"";
@@ -122,7 +125,12 @@ pub(crate) fn filter(text: &str) -> Option<Targets> {
                     .with_targets(ours)
             }
             Some((target, level)) => {
-                let level = named_level(level)?;
+                let mut level = named_level(level)?;
+                // A target selects every module whose path starts with it.
+                let overlaps = |name: &&str| name.starts_with(target) || target.starts_with(*name);
+                if LIMITED_TO_DEBUG.iter().any(overlaps) {
+                    level = level.min(LevelFilter::DEBUG);
+                }
                 filter.with_targets(targets(target)?.into_iter().map(|target| (target, level)))
             }
         };
@@ -223,6 +231,15 @@ mod tests {
         assert!(filter.would_enable("node::connection", &Level::TRACE));
         assert!(!filter.would_enable("node::publish", &Level::DEBUG));
         assert!(filter.would_enable("h2::codec", &Level::INFO));
+    }
+
+    #[test]
+    fn libraries_that_trace_secrets_are_limited_to_debug() {
+        let filter = filter("trace,ureq=trace,ureq_proto::util=trace,tung=trace").unwrap();
+        for target in ["ureq::util", "ureq_proto::util", "tungstenite::handshake"] {
+            assert!(filter.would_enable(target, &Level::DEBUG), "{target}");
+            assert!(!filter.would_enable(target, &Level::TRACE), "{target}");
+        }
     }
 
     #[test]

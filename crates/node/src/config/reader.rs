@@ -4,17 +4,17 @@
 //! is unknown. Errors are collected so that the operator sees them all together. Until they are
 //! reported, an invalid value reads as its default.
 
+mod secrets;
+
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use self::secrets::Secret;
 use super::error::{Expected, Problem, ValueError};
 use super::suggest::nearest;
 use super::units::{parse_duration, parse_size, show_duration, show_size};
 use super::value::{Kind, Origin, Table, Value, parse_inline, quote};
-
-/// The placeholder that is printed instead of a secret.
-const HIDDEN: &str = "(not shown)";
 
 /// A key with its effective value and origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,8 +23,10 @@ pub(crate) struct Entry {
     pub(crate) section: String,
     /// The key inside its section.
     pub(crate) key: &'static str,
-    /// The value as TOML.
+    /// The value as TOML, without secrets.
     pub(crate) value: String,
+    /// The actual value, if it may differ from `value`.
+    pub(crate) secret: Option<Secret>,
     /// Where the value was set.
     pub(crate) origin: Origin,
 }
@@ -33,6 +35,11 @@ impl Entry {
     /// Returns the full key, such as `listener.0.bind`.
     pub(crate) fn full_key(&self) -> String {
         format!("{}.{}", self.section, self.key)
+    }
+
+    /// Returns whether the two values are equal, including their secrets.
+    pub(crate) fn has_same_value(&self, other: &Self) -> bool {
+        self.value == other.value && self.secret == other.secret
     }
 }
 
@@ -111,7 +118,7 @@ impl Reader {
         self.problems.push(Problem {
             origin: value.origin.clone(),
             key: key.to_owned(),
-            value: Some(value.show()),
+            value: Some(value.show_redacted(key)),
             message,
         });
     }
@@ -228,6 +235,7 @@ impl Section<'_> {
             section: self.name.clone(),
             key,
             value: shown,
+            secret: None,
             origin,
         });
         value
@@ -247,35 +255,11 @@ impl Section<'_> {
         })
     }
 
-    /// Reads an HTTP or HTTPS URL. The default is the empty string, which means none.
-    pub(super) fn http_url(&mut self, key: &'static str) -> String {
-        let is_valid = |url: http::Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url.host().is_some_and(|host| !host.is_empty())
-        };
-        let expected = "a URL of the form http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH]";
-        self.parsed(key, (String::new(), ""), expected, |url| {
-            (url.is_empty() || url.parse().is_ok_and(is_valid)).then(|| url.to_owned())
-        })
-    }
-
     /// Replaces the printed value of the key that was read last. `value` is TOML.
     pub(super) fn print_last_as(&mut self, value: String) {
         if let Some(entry) = self.reader.entries.last_mut() {
             entry.value = value;
         }
-    }
-
-    /// Reads a string that must never be printed.
-    pub(super) fn secret(&mut self, key: &'static str) -> String {
-        let expected = "the actual secret, not the placeholder that `holdfast config print` shows";
-        let secret = self.parsed(key, (String::new(), ""), expected, |text| {
-            (text != HIDDEN).then(|| text.to_owned())
-        });
-        if !secret.is_empty() {
-            self.print_last_as(quote(HIDDEN));
-        }
-        secret
     }
 
     /// Reads one of a fixed set of strings.

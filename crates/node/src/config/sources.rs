@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, Problem};
 use super::value::{Kind, Origin, Table, Value, parse_file, put};
-use crate::base::text_file;
+use crate::base::printable::printable;
+use crate::base::{redaction, text_file};
 
 /// The prefix of all configuration variables.
 const PREFIX: &str = "HOLDFAST_";
@@ -35,8 +36,19 @@ pub(crate) struct Override {
     pub(crate) key: String,
     /// The value as text. The key determines its type.
     pub(crate) value: String,
-    /// The flag as written, for error messages.
+    /// The flag as written, for error messages. If it includes the value, it ends with it.
     pub(crate) flag: String,
+}
+
+impl Override {
+    /// Returns the flag as an origin, which `config print` and `GET /config` show.
+    fn origin(&self) -> Origin {
+        let flag = match self.flag.strip_suffix(self.value.as_str()) {
+            Some(name) => format!("{name}{}", redaction::setting(&self.key, &self.value)),
+            None => self.flag.clone(),
+        };
+        Origin::Flag(printable(&flag).into_owned())
+    }
 }
 
 /// All inputs of a configuration, so that loading it depends on nothing else.
@@ -89,7 +101,7 @@ impl Sources {
             }
         }
         for flag in &self.overrides {
-            let origin = Origin::Flag(flag.flag.clone());
+            let origin = flag.origin();
             set(&mut table, &flag.key, flag.value.clone(), origin, problems);
         }
         Ok(table)
@@ -155,7 +167,7 @@ fn set(table: &mut Table, key: &str, text: String, origin: Origin, problems: &mu
         kind: Kind::Untyped(text),
         origin: origin.clone(),
     };
-    let shown = value.show();
+    let shown = value.show_redacted(key);
     if let Err(error) = put(table, &path, value) {
         problems.push(problem(origin, key, Some(shown), &error.to_string()));
     }

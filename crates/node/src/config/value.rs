@@ -8,6 +8,7 @@ use std::sync::Arc;
 use toml_edit::{Document, Item};
 
 use super::error::Problem;
+use crate::base::redaction::{self, HIDDEN};
 
 /// Where a value was set, so that an error can point the operator to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub(crate) enum Origin {
     File(Arc<Path>, usize),
     /// An environment variable, by name.
     Environment(String),
-    /// A command-line flag, as it was typed.
+    /// A command-line flag, as it was typed but without secrets.
     Flag(String),
 }
 
@@ -77,6 +78,41 @@ impl Value {
                     .collect();
                 format!("{{ {} }}", pairs.join(", "))
             }
+        }
+    }
+
+    /// Formats the value of `key` for an error, without secrets.
+    pub(super) fn show_redacted(&self, key: &str) -> String {
+        self.redacted(key).show()
+    }
+
+    fn redacted(&self, key: &str) -> Self {
+        // A misspelled `…_FILE` variable yields the content of a file instead of its path.
+        let is_file_content = !key.ends_with("_file")
+            && matches!(&self.origin, Origin::Environment(name) if name.ends_with("_FILE"));
+        let hidden = || Kind::String(HIDDEN.to_owned());
+        let kind = match &self.kind {
+            Kind::Untyped(_) if is_file_content => hidden(),
+            Kind::Untyped(text) | Kind::String(text) => Kind::String(redaction::setting(key, text)),
+            Kind::List(items) => Kind::List(items.iter().map(|item| item.redacted(key)).collect()),
+            Kind::Table(table) => {
+                let pairs = table
+                    .iter()
+                    .map(|(name, value)| (name.clone(), value.redacted(&format!("{key}.{name}"))));
+                Kind::Table(pairs.collect())
+            }
+            Kind::Integer(_) | Kind::Float(_) | Kind::Datetime(_)
+                if redaction::is_secret_key(key) =>
+            {
+                hidden()
+            }
+            Kind::Integer(_) | Kind::Float(_) | Kind::Boolean(_) | Kind::Datetime(_) => {
+                self.kind.clone()
+            }
+        };
+        Self {
+            kind,
+            origin: self.origin.clone(),
         }
     }
 

@@ -20,6 +20,7 @@ use tokio_tungstenite::tungstenite::http::HeaderValue;
 
 use super::trust::{TrustError, advice};
 use crate::base::broker_url::{BrokerUrl, UrlError};
+use crate::base::secret_url::SecretUrl;
 
 /// The timeout for connecting, including the TLS and WebSocket handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,13 +37,16 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub(crate) enum DialError {
     /// The URL is invalid.
     #[error("invalid broker URL {url:?}: {source}")]
-    Url { url: String, source: UrlError },
+    Url { url: SecretUrl, source: UrlError },
     /// The TLS client cannot be configured.
     #[error(transparent)]
     Trust(#[from] TrustError),
     /// The connection or one of its handshakes failed.
     #[error("cannot connect to {url}: {source}")]
-    Unreachable { url: String, source: ConnectError },
+    Unreachable {
+        url: SecretUrl,
+        source: ConnectError,
+    },
 }
 
 /// Why a connection attempt failed.
@@ -70,11 +74,11 @@ pub(crate) enum ConnectError {
 /// # Errors
 /// The URL or the TLS configuration is invalid, or the connection fails or times out.
 pub(crate) async fn dial(
-    url: &str,
+    url: &SecretUrl,
     tls: impl FnOnce() -> Result<Arc<ClientConfig>, TrustError>,
 ) -> Result<Box<dyn Stream>, DialError> {
-    let target = BrokerUrl::parse(url).map_err(|source| DialError::Url {
-        url: url.to_owned(),
+    let target = BrokerUrl::parse(url.expose()).map_err(|source| DialError::Url {
+        url: url.clone(),
         source,
     })?;
     let tls = target.is_tls.then(tls).transpose()?;
@@ -82,7 +86,7 @@ pub(crate) async fn dial(
         .await
         .unwrap_or(Err(ConnectError::Timeout))
         .map_err(|source| DialError::Unreachable {
-            url: url.to_owned(),
+            url: url.clone(),
             source,
         })
 }
@@ -103,7 +107,7 @@ async fn connect(
     };
     match &target.path {
         None => Ok(stream),
-        Some(path) => Ok(upgrade(stream, target, path).await?),
+        Some(path) => Ok(upgrade(stream, target, path.expose()).await?),
     }
 }
 

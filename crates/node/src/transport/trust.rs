@@ -163,7 +163,8 @@ pub(crate) fn http_agent(
     limits: HttpLimits,
 ) -> Result<Agent, TrustError> {
     let mut agent = Agent::config_builder();
-    if url.starts_with("https://") {
+    let scheme = url.split_once("://").map(|(scheme, _)| scheme);
+    if scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("https")) {
         let roots: Vec<Certificate<'static>> = ca
             .load()?
             .iter()
@@ -256,6 +257,19 @@ mod tests {
         }
         assert_eq!(advice(&io::Error::other("UnknownIssuer")), "");
         assert_eq!(advice(&ureq::Error::HostNotFound), "");
+    }
+
+    #[test]
+    fn the_ca_applies_to_an_https_url_in_any_case() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("missing.pem");
+        let ca = CaSource {
+            setting: "ca",
+            file: Some(&path),
+        };
+        let limits = HttpLimits::new(Duration::from_secs(1));
+        assert!(http_agent("http://x", ca, limits).is_ok());
+        assert!(http_agent("HTTPS://x", ca, limits).is_err());
     }
 
     #[test]
