@@ -22,6 +22,7 @@ use tokio::time::{Instant, interval, timeout};
 pub(crate) use self::error::DemoError;
 use self::error::UnreadyNode;
 use self::layout::{DemoNode, Layout};
+use crate::base::data_dir::permissions;
 use crate::cli::{CliError, DemoArguments, print_line};
 use crate::signals::{Hangup, StopSignals};
 
@@ -38,6 +39,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A port or the directory cannot be used, or a node does not start.
 pub(crate) async fn run(arguments: &DemoArguments) -> Result<(), CliError> {
     let mut signals = StopSignals::install(Hangup::Stops)?;
+    // The logs name clients, and the user may add secrets to the configuration files.
+    permissions::keep_new_files_private();
     let (dir, scratch) = create_directory(arguments)?;
     let layout = Layout::prepare(arguments, &dir)?;
     layout.check_ports()?;
@@ -58,7 +61,8 @@ pub(crate) async fn run(arguments: &DemoArguments) -> Result<(), CliError> {
 /// Creates the demo directory. Returns its path, and again as `Some` if it is temporary.
 fn create_directory(arguments: &DemoArguments) -> Result<(PathBuf, Option<PathBuf>), CliError> {
     let dir = if arguments.ephemeral {
-        std::env::temp_dir().join(format!("holdfast-demo-{}", std::process::id()))
+        // Unpredictable, so that another user cannot create it first.
+        std::env::temp_dir().join(format!("holdfast-demo-{:016x}", rand::random::<u64>()))
     } else {
         arguments.dir.clone()
     };

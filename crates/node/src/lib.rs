@@ -24,6 +24,7 @@ mod signals;
 mod trace;
 mod transport;
 
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ use crate::base::file_watch::FileWatch;
 use crate::cluster::health::{Check, Health};
 use crate::cluster::{REMINDER_INTERVAL, join};
 use crate::config::value::Origin;
-use crate::config::{Config, Loaded};
+use crate::config::{Bind, Config, Loaded};
 use crate::error::StartError;
 use crate::metrics::Exporter;
 use crate::metrics::count::Idle;
@@ -85,6 +86,9 @@ pub(crate) async fn run(
         Err(error) if !has_peers || !error.is_about_content() => return Err(error.into()),
         data_dir => data_dir,
     };
+    if let Ok(data_dir) = &data_dir {
+        data_dir.make_private(&unix_sockets(&config));
+    }
     let health = Arc::new(Health::new());
     health.spawn_watchdog();
     exporter.spawn_upkeep();
@@ -120,6 +124,16 @@ pub(crate) fn identity_of(config: &Config) -> Identity {
         node: config.node.id,
         shards: config.cluster.shards,
     }
+}
+
+/// Returns the paths of the listeners that are Unix domain sockets.
+fn unix_sockets(config: &Config) -> Vec<&Path> {
+    let listeners = config.listeners.iter();
+    let paths = listeners.filter_map(|listener| match &listener.bind {
+        Bind::Path(path) => Some(path.as_path()),
+        Bind::Ip(_) => None,
+    });
+    paths.collect()
 }
 
 /// Starts a node as soon as it may join its cluster, adopting the cluster's shard count. Returns

@@ -7,9 +7,11 @@
 //! DIR/clocks          shard time for the next start (crate raft-store)
 //! ```
 //! Invariants: a directory is not modified until it is known to be ours or empty. The identity is
-//! written before the first state, and does not change once the directory holds data.
+//! written before the first state, and does not change once the directory holds data. Once a
+//! process has locked a directory, every file that it creates is accessible only to its owner.
 
 pub(crate) mod ownership;
+pub(crate) mod permissions;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -20,6 +22,8 @@ use serde::{Deserialize, Serialize};
 
 /// The version of the directory layout. Raise it when older versions can no longer read the layout.
 const FORMAT: u32 = 1;
+/// The subdirectories of the Raft log and the applied state.
+const DATABASES: [&str; 2] = ["log", "state"];
 const LOCK_FILE: &str = "LOCK";
 const IDENTITY_FILE: &str = "identity.json";
 const IDENTITY_TEMPORARY: &str = "identity.json.new";
@@ -213,10 +217,17 @@ impl DataDir {
         }
         directory.reject_foreign()?;
         directory.write_process_id(&lock)?;
+        permissions::make_private(path, &[]);
         Ok(UnusedDir(Self {
             path: path.to_owned(),
             _lock: lock,
         }))
+    }
+
+    /// Removes the access of other users, which an installer or an earlier release may have
+    /// granted. `sockets` are the Unix sockets of the node, which remain reachable.
+    pub(crate) fn make_private(&self, sockets: &[&Path]) {
+        permissions::make_private(&self.path, sockets);
     }
 
     /// Returns the files that root has written to the owner of the directory, so that the node can
@@ -238,7 +249,7 @@ impl DataDir {
     /// The directory cannot be written.
     pub(crate) fn reinitialize(&self, identity: &Identity) -> Result<(), DataDirError> {
         let directory = Directory { path: &self.path };
-        for name in ["log", "state"] {
+        for name in DATABASES {
             // Rename first, so that a crash cannot leave a partial database that looks corrupt.
             let discarded = self.path.join(format!("{name}.discarded"));
             remove(&discarded)
@@ -326,6 +337,8 @@ impl Directory<'_> {
     }
 
     fn lock(&self) -> Result<File, DataDirError> {
+        // Not earlier: the ancestors that root creates must stay accessible to the node's user.
+        permissions::keep_new_files_private();
         let path = self.path.join(LOCK_FILE);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
