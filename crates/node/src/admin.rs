@@ -6,6 +6,7 @@
 //! inactivity; 30 s per request; and a maximum size for each request body and each page.
 
 mod alerts;
+mod audit;
 mod authorization;
 mod backup;
 mod client_scan;
@@ -59,6 +60,7 @@ use self::problem::Problem;
 use crate::admin::query::Cluster;
 use crate::api::config::{ConfigReloaded, TlsReloaded};
 use crate::api::problem::ProblemCode;
+use crate::base::audit::Trigger;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Health;
 use crate::config::{AdminConfig, Entry};
@@ -219,12 +221,12 @@ impl Serving {
         self.state.reloads.tls.set(reload).ok();
     }
 
-    /// Reloads `admin.token_file`.
+    /// Reloads `admin.token_file` after SIGHUP.
     ///
     /// # Errors
     /// The file is unreadable or invalid; the previous tokens remain in effect.
     pub(crate) fn reload_tokens(&self) -> Result<(), CredentialsError> {
-        self.state.guard.reload()
+        self.state.guard.reload(Trigger::Signal)
     }
 }
 

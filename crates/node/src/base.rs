@@ -1,5 +1,6 @@
 //! Building blocks that do not depend on the rest of the broker: clocks, files and text formats.
 
+pub(crate) mod audit;
 pub(crate) mod broker_url;
 pub(crate) mod clock;
 pub(crate) mod data_dir;

@@ -34,6 +34,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::Admin;
+use crate::base::audit::{self, Trigger};
 use crate::base::data_dir::{DataDir, Identity};
 use crate::base::file_watch::FileWatch;
 use crate::cluster::health::{Check, Health};
@@ -219,18 +220,23 @@ async fn serve(
             () = &mut watch_credentials => {}
             action = signals.next() => match action {
                 SignalAction::Stop => break,
-                SignalAction::Reload => tokio::task::block_in_place(|| {
-                    // `reload` logs its own errors, and keeps the previous configuration.
-                    if reloader.reload().is_ok() && let Err(error) = admin.reload_tokens() {
-                        tracing::error!(%error, "cannot reload the admin tokens; keeping the previous ones");
-                    }
-                }),
+                SignalAction::Reload => tokio::task::block_in_place(|| reload_all(&reloader, admin)),
             },
             failure = server.failed() => return Err(failure),
         }
     }
     notify_systemd(NotifyState::Stopping);
     server.stop(signals.any()).await
+}
+
+/// Handles SIGHUP. An invalid configuration does not delay the revocation of an admin token.
+fn reload_all(reloader: &Reloader, admin: &admin::Serving) {
+    if let Err(error) = admin.reload_tokens() {
+        tracing::error!(%error, "cannot reload the admin tokens; keeping the previous ones");
+    }
+    // `reload` logs its own errors, and keeps the previous configuration.
+    let changed = reloader.reload().ok().map(|reloaded| reloaded.changed);
+    audit::config_reloaded(Trigger::Signal, changed.as_deref());
 }
 
 async fn stop_admin(admin: admin::Serving, stop: &CancellationToken) -> Result<(), StartError> {

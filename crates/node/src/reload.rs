@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use self::cluster_secret::ClusterSecret;
 use crate::api::config::{ConfigReloaded, TlsReloaded};
+use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
@@ -102,10 +103,11 @@ impl Reloader {
         let mut files = self.credentials.lock();
         if files.auth_files.poll() {
             let access = self.broker.access();
-            if let Err(error) = self
+            let reloaded = self
                 .broker
-                .reload_access(&files.auth, access.configured_rules())
-            {
+                .reload_access(&files.auth, access.configured_rules());
+            audit::files_reloaded(Trigger::File, "auth", &reloaded);
+            if let Err(error) = reloaded {
                 tracing::error!(%error, "cannot reload the credential files; keeping the previous ones");
             }
         }

@@ -1,4 +1,4 @@
-//! Access control for the admin port, and the audit log.
+//! Access control for the admin port.
 //!
 //! With `admin.token_file`, every request must carry a token. Without it, the port is bound to
 //! loopback and every caller is an administrator, so a web page must not be able to send requests
@@ -11,21 +11,27 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::HttpBody as _;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Semaphore;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
+use super::audit::Attempt;
 use super::listener::Remote;
 use super::problem::Problem;
 use super::token::Tokens;
 use crate::api::users::{Caller, Role};
+use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::config::AdminConfig;
 use crate::error::CredentialsError;
+use crate::metrics::count;
 
 /// The maximum time to handle a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,8 +61,9 @@ pub(super) struct Guard {
 pub(super) struct Gate {
     pub(super) guard: Arc<Guard>,
     pub(super) access: Access,
-    /// Whether the route may change state, in which case every attempt is audited.
-    pub(super) is_change: bool,
+    /// Set if the route may change state, in which case every attempt is audited. It limits the
+    /// changes in progress on all routes.
+    pub(super) changes: Option<Arc<Semaphore>>,
 }
 
 impl Guard {
@@ -71,12 +78,21 @@ impl Guard {
             tokens: RwLock::new(None),
             metrics_auth: config.metrics_auth,
         };
-        guard.reload()?;
+        guard.load()?;
         Ok(guard)
     }
 
     /// Reloads the file. If it is invalid, the previous tokens remain in effect.
-    pub(super) fn reload(&self) -> Result<(), CredentialsError> {
+    pub(super) fn reload(&self, trigger: Trigger) -> Result<(), CredentialsError> {
+        if self.file.is_none() {
+            return Ok(());
+        }
+        let loaded = self.load();
+        audit::files_reloaded(trigger, "admin.token_file", &loaded);
+        loaded.inspect_err(|_| count::access_reload_failed())
+    }
+
+    fn load(&self) -> Result<(), CredentialsError> {
         if let Some(file) = &self.file {
             let tokens = Arc::new(Tokens::read(file)?);
             *self.tokens.write() = Some(tokens);
@@ -105,7 +121,7 @@ impl Guard {
         if !has_changed(&mut watch) {
             return;
         }
-        match self.reload() {
+        match self.reload(Trigger::File) {
             Ok(()) => tracing::info!("admin tokens reloaded"),
             Err(error) => {
                 tracing::error!(%error, "cannot reload the admin tokens; keeping the previous ones")
@@ -229,35 +245,34 @@ pub(super) async fn guard(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let method = request.method().clone();
-    let path = request.uri().path().to_owned();
     let admitted = gate.guard.admit(gate.access, request.headers());
-    let (name, role) = match &admitted {
-        Ok(caller) | Err((Some(caller), _)) => (caller.name.clone(), caller.role.name()),
-        Err((None, _)) => ("unknown".to_owned(), "none"),
+    let Some(changes) = gate.changes else {
+        return match admitted {
+            Ok(caller) => handle(caller, request, next)
+                .await
+                .unwrap_or_else(|_elapsed| Problem::timed_out().into_response()),
+            Err((_, problem)) => problem.into_response(),
+        };
     };
-    let response = match admitted {
-        Err((_, problem)) => problem.into_response(),
-        Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            match timeout(REQUEST_TIMEOUT, next.run(request)).await {
-                Ok(response) => response,
-                Err(_) => Problem::new(
-                    StatusCode::GATEWAY_TIMEOUT,
-                    "the request timed out, but may still take effect",
-                )
-                .into_response(),
-            }
+    let caller = match admitted {
+        Ok(caller) => caller,
+        Err((caller, problem)) => {
+            return Attempt::new(&request, remote, caller.as_ref()).reject(problem);
         }
     };
-    if gate.is_change {
-        tracing::info!(
-            target: "holdfast::audit",
-            who = name, role, %remote, %method, route = path,
-            result = response.status().as_u16(), "admin request"
-        );
+    let attempt = Attempt::new(&request, remote, Some(&caller));
+    // `read_json` records the start of any other request, together with its body.
+    if request.method() == Method::DELETE || request.body().is_end_stream() {
+        attempt.start();
     }
-    response
+    request.extensions_mut().insert(attempt.clone());
+    attempt.run(changes, handle(caller, request, next)).await
+}
+
+/// Runs the handler of an authorized request for at most [`REQUEST_TIMEOUT`].
+async fn handle(caller: Caller, mut request: Request, next: Next) -> Result<Response, Elapsed> {
+    request.extensions_mut().insert(caller);
+    timeout(REQUEST_TIMEOUT, next.run(request)).await
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -23,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::AdminState;
+use super::audit::Attempt;
 use super::problem::Problem;
 use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
@@ -72,6 +74,7 @@ impl Success {
 /// Handles `POST /backup`: streams the file as it is written.
 pub(super) async fn backup(
     State(state): State<Arc<AdminState>>,
+    Extension(attempt): Extension<Attempt>,
     headers: HeaderMap,
     _: Params<NoParams>,
     Json(_): Json<Empty>,
@@ -87,7 +90,9 @@ pub(super) async fn backup(
     let (started, has_started) = oneshot::channel();
     let writing = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        write(&broker, started, chunks)
+        let written = write(&broker, started, chunks);
+        attempt.end_download(&written);
+        written
     });
     if has_started.await.is_err() {
         let reason = match writing.await {

@@ -13,6 +13,7 @@ use crate::api::Empty;
 use crate::api::config::{
     ConfigEntry, ConfigReloaded, EffectiveConfig, LogLevel, NewLogLevel, TlsReloaded,
 };
+use crate::base::audit::{self, Trigger};
 use crate::config::logging;
 
 /// Performs a reload, and returns what changed.
@@ -51,9 +52,12 @@ pub(super) async fn reload_config(
     _: Params<NoParams>,
     Json(_): Json<Empty>,
 ) -> Reply<ConfigReloaded> {
-    let tokens = state.guard.reload();
+    let tokens = state.guard.reload(Trigger::Api);
     tokens.map_err(|error| Problem::conflict(error.to_string()))?;
-    reload(&state.reloads.config)
+    let reloaded = reload(&state.reloads.config);
+    let changed = reloaded.as_ref().map(|reply| reply.0.changed.as_slice());
+    audit::config_reloaded(Trigger::Api, changed.ok());
+    reloaded
 }
 
 /// Handles `POST /tls/reload`: reloads the certificates.

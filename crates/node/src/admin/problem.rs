@@ -54,6 +54,18 @@ impl Problem {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
+    /// The handler did not finish in time, and was cancelled.
+    pub(super) fn timed_out() -> Self {
+        let detail = "the request timed out, but may still take effect";
+        Self::new(StatusCode::GATEWAY_TIMEOUT, detail)
+    }
+
+    /// The handler panicked.
+    pub(super) fn internal() -> Self {
+        let detail = "internal error: the request may have taken effect; see the log of the node";
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+    }
+
     /// This node cannot serve the request because it is not in contact with a majority.
     pub(super) fn no_quorum() -> Self {
         Self::unavailable("this node has no quorum: retry later or use another node")

@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use raft_store::NodeId;
 use serde::de::DeserializeOwned;
 
+use super::audit::Attempt;
 use super::problem::Problem;
 
 /// The default number of entries in a page.
@@ -86,7 +87,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// Reads and parses a JSON body of at most `bytes_max` bytes.
+/// Reads and parses a JSON body of at most `bytes_max` bytes, and records it in the audit log. A
+/// handler must call this before it changes anything.
 pub(super) async fn read_json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
@@ -103,8 +105,12 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     if bytes.trim_ascii_start().first() != Some(&b'{') {
         return Err(Problem::bad_request("the body must be a JSON object"));
     }
-    serde_json::from_slice(&bytes)
-        .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))
+    let parsed = serde_json::from_slice(&bytes)
+        .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))?;
+    if let Some(attempt) = parts.extensions.get::<Attempt>() {
+        attempt.start_with(&bytes);
+    }
+    Ok(parsed)
 }
 
 /// Requires `application/json`, because browsers send some other types across origins without a

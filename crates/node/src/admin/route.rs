@@ -8,7 +8,9 @@ use axum::handler::Handler;
 use axum::http::{Method, StatusCode};
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use tokio::sync::Semaphore;
 
+use super::audit::CHANGES_MAX;
 use super::authorization::{Access, Gate, guard};
 use super::problem::Problem;
 use super::{
@@ -156,12 +158,13 @@ fn write_routes() -> Vec<Route> {
 
 /// Builds the router for the admin port.
 pub(super) fn router(state: &Arc<AdminState>) -> Router {
+    let changes = Arc::new(Semaphore::new(CHANGES_MAX));
     let mut router = Router::new();
     for route in routes() {
         let gate = Gate {
             guard: Arc::clone(&state.guard),
             access: route.access,
-            is_change: route.method != Method::GET,
+            changes: (route.method != Method::GET).then(|| Arc::clone(&changes)),
         };
         let handler = route.handler.layer(from_fn_with_state(gate, guard));
         // A topic contains slashes, which users should not have to escape.

@@ -10,6 +10,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
+use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Registry;
 use tracing_subscriber::filter::Targets;
@@ -19,6 +20,7 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::escaping::{EscapedFields, EscapedJson};
+use crate::base::audit;
 use crate::config::log_targets::{ByTarget, WithTarget};
 use crate::config::{LogConfig, LogFormat, LogTarget};
 
@@ -31,9 +33,6 @@ const OUR_CRATES: [&str; 6] = [
     "session",
     "router",
 ];
-
-/// The target of the audit log, which has one line per administrative change.
-const AUDIT: &str = "holdfast::audit";
 
 /// The libraries that log URLs and message bodies, and therefore secrets, at `trace`.
 const LIMITED_TO_DEBUG: [&str; 2] = ["ureq", "tungstenite"];
@@ -79,6 +78,13 @@ pub(crate) fn set_level(text: &str) -> Result<(), LevelError> {
         level: text.to_owned(),
     })?;
     let active = ACTIVE_FILTER.get().ok_or(LevelError::NotInitialized)?;
+    if audit::TARGETS
+        .iter()
+        .any(|target| !new.would_enable(target, &Level::INFO))
+    {
+        // The line that records this change may be among those that it disables.
+        tracing::info!(target: audit::RELOAD_TARGET, filter = text, "audit log restricted");
+    }
     active.handle.reload(ByTarget(new))?;
     let mut level = active.level.lock();
     text.clone_into(&mut level);
@@ -107,7 +113,7 @@ pub(crate) fn filter(text: &str) -> Option<Targets> {
         .with_default(LevelFilter::WARN)
         .with_target("openraft", LevelFilter::ERROR)
         // The audit log is kept at every level, unless the filter names it explicitly.
-        .with_target(AUDIT, LevelFilter::INFO);
+        .with_target(audit::TARGET, LevelFilter::INFO);
     let mut directives = 0;
     for directive in text
         .split(',')
@@ -153,7 +159,9 @@ fn targets(target: &str) -> Option<Vec<String>> {
     }
     Some(match target.split_once("::") {
         None if target == "holdfast" => OUR_CRATES.map(str::to_owned).to_vec(),
-        Some(("holdfast", "audit")) => vec![AUDIT.to_owned()],
+        Some(("holdfast", module)) if module.split("::").next() == Some("audit") => {
+            vec![target.to_owned()]
+        }
         Some(("holdfast", "raft")) => vec!["raft_store".to_owned(), "openraft".to_owned()],
         Some(("holdfast", module)) => vec![format!("node::{module}")],
         Some(_) | None => vec![target.to_owned()],
@@ -202,8 +210,6 @@ pub(crate) fn init(config: &LogConfig) {
 
 #[cfg(test)]
 mod tests {
-    use tracing::Level;
-
     use super::*;
 
     #[test]
@@ -240,6 +246,22 @@ mod tests {
             assert!(filter.would_enable(target, &Level::DEBUG), "{target}");
             assert!(!filter.would_enable(target, &Level::TRACE), "{target}");
         }
+    }
+
+    #[test]
+    fn only_a_directive_that_names_the_audit_log_disables_it() {
+        let enabled = |text: &str| {
+            let filter = filter(text).unwrap();
+            audit::TARGETS.map(|target| filter.would_enable(target, &Level::INFO))
+        };
+        for text in ["off", "error", "holdfast=off", "hold=off,node=off"] {
+            assert_eq!(enabled(text), [true; 4], "{text}");
+        }
+        assert_eq!(enabled("info,holdfast::audit=off"), [false; 4]);
+        assert_eq!(
+            enabled("holdfast::audit::start=off"),
+            [true, false, true, true]
+        );
     }
 
     #[test]

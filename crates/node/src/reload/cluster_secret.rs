@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use raft_store::{PeerSecret, PeerSecurity};
 
 use crate::access::key_file;
+use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::config::Config;
@@ -67,7 +68,9 @@ impl ClusterSecret {
     }
 
     fn reload(&self) {
-        match self.read() {
+        let read = self.read();
+        audit::files_reloaded(Trigger::File, "cluster.secret_file", &read);
+        match read {
             Ok(new) => self.rotate(&new),
             Err(error) => {
                 tracing::error!(%error, "cannot reload the cluster secret; keeping the previous one");
