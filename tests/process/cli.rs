@@ -2,4 +2,5 @@
 
 mod command_tls;
 pub(crate) mod commands;
+mod escaping;
 mod tls_check;
