@@ -1,5 +1,6 @@
 //! Building blocks that do not depend on the rest of the broker: clocks, files and text formats.
 
+pub(crate) mod audit;
 pub(crate) mod broker_url;
 pub(crate) mod clock;
 pub(crate) mod data_dir;
@@ -8,9 +9,12 @@ pub(crate) mod file_watch;
 pub(crate) mod memory;
 pub(crate) mod pattern;
 pub(crate) mod pem;
+pub(crate) mod printable;
 pub(crate) mod proto;
 pub(crate) mod public_key;
 pub(crate) mod reason_code;
+pub(crate) mod redaction;
+pub(crate) mod secret_url;
 pub(crate) mod text_file;
 pub(crate) mod ticks;
 pub(crate) mod timestamp;

@@ -24,6 +24,7 @@ mod signals;
 mod trace;
 mod transport;
 
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,12 +34,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::Admin;
+use crate::base::audit::{self, Trigger};
 use crate::base::data_dir::{DataDir, Identity};
 use crate::base::file_watch::FileWatch;
 use crate::cluster::health::{Check, Health};
 use crate::cluster::{REMINDER_INTERVAL, join};
 use crate::config::value::Origin;
-use crate::config::{Config, Loaded};
+use crate::config::{Bind, Config, Loaded};
 use crate::error::StartError;
 use crate::metrics::Exporter;
 use crate::metrics::count::Idle;
@@ -85,6 +87,9 @@ pub(crate) async fn run(
         Err(error) if !has_peers || !error.is_about_content() => return Err(error.into()),
         data_dir => data_dir,
     };
+    if let Ok(data_dir) = &data_dir {
+        data_dir.make_private(&unix_sockets(&config));
+    }
     let health = Arc::new(Health::new());
     health.spawn_watchdog();
     exporter.spawn_upkeep();
@@ -120,6 +125,16 @@ pub(crate) fn identity_of(config: &Config) -> Identity {
         node: config.node.id,
         shards: config.cluster.shards,
     }
+}
+
+/// Returns the paths of the listeners that are Unix domain sockets.
+fn unix_sockets(config: &Config) -> Vec<&Path> {
+    let listeners = config.listeners.iter();
+    let paths = listeners.filter_map(|listener| match &listener.bind {
+        Bind::Path(path) => Some(path.as_path()),
+        Bind::Ip(_) => None,
+    });
+    paths.collect()
 }
 
 /// Starts a node as soon as it may join its cluster, adopting the cluster's shard count. Returns
@@ -205,18 +220,23 @@ async fn serve(
             () = &mut watch_credentials => {}
             action = signals.next() => match action {
                 SignalAction::Stop => break,
-                SignalAction::Reload => tokio::task::block_in_place(|| {
-                    // `reload` logs its own errors, and keeps the previous configuration.
-                    if reloader.reload().is_ok() && let Err(error) = admin.reload_tokens() {
-                        tracing::error!(%error, "cannot reload the admin tokens; keeping the previous ones");
-                    }
-                }),
+                SignalAction::Reload => tokio::task::block_in_place(|| reload_all(&reloader, admin)),
             },
             failure = server.failed() => return Err(failure),
         }
     }
     notify_systemd(NotifyState::Stopping);
     server.stop(signals.any()).await
+}
+
+/// Handles SIGHUP. An invalid configuration does not delay the revocation of an admin token.
+fn reload_all(reloader: &Reloader, admin: &admin::Serving) {
+    if let Err(error) = admin.reload_tokens() {
+        tracing::error!(%error, "cannot reload the admin tokens; keeping the previous ones");
+    }
+    // `reload` logs its own errors, and keeps the previous configuration.
+    let changed = reloader.reload().ok().map(|reloaded| reloaded.changed);
+    audit::config_reloaded(Trigger::Signal, changed.as_deref());
 }
 
 async fn stop_admin(admin: admin::Serving, stop: &CancellationToken) -> Result<(), StartError> {

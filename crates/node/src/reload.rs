@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use self::cluster_secret::ClusterSecret;
 use crate::api::config::{ConfigReloaded, TlsReloaded};
+use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
@@ -102,10 +103,11 @@ impl Reloader {
         let mut files = self.credentials.lock();
         if files.auth_files.poll() {
             let access = self.broker.access();
-            if let Err(error) = self
+            let reloaded = self
                 .broker
-                .reload_access(&files.auth, access.configured_rules())
-            {
+                .reload_access(&files.auth, access.configured_rules());
+            audit::files_reloaded(Trigger::File, "auth", &reloaded);
+            if let Err(error) = reloaded {
                 tracing::error!(%error, "cannot reload the credential files; keeping the previous ones");
             }
         }
@@ -190,7 +192,7 @@ fn compare(current: &mut Vec<Entry>, new: Vec<Entry>) -> ConfigReloaded {
     let removed: Vec<Entry> = removed.cloned().collect();
     for entry in new {
         let old = find(current, &entry);
-        if old.is_some_and(|old| old.value == entry.value) {
+        if old.is_some_and(|old| old.has_same_value(&entry)) {
             effective.push(entry);
         } else if is_reloadable(&entry) {
             reloaded.changed.push(entry.full_key());
@@ -235,6 +237,7 @@ mod tests {
             section: section.to_owned(),
             key,
             value: value.to_owned(),
+            secret: None,
             origin: Origin::Default,
         }
     }
