@@ -1,0 +1,115 @@
+//! A web service on loopback that records its requests and sends the response that a test sets.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+/// A web service. It responds with status 200 and no body until a test sets another response.
+#[derive(Clone, Default)]
+pub(crate) struct Service {
+    response: Arc<Mutex<Option<String>>>,
+    requests: Arc<Mutex<Vec<Request>>>,
+}
+
+/// A request that the service has received.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) line: String,
+    /// The headers, by lower-case name.
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) body: String,
+}
+
+impl Request {
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap()
+    }
+}
+
+impl Service {
+    pub(crate) async fn start(&self) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let this = self.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let this = this.clone();
+                tokio::spawn(async move { this.serve(stream).await });
+            }
+        });
+        address
+    }
+
+    /// Sets the response to all further requests. Its content type is JSON.
+    pub(crate) fn respond(&self, status: u16, body: &str) {
+        self.respond_with(status, &["content-type: application/json"], body);
+    }
+
+    /// Sets the response to all further requests, with these header lines.
+    pub(crate) fn respond_with(&self, status: u16, headers: &[&str], body: &str) {
+        let mut response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n", body.len());
+        for header in headers {
+            response.extend([*header, "\r\n"]);
+        }
+        response.extend(["\r\n", body]);
+        *self.response.lock().unwrap() = Some(response);
+    }
+
+    pub(crate) fn request_count(&self) -> usize {
+        self.requests.lock().unwrap().len()
+    }
+
+    pub(crate) fn last_request(&self) -> Request {
+        self.requests.lock().unwrap().last().unwrap().clone()
+    }
+
+    /// Returns the spans that the service has received as an OpenTelemetry collector.
+    pub(crate) fn spans(&self) -> Vec<Value> {
+        let requests = self.requests.lock().unwrap();
+        let spans = requests.iter().flat_map(|request| {
+            let export = request.json();
+            let spans = &export["resourceSpans"][0]["scopeSpans"][0]["spans"];
+            spans.as_array().cloned().unwrap_or_default()
+        });
+        spans.collect()
+    }
+
+    /// Serves one request after the other, until the client closes the connection.
+    async fn serve(&self, stream: TcpStream) -> Option<()> {
+        let mut stream = BufReader::new(stream);
+        loop {
+            let request = read_request(&mut stream).await?;
+            let response = self.response.lock().unwrap().clone();
+            self.requests.lock().unwrap().push(request);
+            let empty = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+            let response = response.as_deref().unwrap_or(empty);
+            stream.write_all(response.as_bytes()).await.ok()?;
+        }
+    }
+}
+
+async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<Request> {
+    let line = read_line(stream).await?;
+    let mut headers = BTreeMap::new();
+    while let Some((name, value)) = read_line(stream).await?.split_once(':') {
+        headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
+    }
+    let length: usize = headers["content-length"].parse().unwrap();
+    let mut body = vec![0_u8; length];
+    stream.read_exact(&mut body).await.ok()?;
+    Some(Request {
+        line,
+        headers,
+        body: String::from_utf8(body).unwrap(),
+    })
+}
+
+async fn read_line(stream: &mut BufReader<TcpStream>) -> Option<String> {
+    let mut line = String::new();
+    let length = stream.read_line(&mut line).await.ok()?;
+    (length > 0).then(|| line.trim_end().to_owned())
+}
