@@ -15,14 +15,14 @@ use super::request::{Json, Name, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::trace::{self, NewTrace, StepKind, TraceStarted, TraceStep, TraceStopped};
 use crate::base::proto::query::TrailStep;
-use crate::base::timestamp::{millis, rfc_3339};
+use crate::base::timestamp::{millis, rfc_3339, rfc_3339_millis};
 use crate::cluster::settings::Wanted;
 use crate::trace::TraceFilter;
 
 /// The maximum duration of a trace, which adds overhead to every message while it runs.
 const DURATION_MAX_S: u64 = 24 * 60 * 60;
 const DURATION_DEFAULT_S: u64 = 300;
-/// The maximum number of a traced client's messages that are followed to other clients.
+/// The maximum number of a traced client's latest messages that are followed to other clients.
 const MESSAGES_MAX: usize = 1_000;
 
 /// Handles `POST /trace`: all nodes start recording the steps of the selected messages.
@@ -96,9 +96,7 @@ pub(super) async fn show(
     let mut found = cluster.steps(&name.0, Vec::new()).await;
     if trail.client.is_some() {
         // Also collect the steps of these messages that involve other clients.
-        let messages = found.steps.iter().map(|(_, step)| step.message);
-        let messages: BTreeSet<u64> = messages.filter(|message| *message != 0).collect();
-        let messages = messages.into_iter().take(MESSAGES_MAX).collect();
+        let messages = latest_messages(found.steps.iter().map(|(_, step)| step));
         found = cluster.steps(&name.0, messages).await;
     }
     found.steps.sort_by_key(|(_, step)| step.at_us);
@@ -122,9 +120,21 @@ fn find(settings: &Settings, name: &Name) -> Result<TraceFilter, Problem> {
     })
 }
 
+/// Returns the fingerprints of the last [`MESSAGES_MAX`] messages that have a step.
+fn latest_messages<'a>(steps: impl Iterator<Item = &'a TrailStep>) -> Vec<u64> {
+    let mut steps: Vec<&TrailStep> = steps.filter(|step| step.message != 0).collect();
+    steps.sort_by_key(|step| step.at_us);
+    let mut seen = BTreeSet::new();
+    let messages = steps.iter().rev().map(|step| step.message);
+    messages
+        .filter(|message| seen.insert(*message))
+        .take(MESSAGES_MAX)
+        .collect()
+}
+
 fn describe(node: u16, step: TrailStep) -> TraceStep {
     TraceStep {
-        at: rfc_3339(SystemTime::UNIX_EPOCH + Duration::from_micros(step.at_us)),
+        at: rfc_3339_millis(SystemTime::UNIX_EPOCH + Duration::from_micros(step.at_us)),
         at_us: step.at_us,
         node,
         step: StepKind::from(step.step),
@@ -133,5 +143,22 @@ fn describe(node: u16, step: TrailStep) -> TraceStep {
         message: (step.message != 0).then(|| format!("{:016x}", step.message)),
         packet_id: (step.packet_id != 0).then_some(step.packet_id),
         detail: step.detail,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_messages_are_followed() {
+        let step = |number: u64| TrailStep {
+            at_us: number,
+            message: number,
+            ..TrailStep::default()
+        };
+        let steps: Vec<TrailStep> = (1..=1_500).chain(1..=1_500).map(step).collect();
+        let expected: Vec<u64> = (501..=1_500).rev().collect();
+        assert_eq!(latest_messages(steps.iter()), expected);
     }
 }

@@ -55,6 +55,7 @@ pub(crate) struct Trace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct TraceStep {
+    /// The timestamp in RFC 3339 format, with milliseconds.
     pub(crate) at: String,
     /// The timestamp in microseconds since the Unix epoch.
     pub(crate) at_us: u64,

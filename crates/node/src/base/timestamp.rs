@@ -24,6 +24,13 @@ pub(crate) fn rfc_3339(time: SystemTime) -> String {
         .unwrap_or_default()
 }
 
+/// Formats a time in UTC with milliseconds, such as `2026-11-21T23:05:00.120Z`.
+pub(crate) fn rfc_3339_millis(time: SystemTime) -> String {
+    let seconds = rfc_3339(time);
+    let seconds = seconds.trim_end_matches('Z');
+    format!("{seconds}.{:03}Z", millis(time) % 1_000)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -6,10 +6,10 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::api::{ApiArguments, Document, escaped};
 use super::duration::seconds;
-use super::output::{OutputFormat, cell, print_result, table};
+use super::output::{OutputFormat, cell, print_result, printable, table};
 use super::{CliError, example};
 use crate::api::trace::{NewTrace, Trace, TraceStarted, TraceStep, TraceStopped};
-use crate::base::timestamp::rfc_3339;
+use crate::base::timestamp::rfc_3339_millis;
 
 const HEADINGS: [&str; 7] = [
     "TIME",
@@ -87,7 +87,7 @@ pub(super) fn trace(arguments: &TraceArguments, format: OutputFormat) -> Result<
                 for_s: Some(u64::from(*duration_s)),
             };
             let started: Document<TraceStarted> = api.api()?.post("/api/v1/trace", &request)?;
-            let id = &started.id;
+            let id = printable(&started.id);
             let text = format!("{id}\nto see the recorded steps, run: holdfast trace show {id}");
             print_result(format, &started, &text);
         }
@@ -97,7 +97,8 @@ pub(super) fn trace(arguments: &TraceArguments, format: OutputFormat) -> Result<
         }
         TraceCommand::Stop { api, id } => {
             let stopped: Document<TraceStopped> = api.api()?.delete(&path(id))?;
-            print_result(format, &stopped, &format!("trace {id} stopped"));
+            let text = format!("trace {} stopped", printable(id));
+            print_result(format, &stopped, &text);
         }
     }
     Ok(())
@@ -126,7 +127,7 @@ fn describe(steps: &[TraceStep]) -> String {
 
 fn row(step: &TraceStep) -> Vec<String> {
     vec![
-        with_milliseconds(step.at_us),
+        rfc_3339_millis(UNIX_EPOCH + Duration::from_micros(step.at_us)),
         step.node.to_string(),
         step.step.to_string(),
         step.client_id.clone(),
@@ -134,14 +135,6 @@ fn row(step: &TraceStep) -> Vec<String> {
         step.topic.clone(),
         step.detail.clone(),
     ]
-}
-
-/// Formats microseconds since the Unix epoch as RFC 3339 with milliseconds.
-fn with_milliseconds(at_us: u64) -> String {
-    let since_epoch = Duration::from_micros(at_us);
-    let seconds = rfc_3339(UNIX_EPOCH + since_epoch);
-    let seconds = seconds.trim_end_matches('Z');
-    format!("{seconds}.{:03}Z", since_epoch.subsec_millis())
 }
 
 #[cfg(test)]
