@@ -5,6 +5,7 @@ mod dashboard;
 mod durations;
 mod losses;
 mod openapi;
+mod otlp;
 mod reload;
 mod sys_topics;
 mod trace;

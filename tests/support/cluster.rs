@@ -81,6 +81,8 @@ pub struct ClusterOptions {
     pub admin: String,
     /// `log.level`.
     pub log: &'static str,
+    /// Additional environment variables of each node.
+    pub environment: &'static [(&'static str, &'static str)],
     /// No other cluster may run concurrently; for tests that measure time.
     pub alone: bool,
     /// Many tests share the cluster, and it is exempt from the concurrency limit: the caller limits
@@ -126,6 +128,7 @@ impl ClusterOptions {
             listeners: String::new(),
             admin: String::new(),
             log: "info",
+            environment: &[],
             alone: false,
             shared: false,
             shim: false,

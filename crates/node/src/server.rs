@@ -1,6 +1,7 @@
 //! The lifecycle of a node: starts its components in order, and stops them in reverse.
 
 mod members;
+mod otlp;
 mod readiness;
 mod store;
 
@@ -19,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 
 use self::members::{initial_members, members_of, warn_if_advertise_differs};
+pub(crate) use self::otlp::collector;
 pub(crate) use self::store::configured_store;
 use self::store::open_store;
 use crate::access::AccessPolicy;
@@ -63,12 +65,10 @@ use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::identity_of;
 use crate::listener::{Listener, listen};
-use crate::metrics::history;
-use crate::trace;
-use crate::transport::{TlsStore, trust};
+use crate::metrics::{count, history};
+use crate::trace::{Collector, Exporter};
+use crate::transport::TlsStore;
 
-/// The timeout for sending a batch of spans to the collector. After it, the batch is dropped.
-const SPAN_EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between readiness checks.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -80,6 +80,7 @@ pub(crate) struct Prepared {
     tls: Arc<TlsStore>,
     access: AccessPolicy,
     security: PeerSecurity,
+    collector: Option<Collector>,
     cluster_socket: Option<Arc<TcpListener>>,
     /// Empty while the ports are closed so that clients connect to other nodes.
     listeners: Vec<Listener>,
@@ -91,8 +92,8 @@ impl Prepared {
     /// Binds all ports and opens the data directory.
     ///
     /// # Errors
-    /// [`StartError`] if a credentials file is invalid, a port cannot be bound or the data
-    /// directory cannot be opened.
+    /// [`StartError`] if a credentials file or an `OTEL_*` variable is invalid, a port cannot be
+    /// bound or the data directory cannot be opened.
     pub(crate) async fn new(
         config: Config,
         tls: Arc<TlsStore>,
@@ -101,6 +102,7 @@ impl Prepared {
         // Load this before waiting for peers, so that an invalid file fails the start.
         let access = AccessPolicy::load(&config.auth, &config.acl)?;
         let security = peer_security(&config, &tls)?;
+        let collector = collector(&config)?;
         let cluster_socket = bind_cluster(&config).await?.map(Arc::new);
         let listeners = bind_listeners(&config).await?;
         let members = members_of(&config);
@@ -112,6 +114,7 @@ impl Prepared {
             tls,
             access,
             security,
+            collector,
             cluster_socket,
             listeners,
             members,
@@ -182,6 +185,7 @@ impl Prepared {
 pub(crate) struct Server {
     broker: Arc<Broker>,
     tasks: JoinSet<()>,
+    exporter: Option<Exporter>,
 }
 
 impl Server {
@@ -195,6 +199,7 @@ impl Server {
             health,
             tls,
             access,
+            collector,
             cluster_socket,
             listeners,
             members,
@@ -216,10 +221,12 @@ impl Server {
         let connections = TaskTracker::new();
         let drain = Drain::new(config.shutdown.clone(), connections.clone());
         let upgrade = Upgrade::new(is_founder);
+        let sample = config.otlp.sample;
         let broker = broker(config, shards, dispatch, health, tls, drain, upgrade);
         let mut server = Self {
             broker,
             tasks: JoinSet::new(),
+            exporter: collector.map(|collector| Exporter::start(collector, sample, count::spans)),
         };
         server.broker.epochs.record(&server.broker.shards);
         server.spawn_cluster(cluster_socket);
@@ -286,17 +293,6 @@ impl Server {
         self.tasks.spawn(history::run());
         self.tasks
             .spawn(settings::create_first_user(Arc::clone(broker)));
-        if !broker.config.otlp.endpoint.is_empty() {
-            let (otlp, node) = (broker.config.otlp.clone(), broker.config.node.name.clone());
-            let ca = trust::CaSource::system("SSL_CERT_FILE");
-            let limits = trust::HttpLimits::new(SPAN_EXPORT_TIMEOUT);
-            match trust::http_agent(&otlp.endpoint, ca, limits) {
-                Ok(agent) => drop(self.tasks.spawn(trace::export(agent, otlp, node))),
-                Err(error) => {
-                    tracing::error!(%error, "cannot start the OTLP exporter; spans will not be exported")
-                }
-            }
-        }
         for bridge in &broker.config.bridges {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));
@@ -343,8 +339,8 @@ impl Server {
     }
 
     /// Stops the node: stops accepting clients, transfers leadership, closes connections with a
-    /// reason code, and flushes the state. If `force` completes first, the remaining connections
-    /// are closed immediately.
+    /// reason code, and flushes the state and the queued spans. If `force` completes first, the
+    /// remaining connections are closed immediately.
     ///
     /// # Errors
     /// [`StartError`] if the state cannot be flushed to disk.
@@ -363,11 +359,11 @@ impl Server {
             incarnations::retire(&self.broker, &local).await;
         }
         logging::stopping();
-        self.broker
-            .shards
-            .shutdown()
-            .await
-            .map_err(StartError::storage)
+        let flushed = self.broker.shards.shutdown().await;
+        if let Some(exporter) = self.exporter {
+            exporter.stop().await;
+        }
+        flushed.map_err(StartError::storage)
     }
 }
 

@@ -1,29 +1,43 @@
-//! Message tracing: records each step that a message takes on this node.
+//! Message tracing: records each step that a message takes on this node, and exports the steps of
+//! sampled messages as OpenTelemetry spans.
 //!
-//! Messages carry no trace ID. Every node identifies a message by a fingerprint of its topic and
-//! payload. While tracing and span export are off, a step costs one atomic load.
+//! The broker adds no ID to a message. Every node identifies it by a fingerprint of its topic and
+//! payload. While tracing and span export are off, a step costs two atomic loads.
 
+mod collector;
+mod context;
+mod correlation;
+mod environment;
 mod export;
+mod recorder;
+mod span;
 
-use std::collections::VecDeque;
-use std::num::NonZeroUsize;
+use std::collections::HashSet;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use codec::{Message, PacketId, Utf8};
-use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Acknowledgement, Settings};
 use router::covers;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
+use self::recorder::{Recorder, Sampling, Transfer};
+use self::span::Placement;
 use crate::api::trace::StepKind;
 use crate::base::proto::query::TrailStep;
 use crate::base::timestamp::millis;
 
-pub(crate) use export::run as export;
+pub(crate) use self::collector::Collector;
+pub(crate) use self::environment::Environment;
+pub(crate) use self::export::{Exporter, SpanOutcome};
+
+/// The length to which recorded topics and the client IDs of spans are truncated.
+const TEXT_BYTES_MAX: usize = 256;
+/// The prefix of the cluster settings that define traces.
+const PREFIX: &str = "trace/";
 
 /// The direction of a message, relative to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -33,15 +47,6 @@ pub(crate) enum Direction {
     /// The client published the message.
     FromClient,
 }
-
-/// The maximum number of steps in each buffer. The oldest are discarded first.
-const STEPS_MAX: usize = 20_000;
-/// The maximum number of unacknowledged packets tracked. The least recently used are discarded.
-const IN_FLIGHT_MAX: NonZeroUsize = NonZeroUsize::new(20_000).expect("not 0");
-/// The length to which recorded topics are truncated.
-const TOPIC_BYTES_MAX: usize = 256;
-/// The prefix of the cluster settings that define traces.
-const PREFIX: &str = "trace/";
 
 /// The definition of a trace: which messages it records, and until when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,50 +59,25 @@ pub(crate) struct TraceFilter {
     pub(crate) until_ms: u64,
 }
 
-/// A packet that is awaiting its acknowledgement.
-#[derive(Clone, Debug)]
-struct InFlight {
-    message: u64,
-    topic: String,
-    since: SystemTime,
-}
+/// The hash of a client ID. Unlike the ID, it has a fixed size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct ClientKey(u128);
 
-/// Identifies an in-flight packet by direction, client ID and packet ID.
-type PacketKey = (Direction, String, PacketId);
-
+/// The part of the recorder's state that is read without its lock.
 #[derive(Debug)]
-struct Recorder {
-    traces: Vec<TraceFilter>,
-    /// The steps that match a trace.
-    steps: VecDeque<TrailStep>,
-    /// All other steps, kept while a client is traced so that its messages can be followed to their
-    /// subscribers.
-    others: VecDeque<TrailStep>,
-    in_flight: LruCache<PacketKey, InFlight>,
-    export: Option<export::Sampler>,
+struct Flags {
+    is_tracing: AtomicBool,
+    is_exporting: AtomicBool,
+    /// Messages without `traceparent` are sampled if their fingerprint is lower.
+    sample_limit: AtomicU64,
 }
 
-static IS_ENABLED: AtomicBool = AtomicBool::new(false);
-/// Only messages with a lower fingerprint are recorded: all of them during a trace, and otherwise
-/// those sampled for export.
-static FINGERPRINT_LIMIT: AtomicU64 = AtomicU64::new(0);
-static RECORDER: LazyLock<Mutex<Recorder>> = LazyLock::new(|| {
-    Mutex::new(Recorder {
-        traces: Vec::new(),
-        steps: VecDeque::new(),
-        others: VecDeque::new(),
-        in_flight: LruCache::new(IN_FLIGHT_MAX),
-        export: None,
-    })
-});
-
-fn recorder() -> MutexGuard<'static, Recorder> {
-    RECORDER.lock()
-}
-
-fn is_enabled() -> bool {
-    IS_ENABLED.load(Ordering::Relaxed)
-}
+static FLAGS: Flags = Flags {
+    is_tracing: AtomicBool::new(false),
+    is_exporting: AtomicBool::new(false),
+    sample_limit: AtomicU64::new(0),
+};
+static RECORDER: LazyLock<Mutex<Recorder>> = LazyLock::new(|| Mutex::new(Recorder::new()));
 
 impl TraceFilter {
     /// Returns the name of the cluster setting that stores the trace `id`.
@@ -138,85 +118,158 @@ impl TraceFilter {
     }
 }
 
-/// Activates the unexpired traces in the cluster settings, and deactivates all others.
+impl ClientKey {
+    fn of(client_id: &str) -> Self {
+        Self(xxh3_128(client_id.as_bytes()))
+    }
+}
+
+impl Flags {
+    fn set_tracing(&self, traces: &[TraceFilter]) {
+        self.is_tracing.store(!traces.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Sets the limit for sampling. `None` turns the export off.
+    fn set_export(&self, limit: Option<u64>) {
+        self.sample_limit
+            .store(limit.unwrap_or(0), Ordering::Relaxed);
+        self.is_exporting.store(limit.is_some(), Ordering::Relaxed);
+    }
+
+    fn is_tracing(&self) -> bool {
+        self.is_tracing.load(Ordering::Relaxed)
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.is_tracing() || self.is_exporting.load(Ordering::Relaxed)
+    }
+
+    /// Decides whether a message is exported. The decision depends only on the message, so all
+    /// nodes make the same one.
+    fn sampling(&self, message: &Message, fingerprint: u64) -> Sampling {
+        if !self.is_exporting.load(Ordering::Relaxed) {
+            return Sampling::Skipped;
+        }
+        let is_selected = fingerprint < self.sample_limit.load(Ordering::Relaxed);
+        match context::publisher_span(message) {
+            Some(span) if span.is_sampled() => Sampling::ByPublisher(Placement::below(&span)),
+            None if is_selected => Sampling::ByFingerprint,
+            Some(_) | None => Sampling::Skipped,
+        }
+    }
+}
+
+/// Applies the traces in the cluster settings.
 pub(crate) fn activate(settings: &Settings) {
-    let now = SystemTime::now();
-    let traces = TraceFilter::all(settings).map(|(_, trace)| trace);
-    let traces: Vec<TraceFilter> = traces.filter(|trace| !trace.is_expired(now)).collect();
-    if traces.is_empty() && !is_enabled() {
-        return;
-    }
-    let mut recorder = recorder();
-    if recorder.traces != traces {
-        recorder.traces = traces;
-        recorder.update_flags();
-    }
+    let traces = TraceFilter::all(settings).map(|(_, trace)| trace).collect();
+    recorder().set_traces(traces, SystemTime::now());
 }
 
 /// Returns the steps that match `trace`, and the steps of the messages with the given fingerprints.
 pub(crate) fn steps(trace: &TraceFilter, messages: &[u64]) -> Vec<TrailStep> {
-    let recorder = recorder();
-    let is_requested = |step: &TrailStep| messages.contains(&step.message);
-    let steps = recorder
-        .steps
-        .iter()
-        .filter(|step| trace.matches(step) || is_requested(step));
-    let others = recorder.others.iter().filter(|step| is_requested(step));
-    steps.chain(others).cloned().collect()
+    let messages: HashSet<u64> = messages.iter().copied().collect();
+    recorder().steps(trace, &messages)
 }
 
-impl Recorder {
-    fn update_flags(&mut self) {
-        let is_enabled = !self.traces.is_empty() || self.export.is_some();
-        let sampled = self.export.as_ref().map_or(0, export::Sampler::limit);
-        let limit = if self.traces.is_empty() {
-            sampled
-        } else {
-            u64::MAX
-        };
-        FINGERPRINT_LIMIT.store(limit, Ordering::Relaxed);
-        IS_ENABLED.store(is_enabled, Ordering::Relaxed);
-        if !is_enabled {
-            self.in_flight.clear();
-        }
-        if self.traces.is_empty() {
-            self.others = VecDeque::new();
-        }
+/// Records that a client published a message.
+pub(crate) fn received(client_id: &str, packet_id: Option<PacketId>, message: &Message) {
+    if !FLAGS.is_enabled() {
+        return;
     }
+    let transfer = Transfer {
+        direction: Direction::FromClient,
+        client_id,
+        packet_id,
+        is_repeated: false,
+    };
+    begin(transfer, &StepKind::Received, message, || {
+        let (qos, bytes) = (message.qos.as_u8(), message.payload.len());
+        let retained = if message.retain { ", retained" } else { "" };
+        format!("QoS {qos}, {bytes} bytes{retained}")
+    });
+}
 
-    fn add(&mut self, step: TrailStep) {
-        let now = SystemTime::now();
-        if self.traces.iter().any(|trace| trace.is_expired(now)) {
-            self.traces.retain(|trace| !trace.is_expired(now));
-            self.update_flags();
-        }
-        let steps = if self.traces.iter().any(|trace| trace.matches(&step)) {
-            &mut self.steps
-        } else if self.traces.iter().any(|trace| trace.client.is_some()) {
-            &mut self.others
-        } else {
-            return;
-        };
-        if steps.len() >= STEPS_MAX {
-            steps.pop_front();
-        }
-        steps.push_back(step);
+/// Records that a majority of the nodes stored a message and a shard queued it for its sessions.
+pub(crate) fn stored(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
+    if FLAGS.is_tracing() {
+        recorder().stored(client_id, packet_id, detail);
     }
+}
 
-    fn begin(
-        &mut self,
-        direction: Direction,
-        client_id: &str,
-        packet_id: PacketId,
-        step: &TrailStep,
-    ) {
-        let in_flight = InFlight {
-            message: step.message,
-            topic: step.topic.clone(),
-            since: SystemTime::now(),
+/// Records that a PUBLISH was acknowledged to its publisher.
+pub(crate) fn acknowledged(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
+    if FLAGS.is_enabled() {
+        recorder().end(Direction::FromClient, client_id, packet_id, detail);
+    }
+}
+
+/// Records that a message was sent to a subscriber.
+pub(crate) fn sent(client_id: &str, packet_id: Option<PacketId>, message: &Message, dup: bool) {
+    if !FLAGS.is_enabled() {
+        return;
+    }
+    let transfer = Transfer {
+        direction: Direction::ToClient,
+        client_id,
+        packet_id,
+        is_repeated: dup,
+    };
+    let detail = if dup { "redelivery" } else { "" };
+    begin(transfer, &StepKind::Sent, message, || detail.to_owned());
+}
+
+/// Records that a subscriber acknowledged a message.
+pub(crate) fn taken(client_id: &str, acknowledgement: Acknowledgement) {
+    if !FLAGS.is_enabled() {
+        return;
+    }
+    let (packet_id, detail) = match acknowledgement {
+        Acknowledgement::Puback(id) => (id, "PUBACK"),
+        Acknowledgement::Pubcomp(id) => (id, "PUBCOMP"),
+        // A QoS 2 delivery ends with PUBCOMP, unless PUBREC reports an error.
+        Acknowledgement::Pubrec(id, code) if code.is_error() => (id, "PUBREC with an error"),
+        Acknowledgement::Pubrec(..) => return,
+    };
+    recorder().end(Direction::ToClient, client_id, packet_id, || {
+        detail.to_owned()
+    });
+}
+
+/// Records that a delivery to a client was dropped, or that its PUBLISH was rejected.
+pub(crate) fn lost(direction: Direction, client_id: &str, topic: &str, reason: &str) {
+    if !FLAGS.is_tracing() {
+        return;
+    }
+    let kind = match direction {
+        Direction::ToClient => StepKind::Dropped,
+        Direction::FromClient => StepKind::Refused,
+    };
+    recorder().lost(&kind, client_id, topic, reason);
+}
+
+fn recorder() -> MutexGuard<'static, Recorder> {
+    RECORDER.lock()
+}
+
+/// Records the first step of a packet, if a trace is running or its message is sampled.
+fn begin(
+    transfer: Transfer<'_>,
+    kind: &StepKind,
+    message: &Message,
+    detail: impl FnOnce() -> String,
+) {
+    let fingerprint = fingerprint(message.topic.as_bytes(), &message.payload);
+    let sampling = FLAGS.sampling(message, fingerprint);
+    if FLAGS.is_tracing() || !matches!(sampling, Sampling::Skipped) {
+        let step = TrailStep {
+            topic: truncate(message.topic.as_str()),
+            message: fingerprint,
+            detail: detail(),
+            ..recorder::step(kind, transfer.client_id, transfer.packet_id)
         };
-        self.in_flight
-            .put((direction, client_id.to_owned(), packet_id), in_flight);
+        recorder().begin(transfer, step, sampling);
+    } else if transfer.packet_id.is_some() {
+        recorder().forget(transfer);
     }
 }
 
@@ -234,188 +287,14 @@ fn fingerprint(topic: &[u8], payload: &[u8]) -> u64 {
     hasher.digest().clamp(1, u64::MAX - 1)
 }
 
-fn step(kind: StepKind, client_id: &str, packet_id: Option<PacketId>) -> TrailStep {
-    let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    TrailStep {
-        at_us: u64::try_from(at.unwrap_or_default().as_micros()).unwrap_or(u64::MAX),
-        step: kind.as_str().to_owned(),
-        client_id: client_id.to_owned(),
-        packet_id: packet_id.map_or(0, |id| u32::from(id.get())),
-        ..TrailStep::default()
-    }
-}
-
-/// Creates a step for a message. Returns `None` if no trace is active and the message is not
-/// sampled.
-fn message_step(
-    kind: StepKind,
-    client_id: &str,
-    packet_id: Option<PacketId>,
-    message: &Message,
-) -> Option<TrailStep> {
-    let fingerprint = fingerprint(message.topic.as_bytes(), &message.payload);
-    (fingerprint < FINGERPRINT_LIMIT.load(Ordering::Relaxed)).then(|| TrailStep {
-        topic: truncate_topic(message.topic.as_str()),
-        message: fingerprint,
-        ..step(kind, client_id, packet_id)
-    })
-}
-
-fn truncate_topic(topic: &str) -> String {
-    let end = topic.floor_char_boundary(TOPIC_BYTES_MAX);
-    topic.get(..end).unwrap_or_default().to_owned()
-}
-
-/// Records that a client published a message.
-pub(crate) fn received(client_id: &str, packet_id: Option<PacketId>, message: &Message) {
-    if !is_enabled() {
-        return;
-    }
-    let Some(mut step) = message_step(StepKind::Received, client_id, packet_id, message) else {
-        return;
-    };
-    let (qos, bytes) = (message.qos as u8, message.payload.len());
-    let retained = if message.retain { ", retained" } else { "" };
-    step.detail = format!("QoS {qos}, {bytes} bytes{retained}");
-    let mut recorder = recorder();
-    match packet_id {
-        Some(packet_id) => recorder.begin(Direction::FromClient, client_id, packet_id, &step),
-        None => export::record(&recorder, &step, Direction::FromClient, SystemTime::now()),
-    }
-    recorder.add(step);
-}
-
-/// Records that a majority of the nodes stored a message and a shard queued it for its sessions.
-pub(crate) fn stored(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
-    if !is_enabled() {
-        return;
-    }
-    let mut step = step(StepKind::Stored, client_id, Some(packet_id));
-    step.detail = detail();
-    let mut recorder = recorder();
-    let key = (Direction::FromClient, client_id.to_owned(), packet_id);
-    if let Some(in_flight) = recorder.in_flight.get(&key) {
-        (step.message, step.topic) = (in_flight.message, in_flight.topic.clone());
-        recorder.add(step);
-    }
-}
-
-/// Records that a PUBLISH was acknowledged to its publisher.
-pub(crate) fn acknowledged(client_id: &str, packet_id: PacketId, detail: impl FnOnce() -> String) {
-    if is_enabled() {
-        end(
-            Direction::FromClient,
-            StepKind::Acknowledged,
-            client_id,
-            packet_id,
-            detail(),
-        );
-    }
-}
-
-/// Records that a message was sent to a subscriber.
-pub(crate) fn sent(client_id: &str, packet_id: Option<PacketId>, message: &Message, dup: bool) {
-    if !is_enabled() {
-        return;
-    }
-    let Some(mut step) = message_step(StepKind::Sent, client_id, packet_id, message) else {
-        return;
-    };
-    step.detail = if dup { "redelivery" } else { "" }.to_owned();
-    let mut recorder = recorder();
-    match packet_id {
-        Some(packet_id) => recorder.begin(Direction::ToClient, client_id, packet_id, &step),
-        None => export::record(&recorder, &step, Direction::ToClient, SystemTime::now()),
-    }
-    recorder.add(step);
-}
-
-/// Records that a subscriber acknowledged a message.
-pub(crate) fn taken(client_id: &str, acknowledgement: Acknowledgement) {
-    if !is_enabled() {
-        return;
-    }
-    let (packet_id, detail) = match acknowledgement {
-        Acknowledgement::Puback(id) => (id, "PUBACK"),
-        Acknowledgement::Pubcomp(id) => (id, "PUBCOMP"),
-        // A QoS 2 delivery ends with PUBCOMP, unless PUBREC reports an error.
-        Acknowledgement::Pubrec(id, code) if code.is_error() => (id, "PUBREC with an error"),
-        Acknowledgement::Pubrec(..) => return,
-    };
-    end(
-        Direction::ToClient,
-        StepKind::Delivered,
-        client_id,
-        packet_id,
-        detail.to_owned(),
-    );
-}
-
-fn end(direction: Direction, kind: StepKind, client_id: &str, packet_id: PacketId, detail: String) {
-    let mut step = step(kind, client_id, Some(packet_id));
-    let mut recorder = recorder();
-    let key = (direction, client_id.to_owned(), packet_id);
-    if let Some(InFlight {
-        message,
-        topic,
-        since,
-    }) = recorder.in_flight.pop(&key)
-    {
-        let latency = since.elapsed().unwrap_or_default();
-        step.detail = format!("{detail} after {}", format_latency(latency));
-        (step.message, step.topic) = (message, topic);
-        export::record(&recorder, &step, direction, since);
-        recorder.add(step);
-    }
-}
-
-/// Records that a delivery to a client was dropped, or that its PUBLISH was rejected.
-pub(crate) fn lost(direction: Direction, client_id: &str, topic: &str, reason: &str) {
-    if !is_enabled() {
-        return;
-    }
-    let kind = match direction {
-        Direction::ToClient => StepKind::Dropped,
-        Direction::FromClient => StepKind::Refused,
-    };
-    let mut step = step(kind, client_id, None);
-    step.topic = truncate_topic(topic);
-    reason.clone_into(&mut step.detail);
-    recorder().add(step);
-}
-
-fn format_latency(latency: Duration) -> String {
-    format!("{:.1} ms", latency.as_secs_f64() * 1_000.0)
+fn truncate(text: &str) -> String {
+    let end = text.floor_char_boundary(TEXT_BYTES_MAX);
+    text.get(..end).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn trace(client: Option<&str>, topic: Option<&str>) -> TraceFilter {
-        TraceFilter {
-            client: client.map(str::to_owned),
-            topic: topic.map(str::to_owned),
-            until_ms: u64::MAX,
-        }
-    }
-
-    fn recorder_of(traces: Vec<TraceFilter>) -> Recorder {
-        Recorder {
-            traces,
-            steps: VecDeque::new(),
-            others: VecDeque::new(),
-            in_flight: LruCache::new(IN_FLIGHT_MAX),
-            export: None,
-        }
-    }
-
-    fn step_of(client_id: &str, topic: &str) -> TrailStep {
-        TrailStep {
-            topic: topic.to_owned(),
-            ..step(StepKind::Sent, client_id, None)
-        }
-    }
 
     /// The expected value comes from the reference implementation of XXH3.
     #[test]
@@ -426,30 +305,5 @@ mod tests {
     #[test]
     fn the_fingerprint_separates_the_topic_from_the_payload() {
         assert_ne!(fingerprint(b"ab", b"c"), fingerprint(b"a", b"bc"));
-    }
-
-    #[test]
-    fn only_a_client_trace_keeps_the_steps_of_other_clients() {
-        let mut of_topic = recorder_of(vec![trace(None, Some("a/#"))]);
-        let mut of_client = recorder_of(vec![trace(Some("c"), None)]);
-        for recorder in [&mut of_topic, &mut of_client] {
-            recorder.add(step_of("c", "b"));
-            recorder.add(step_of("d", "a/b"));
-        }
-        assert_eq!((of_topic.steps.len(), of_topic.others.len()), (1, 0));
-        assert_eq!((of_client.steps.len(), of_client.others.len()), (1, 1));
-    }
-
-    #[test]
-    fn steps_are_bounded_and_a_trace_expires() {
-        let mut recorder = recorder_of(vec![trace(Some("c"), None)]);
-        for _ in 0..STEPS_MAX + 5 {
-            recorder.add(step_of("c", "b"));
-        }
-        assert_eq!(recorder.steps.len(), STEPS_MAX);
-        recorder.traces[0].until_ms = 1;
-        recorder.steps.clear();
-        recorder.add(step_of("c", "b"));
-        assert!(recorder.steps.is_empty() && recorder.traces.is_empty());
     }
 }

@@ -1,14 +1,14 @@
-//! `holdfast trace` and `[otlp]`: the path of a message across nodes.
+//! `holdfast trace`: the path of a message across nodes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos};
 use serde_json::Value;
-use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
+use testkit::{Cluster, ConnectOptions, let_pass, wait_until};
 
-use crate::access::http_auth::Service;
 use crate::cli::commands::{ask, ask_json};
-use crate::harness::access::connected;
+use crate::harness::access::{cluster, connected};
 use crate::harness::exchange::Sent;
 use crate::harness::scene::options;
 
@@ -30,13 +30,7 @@ fn seen(trace: &Value) -> Vec<(u64, String, String)> {
 #[tokio::test]
 async fn the_way_of_a_message_is_seen_from_its_publisher_to_its_subscriber() {
     let name = "the_way_of_a_message_is_seen_from_its_publisher_to_its_subscriber";
-    let collector = Service::default();
-    let address = collector.start().await;
-    let options = ClusterOptions {
-        auth: format!("anonymous = true\n[otlp]\nendpoint = \"http://{address}\"\nsample = 1.0\n"),
-        ..options()
-    };
-    let cluster = Cluster::start(name, options).await;
+    let cluster = Cluster::start(name, options()).await;
     let mut subscriber = connected(&cluster, 2, &ConnectOptions::persistent("sub", V5)).await;
     subscriber.subscribe("way/#", Qos::AtLeastOnce).await;
     let mut publisher = connected(&cluster, 1, &ConnectOptions::transient("pub", V5)).await;
@@ -74,17 +68,38 @@ async fn the_way_of_a_message_is_seen_from_its_publisher_to_its_subscriber() {
         assert!(shown.contains("PUBACK after"), "{shown}");
         ask(cluster.admin(1), &["trace", "stop", id]).await;
     }
+}
 
-    // The same as spans: that of the subscriber is below that of the publisher.
-    wait_until("spans came", IN_TIME, async || {
-        let spans = collector.spans();
-        let of = |name: &str| spans.iter().find(|span| span["name"] == name).cloned();
-        let (Some(publish), Some(deliver)) = (of("publish way/1"), of("deliver way/1")) else {
-            return false;
-        };
-        assert_eq!(publish["traceId"], deliver["traceId"]);
-        assert_eq!(publish["spanId"], deliver["parentSpanId"]);
-        true
-    })
-    .await;
+#[tokio::test]
+async fn an_expired_client_trace_keeps_its_last_steps_with_milliseconds() {
+    let name = "an_expired_client_trace_keeps_its_last_steps_with_milliseconds";
+    let cluster = cluster(name, 1, "anonymous = true".to_owned()).await;
+    let admin = cluster.admin(1);
+    let mut subscriber = connected(&cluster, 1, &ConnectOptions::persistent("sub", V5)).await;
+    subscriber.subscribe("t", Qos::AtLeastOnce).await;
+    let mut publisher = connected(&cluster, 1, &ConnectOptions::transient("pub", V5)).await;
+    let started = ask_json(admin, &["trace", "start", "--client", "pub", "--for", "3s"]).await;
+    let id = started["id"].as_str().unwrap();
+    Sent::new("t", "in time", Qos::AtLeastOnce)
+        .publish(&mut publisher, 1)
+        .await;
+    let delivery = subscriber.expect_publish().await;
+
+    // The trace expires before the next message and before the subscriber's PUBACK.
+    let_pass(Duration::from_secs(3)).await;
+    Sent::new("other", "late", Qos::AtLeastOnce)
+        .publish(&mut publisher, 2)
+        .await;
+    subscriber.puback(delivery.id).await;
+    subscriber.ping_barrier().await;
+
+    let trace = ask_json(admin, &["trace", "show", id]).await;
+    let kinds: BTreeSet<String> = seen(&trace).into_iter().map(|(_, kind, _)| kind).collect();
+    let expected = ["received", "stored", "acknowledged", "sent", "taken"];
+    assert_eq!(kinds, BTreeSet::from(expected.map(str::to_owned)));
+    for step in trace["steps"].as_array().unwrap() {
+        assert_eq!(step["topic"], "t");
+        let fraction = format!(".{:03}Z", step["at_us"].as_u64().unwrap() / 1_000 % 1_000);
+        assert!(step["at"].as_str().unwrap().ends_with(&fraction), "{step}");
+    }
 }

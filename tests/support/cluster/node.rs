@@ -25,7 +25,9 @@ impl Node {
         let shim = options
             .shim
             .then(|| Shim::new(&directory.join(format!("shim-{id}")), &data_dir));
-        let environment = shim.as_ref().map(Shim::environment).unwrap_or_default();
+        let mut environment = shim.as_ref().map(Shim::environment).unwrap_or_default();
+        let variables = options.environment.iter();
+        environment.extend(variables.map(|&(name, value)| (name.into(), value.into())));
         let configuration = configuration_path(directory, id);
         Self {
             process: None,

@@ -17,7 +17,7 @@ use crate::admin::Tokens;
 use crate::api::Empty;
 use crate::api::config::ConfigReloaded;
 use crate::config::{self, Printed};
-use crate::server::peer_security;
+use crate::server::{collector, peer_security};
 use crate::transport::TlsStore;
 
 /// The file that `config init` writes. Every value that is not commented out is the default.
@@ -90,6 +90,7 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
                 Tokens::read(path)?;
             }
             peer_security(config, &TlsStore::load(config)?)?;
+            collector(config)?;
             let kind = if config.cluster.is_single_node() {
                 "a single node".to_owned()
             } else {

@@ -3,14 +3,15 @@
 use super::error::ValueError;
 use super::reader::Reader;
 use super::value::{Kind, Table};
+use crate::base::secret_url::SecretUrl;
 
 /// `[otlp]`: export of OpenTelemetry spans.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OtlpConfig {
     /// `endpoint`: an OpenTelemetry collector that accepts OTLP over HTTP, such as
-    /// `"http://localhost:4318"`. `""` (the default) disables the export.
-    pub(crate) endpoint: String,
-    /// `sample`, 0 to 1: the fraction of messages to export. Default 0.01.
+    /// `"http://localhost:4318"`. `None` (the default, `""`) disables the export.
+    pub(crate) endpoint: Option<SecretUrl>,
+    /// `sample`, 0 to 1: the fraction of messages without `traceparent` to export. Default 0.01.
     pub(crate) sample: f64,
 }
 

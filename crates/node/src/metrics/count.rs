@@ -12,27 +12,33 @@ use tokio::time::Instant;
 use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
 use crate::metrics::sums::SUMS;
 use crate::metrics::{
-    ACL_CHECKS_TOTAL, AUTH_ATTEMPTS_TOTAL, BUFFERS_BYTES, BYTES_RECEIVED_TOTAL, BYTES_SENT_TOTAL,
-    CLIENTS_THROTTLED_TOTAL, CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS,
-    CONNECT_DURATION_SECONDS, CONNECTIONS, CONNECTIONS_CLOSED_TOTAL, CONNECTIONS_OPENED_TOTAL,
-    CONNECTIONS_REJECTED_TOTAL, DRAINING, MEMORY_LIMIT_BYTES, MESSAGES_DELIVERED_TOTAL,
-    MESSAGES_DROPPED_TOTAL, MESSAGES_REDELIVERED_TOTAL, NODE_IDLE, OVERLOAD_STATE,
-    PACKETS_RECEIVED_TOTAL, PACKETS_SENT_TOTAL, PEER_DROPPED_MESSAGES_TOTAL, PEER_RTT_SECONDS,
-    PEER_SENT_BYTES_TOTAL, PEER_UP, PROTOCOL_VIOLATIONS_TOTAL, PUBLISH_DELAYED_TOTAL,
-    PUBLISH_RECEIVED_TOTAL, PUBLISH_SENT_TOTAL, QUORUM_CRITICAL, RAFT_ROLE,
-    REASON_CODES_SENT_TOTAL, SESSIONS_CREATED_TOTAL, SESSIONS_DISCARDED_TOTAL,
-    SESSIONS_EXPIRED_TOTAL, SESSIONS_RESUMED_TOTAL, SESSIONS_TAKEN_OVER_TOTAL, STORAGE_FREE_BYTES,
+    BUFFERS_BYTES, BYTES_RECEIVED_TOTAL, BYTES_SENT_TOTAL, CLIENTS_THROTTLED_TOTAL,
+    CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS, CONNECT_DURATION_SECONDS, CONNECTIONS,
+    CONNECTIONS_CLOSED_TOTAL, CONNECTIONS_OPENED_TOTAL, CONNECTIONS_REJECTED_TOTAL, DRAINING,
+    MEMORY_LIMIT_BYTES, MESSAGES_DELIVERED_TOTAL, MESSAGES_DROPPED_TOTAL,
+    MESSAGES_REDELIVERED_TOTAL, NODE_IDLE, OVERLOAD_STATE, PACKETS_RECEIVED_TOTAL,
+    PACKETS_SENT_TOTAL, PEER_DROPPED_MESSAGES_TOTAL, PEER_RTT_SECONDS, PEER_SENT_BYTES_TOTAL,
+    PEER_UP, PROTOCOL_VIOLATIONS_TOTAL, PUBLISH_DELAYED_TOTAL, PUBLISH_RECEIVED_TOTAL,
+    PUBLISH_SENT_TOTAL, QUORUM_CRITICAL, RAFT_ROLE, REASON_CODES_SENT_TOTAL,
+    SESSIONS_CREATED_TOTAL, SESSIONS_DISCARDED_TOTAL, SESSIONS_EXPIRED_TOTAL,
+    SESSIONS_RESUMED_TOTAL, SESSIONS_TAKEN_OVER_TOTAL, STORAGE_FREE_BYTES,
     STORAGE_FREE_LIMIT_BYTES, STORAGE_SIZE_BYTES, SUBSCRIBERS_STUCK_TOTAL,
     TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, TLS_RELOADS_TOTAL, VIOLATION_REASONS,
 };
 
+mod access;
 pub(crate) mod bridges;
 mod durations;
 mod integrity;
 pub(crate) mod losses;
+mod otlp;
 
+pub(crate) use access::{
+    AclAction, LoginResult, access_reload_failed, acl_check, login, restored, withheld,
+};
 pub(crate) use durations::acknowledged;
 pub(crate) use integrity::{backed_up, compared, initialize_rare_counters};
+pub(crate) use otlp::spans;
 
 fn label(qos: Qos) -> &'static str {
     match qos {
@@ -70,60 +76,6 @@ pub(crate) fn connection_rejected(listener: &Arc<str>, cause: RejectCause) {
         ("reason", SharedString::from(cause.row().label)),
     ];
     counter!(CONNECTIONS_REJECTED_TOTAL, &labels).increment(1);
-}
-
-/// The result of an authentication attempt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LoginResult {
-    /// The client is authenticated.
-    Accepted,
-    /// Authentication failed, or the client disconnected.
-    Refused,
-    /// The credentials were not checked, because of too many earlier failures.
-    Throttled,
-}
-
-/// Counts an authentication attempt.
-pub(crate) fn login(result: LoginResult) {
-    let result = match result {
-        LoginResult::Accepted => "accepted",
-        LoginResult::Refused => "refused",
-        LoginResult::Throttled => "throttled",
-    };
-    counter!(AUTH_ATTEMPTS_TOTAL, "result" => result).increment(1);
-}
-
-/// The action that is checked against the ACL rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AclAction {
-    /// The topic of a PUBLISH.
-    Publish,
-    /// A topic filter in SUBSCRIBE.
-    Subscribe,
-    /// The will topic in CONNECT.
-    Will,
-    /// A delivery to a client that may not receive everything it subscribed to.
-    Receive,
-}
-
-/// Counts an ACL check, and returns `is_allowed`.
-pub(crate) fn acl_check(action: AclAction, is_allowed: bool) -> bool {
-    static CHECKS: OnceLock<[[Counter; 2]; 4]> = OnceLock::new();
-    let [publish, subscribe, will, receive] = CHECKS.get_or_init(|| {
-        ["publish", "subscribe", "will", "receive"].map(|action| {
-            ["allow", "deny"]
-                .map(|result| counter!(ACL_CHECKS_TOTAL, "action" => action, "result" => result))
-        })
-    });
-    let [allowed, denied] = match action {
-        AclAction::Publish => publish,
-        AclAction::Subscribe => subscribe,
-        AclAction::Will => will,
-        AclAction::Receive => receive,
-    };
-    let counter = if is_allowed { allowed } else { denied };
-    counter.increment(1);
-    is_allowed
 }
 
 /// Counts a protocol violation by a client.

@@ -13,6 +13,16 @@ pub(crate) const AUTH_ATTEMPTS_TOTAL: &str = "holdfast_auth_attempts_total";
 /// Checks against `[[acl]]`. Labels `action` (`publish`, `subscribe`, `will`, `receive`), `result`
 /// (`allow`, `deny`).
 pub(crate) const ACL_CHECKS_TOTAL: &str = "holdfast_acl_checks_total";
+/// Queued messages withheld after an ACL change.
+pub(crate) const ACL_WITHHELD_MESSAGES_TOTAL: &str = "holdfast_acl_withheld_messages_total";
+/// Withheld messages that were released.
+pub(crate) const ACL_RESTORED_MESSAGES_TOTAL: &str = "holdfast_acl_restored_messages_total";
+/// Failed reloads of files that control access.
+pub(crate) const ACCESS_RELOAD_FAILURES_TOTAL: &str = "holdfast_access_reload_failures_total";
+/// Spans that the collector accepted.
+pub(crate) const OTLP_EXPORTED_SPANS_TOTAL: &str = "holdfast_otlp_exported_spans_total";
+/// Sampled spans that were lost. Label `reason` (one of [`SPAN_LOSS_REASONS`]).
+pub(crate) const OTLP_DROPPED_SPANS_TOTAL: &str = "holdfast_otlp_dropped_spans_total";
 /// Protocol violations by clients. Label `reason` (one of [`VIOLATION_REASONS`]).
 pub(crate) const PROTOCOL_VIOLATIONS_TOTAL: &str = "holdfast_protocol_violations_total";
 /// In-flight messages resent on a new connection.
@@ -204,4 +214,13 @@ pub(crate) const VIOLATION_REASONS: [(u8, &str); 15] = [
     (0x99, "payload_format_invalid"),
     (0x9A, "retain_not_supported"),
     (0x9B, "qos_not_supported"),
+];
+
+/// Values of `reason` in [`OTLP_DROPPED_SPANS_TOTAL`].
+pub(crate) const SPAN_LOSS_REASONS: [&str; 5] = [
+    "queue_full",
+    "rejected",
+    "shutdown",
+    "unacknowledged",
+    "unavailable",
 ];

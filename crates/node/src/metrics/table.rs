@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 88] = [
+pub(crate) const TABLE: [Metric; 93] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -127,6 +127,26 @@ pub(crate) const TABLE: [Metric; 88] = [
         "Client authentication attempts, by result.",
     ),
     counter(ACL_CHECKS_TOTAL, "ACL checks, by action and result."),
+    counter(
+        ACL_WITHHELD_MESSAGES_TOTAL,
+        "Queued messages that were withheld instead of dropped because an ACL change denied them.",
+    ),
+    counter(
+        ACL_RESTORED_MESSAGES_TOTAL,
+        "Withheld messages that were released because the ACL rules allow them again.",
+    ),
+    counter(
+        ACCESS_RELOAD_FAILURES_TOTAL,
+        "Failed reloads of credential, ban, token, secret or CRL files. The previous contents stay in effect.",
+    ),
+    counter(
+        OTLP_EXPORTED_SPANS_TOTAL,
+        "Spans that the OpenTelemetry collector accepted.",
+    ),
+    counter(
+        OTLP_DROPPED_SPANS_TOTAL,
+        "Sampled spans that were dropped instead of being exported, by reason.",
+    ),
     counter(
         PROTOCOL_VIOLATIONS_TOTAL,
         "MQTT protocol violations by clients, by reason. Each one closes the connection.",

@@ -1,285 +1,298 @@
-//! Exports trace steps as OpenTelemetry spans, using OTLP with JSON over HTTP.
+//! The task that exports spans: batching, retries and the flush at shutdown.
 //!
-//! The trace of a message has one span from its PUBLISH to the acknowledgement, and one for each
-//! subscriber. Sampling depends only on the fingerprint, so all nodes export the same messages.
+//! Every queued span is counted once, with its [`SpanOutcome`]. The queue and the requests in
+//! progress are bounded, and a connection never waits for either.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use std::{io, mem, thread};
 
-use serde::Serialize;
-use tokio::sync::mpsc;
-use ureq::Agent;
+use futures::future::join_all;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTracePartialSuccess;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-use super::{Direction, Recorder, recorder};
-use crate::base::proto::query::TrailStep;
-use crate::config::OtlpConfig;
+use super::collector::{Collector, ExportError};
+use super::correlation::Correlator;
+use super::span::Span;
+use super::{recorder, truncate};
 
 /// The maximum number of spans awaiting export. Further spans are dropped.
-const QUEUED_SPANS_MAX: usize = 10_000;
-/// The maximum number of spans per request.
-const BATCH_SPANS_MAX: usize = 1_000;
-/// The delay between requests, during which spans accumulate.
-const BATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of consecutive failed requests per logged warning.
-const FAILURES_PER_WARNING: u32 = 60;
+const QUEUED_SPANS_MAX: usize = 65_536;
+/// The maximum number of spans per request, which keeps it below the 20 MiB that OTLP recommends.
+const BATCH_SPANS_MAX: usize = 2_048;
+/// The maximum number of concurrent requests.
+const REQUESTS_MAX: usize = 4;
+/// The delay between requests while less than a batch is queued.
+const BATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// The first delay before a retry, which doubles with each failure.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The longest `Retry-After` that is honored.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// A batch is dropped if it still fails this long after its first attempt.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time that a stopping node has to export its queued spans.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The minimum interval between two warnings of one kind.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The OTLP value `SPAN_KIND_PRODUCER`.
-const PRODUCER: u8 = 4;
-/// The OTLP value `SPAN_KIND_CONSUMER`.
-const CONSUMER: u8 = 5;
+/// What became of a sampled span.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SpanOutcome {
+    /// The collector accepted the span.
+    Exported,
+    /// The export queue was full.
+    QueueFull,
+    /// The collector rejected the span permanently.
+    Rejected,
+    /// The node stopped before the collector accepted the span.
+    Shutdown,
+    /// The span never ended, because its packet was not acknowledged.
+    Unacknowledged,
+    /// The collector was unreachable or overloaded during all retries.
+    Unavailable,
+}
 
-/// Selects messages for export, and queues their spans.
+/// Counts spans in the metrics, which are in a higher layer.
+pub(crate) type CountSpans = fn(SpanOutcome, usize);
+
+/// The running export task.
 #[derive(Debug)]
-pub(super) struct Sampler {
-    /// Messages with a lower fingerprint are exported.
-    limit: u64,
+pub(crate) struct Exporter {
+    task: JoinHandle<()>,
+    give_up: CancellationToken,
+}
+
+/// The recorder's end of the export queue.
+#[derive(Debug)]
+pub(super) struct Sink {
+    /// Messages without `traceparent` are sampled if their fingerprint is lower.
+    pub(super) limit: u64,
+    pub(super) correlator: Correlator,
+    pub(super) count: CountSpans,
     spans: mpsc::Sender<Span>,
 }
 
-impl Sampler {
-    pub(super) fn limit(&self) -> u64 {
-        self.limit
+/// The state of the export task.
+struct Pipeline {
+    collector: Arc<Collector>,
+    count: CountSpans,
+    /// The number of spans that left the queue and have no outcome yet.
+    in_progress: AtomicUsize,
+    retry_warning: Throttle,
+    partial_warning: Throttle,
+    loss_warning: Throttle,
+}
+
+/// The time at which a warning was last logged.
+#[derive(Default)]
+struct Throttle(Mutex<Option<Instant>>);
+
+impl Exporter {
+    /// Starts to sample the fraction `sample` of all messages, and to export their spans.
+    pub(crate) fn start(collector: Collector, sample: f64, count: CountSpans) -> Self {
+        let (spans, queue) = mpsc::channel(QUEUED_SPANS_MAX);
+        recorder().set_sink(Some(Sink::new(sample, count, spans)));
+        let pipeline = Pipeline {
+            collector: Arc::new(collector),
+            count,
+            in_progress: AtomicUsize::new(0),
+            retry_warning: Throttle::default(),
+            partial_warning: Throttle::default(),
+            loss_warning: Throttle::default(),
+        };
+        let give_up = CancellationToken::new();
+        let task = tokio::spawn(pipeline.run(queue, give_up.clone()));
+        Self { task, give_up }
     }
-}
 
-/// The body of a request: the OTLP message `ExportTraceServiceRequest`.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ExportRequest {
-    resource_spans: [ResourceSpans; 1],
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ResourceSpans {
-    resource: Resource,
-    scope_spans: [ScopeSpans; 1],
-}
-
-#[derive(Serialize)]
-struct Resource {
-    attributes: [Attribute; 2],
-}
-
-#[derive(Serialize)]
-struct ScopeSpans {
-    scope: Scope,
-    spans: Vec<Span>,
-}
-
-#[derive(Serialize)]
-struct Scope {
-    name: &'static str,
-}
-
-/// An OTLP span. The JSON encoding uses hexadecimal for IDs and strings for 64-bit integers.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Span {
-    trace_id: String,
-    #[serde(rename = "spanId")]
-    id: String,
-    parent_span_id: String,
-    name: String,
-    kind: u8,
-    start_time_unix_nano: String,
-    end_time_unix_nano: String,
-    attributes: [Attribute; 4],
-}
-
-#[derive(Serialize)]
-struct Attribute {
-    key: &'static str,
-    value: AttributeValue,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct AttributeValue {
-    string_value: String,
-}
-
-/// The reason why a batch of spans was not exported.
-#[derive(Debug, thiserror::Error)]
-enum ExportError {
-    #[error("cannot encode the spans: {0}")]
-    Encode(#[from] serde_json::Error),
-    #[error(transparent)]
-    Request(#[from] ureq::Error),
-    #[error("the collector responded with status {0}")]
-    Status(http::StatusCode),
-}
-
-/// Queues the span of a packet that was acknowledged or needs no acknowledgement, if it is sampled.
-pub(super) fn record(
-    recorder: &Recorder,
-    step: &TrailStep,
-    direction: Direction,
-    since: SystemTime,
-) {
-    let Some(sampler) = &recorder.export else {
-        return;
-    };
-    if step.message < sampler.limit {
-        // If the exporter falls behind, the span is dropped.
-        drop(sampler.spans.try_send(span(step, direction, since)));
-    }
-}
-
-fn span(step: &TrailStep, direction: Direction, since: SystemTime) -> Span {
-    let nanos = |at: SystemTime| {
-        let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-        since.as_nanos().to_string()
-    };
-    // Every node derives the same ID for the span of the PUBLISH.
-    let published = format!("{:016x}", step.message | 1);
-    let (name, kind, id, parent) = match direction {
-        Direction::FromClient => ("publish", CONSUMER, published, String::new()),
-        Direction::ToClient => {
-            let own = rand::random::<u64>() | 1;
-            ("deliver", PRODUCER, format!("{own:016x}"), published)
-        }
-    };
-    Span {
-        trace_id: format!(
-            "{:016x}{:016x}",
-            step.message.rotate_left(32),
-            step.message | 1
-        ),
-        id,
-        parent_span_id: parent,
-        name: format!("{name} {}", step.topic),
-        kind,
-        start_time_unix_nano: nanos(since),
-        end_time_unix_nano: nanos(SystemTime::now()),
-        attributes: [
-            attribute("messaging.system", "mqtt"),
-            attribute("messaging.destination.name", &step.topic),
-            attribute("messaging.client.id", &step.client_id),
-            attribute("holdfast.detail", &step.detail),
-        ],
-    }
-}
-
-fn attribute(key: &'static str, value: &str) -> Attribute {
-    let string_value = value.to_owned();
-    Attribute {
-        key,
-        value: AttributeValue { string_value },
-    }
-}
-
-/// Enables sampling, and sends spans to the collector through `agent` until the task is canceled.
-pub(crate) async fn run(agent: Agent, config: OtlpConfig, node: String) {
-    let url = format!("{}/v1/traces", config.endpoint.trim_end_matches('/'));
-    let (sender, mut spans) = mpsc::channel(QUEUED_SPANS_MAX);
-    {
-        let mut recorder = recorder();
-        recorder.export = Some(Sampler {
-            limit: fingerprint_limit(config.sample),
-            spans: sender,
-        });
-        recorder.update_flags();
-    }
-    let mut failures = 0_u32;
-    loop {
-        let mut batch = Vec::new();
-        if spans.recv_many(&mut batch, BATCH_SPANS_MAX).await == 0 {
-            return;
-        }
-        let body = export_request(&node, batch);
-        let (agent, url) = (agent.clone(), url.clone());
-        let sent = tokio::task::spawn_blocking(move || send(&agent, &url, &body)).await;
-        match sent {
-            Ok(Ok(())) => failures = 0,
-            Ok(Err(reason)) => {
-                if failures.is_multiple_of(FAILURES_PER_WARNING) {
-                    tracing::warn!(
-                        %reason,
-                        endpoint = config.endpoint,
-                        "cannot export spans; dropping them"
-                    );
-                }
-                failures = failures.wrapping_add(1);
+    /// Stops sampling, and exports the queued spans for at most [`FLUSH_TIMEOUT`].
+    pub(crate) async fn stop(mut self) {
+        // This closes the queue, so the task ends when the queue is empty.
+        recorder().set_sink(None);
+        let ended = match timeout(FLUSH_TIMEOUT, &mut self.task).await {
+            Ok(ended) => ended,
+            Err(_) => {
+                self.give_up.cancel();
+                self.task.await
             }
-            Err(error) => tracing::error!(%error, "span export task failed"),
+        };
+        if let Err(error) = ended {
+            tracing::error!(%error, "span export task failed");
         }
-        tokio::time::sleep(BATCH_INTERVAL).await;
     }
 }
 
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    clippy::cast_precision_loss,
-    reason = "the sampling rate need not be exact"
-)]
-fn fingerprint_limit(sample: f64) -> u64 {
-    (sample * u64::MAX as f64) as u64
-}
+impl Sink {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        clippy::cast_precision_loss,
+        reason = "the sampling rate need not be exact"
+    )]
+    pub(super) fn new(sample: f64, count: CountSpans, spans: mpsc::Sender<Span>) -> Self {
+        Self {
+            limit: (sample * u64::MAX as f64) as u64,
+            correlator: Correlator::new(),
+            count,
+            spans,
+        }
+    }
 
-fn export_request(node: &str, spans: Vec<Span>) -> ExportRequest {
-    let attributes = [
-        attribute("service.name", "holdfast"),
-        attribute("service.instance.id", node),
-    ];
-    let scope = Scope { name: "holdfast" };
-    ExportRequest {
-        resource_spans: [ResourceSpans {
-            resource: Resource { attributes },
-            scope_spans: [ScopeSpans { scope, spans }],
-        }],
+    /// Queues a span, or drops it if the queue is full.
+    pub(super) fn push(&self, span: Span) {
+        if self.spans.try_send(span).is_err() {
+            (self.count)(SpanOutcome::QueueFull, 1);
+        }
     }
 }
 
-fn send(agent: &Agent, url: &str, body: &ExportRequest) -> Result<(), ExportError> {
-    let request = agent.post(url).header("content-type", "application/json");
-    let response = request.send(serde_json::to_string(body)?)?;
-    if response.status().is_success() {
-        return Ok(());
+impl Pipeline {
+    async fn run(self, mut queue: mpsc::Receiver<Span>, give_up: CancellationToken) {
+        let finished = give_up
+            .run_until_cancelled(self.export_all(&mut queue))
+            .await;
+        if finished.is_none() {
+            let in_progress = self.in_progress.load(Ordering::Relaxed);
+            let spans = queue.len().saturating_add(in_progress);
+            (self.count)(SpanOutcome::Shutdown, spans);
+            tracing::warn!(spans, "cannot export spans before stopping; dropping them");
+        }
     }
-    Err(ExportError::Status(response.status()))
+
+    /// Exports spans until the queue is closed and empty. No new request starts while another
+    /// waits for its retry, so an overloaded collector gets the pause that it requested.
+    async fn export_all(&self, queue: &mut mpsc::Receiver<Span>) {
+        let mut spans = Vec::new();
+        while queue
+            .recv_many(&mut spans, REQUESTS_MAX * BATCH_SPANS_MAX)
+            .await
+            > 0
+        {
+            self.in_progress.store(spans.len(), Ordering::Relaxed);
+            let mut requests = Vec::new();
+            while !spans.is_empty() {
+                let rest = spans.split_off(spans.len().min(BATCH_SPANS_MAX));
+                requests.push(self.export(Arc::from(mem::replace(&mut spans, rest))));
+            }
+            join_all(requests).await;
+            if queue.len() < BATCH_SPANS_MAX && !queue.is_closed() {
+                sleep(BATCH_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Sends one batch until the collector accepts or rejects it, or [`RETRY_TIMEOUT`] expires.
+    async fn export(&self, batch: Arc<[Span]>) {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let mut backoff = RETRY_DELAY_MIN;
+        loop {
+            let error = match self.send(Arc::clone(&batch)).await {
+                Ok(partial) => return self.accepted(batch.len(), &partial),
+                Err(error) => error,
+            };
+            let Some(retry_after) = error.retry_after() else {
+                return self.dropped(SpanOutcome::Rejected, batch.len(), &error);
+            };
+            let delay = retry_delay(backoff, retry_after);
+            if Instant::now() >= deadline {
+                self.dropped(SpanOutcome::Unavailable, batch.len(), &error);
+                // The delay also applies to the next batch.
+                return sleep(delay).await;
+            }
+            if self.retry_warning.is_due() {
+                let endpoint = &self.collector.endpoint;
+                tracing::warn!(reason = %error, %endpoint, "cannot export spans; retrying");
+            }
+            sleep(delay).await;
+            backoff = backoff.saturating_mul(2).min(RETRY_DELAY_MAX);
+        }
+    }
+
+    /// Makes one attempt on a detached thread. With `spawn_blocking`, a stalled collector would
+    /// delay the exit of the process.
+    async fn send(&self, batch: Arc<[Span]>) -> Result<ExportTracePartialSuccess, ExportError> {
+        let collector = Arc::clone(&self.collector);
+        let (sender, result) = oneshot::channel();
+        let request = move || drop(sender.send(collector.send(&batch)));
+        thread::Builder::new()
+            .name("otlp-export".to_owned())
+            .spawn(request)?;
+        result.await.map_err(io::Error::other)?
+    }
+
+    /// Counts a batch that the collector accepted, except for the spans that it reported. OTLP
+    /// forbids retrying those.
+    fn accepted(&self, spans: usize, partial: &ExportTracePartialSuccess) {
+        let rejected = usize::try_from(partial.rejected_spans)
+            .unwrap_or(0)
+            .min(spans);
+        self.settle(SpanOutcome::Exported, spans.saturating_sub(rejected));
+        self.settle(SpanOutcome::Rejected, rejected);
+        let has_problem = rejected > 0 || !partial.error_message.is_empty();
+        if has_problem && self.partial_warning.is_due() {
+            tracing::warn!(
+                rejected,
+                reason = truncate(&partial.error_message).as_str(),
+                endpoint = %self.collector.endpoint,
+                "the collector reported a partial success"
+            );
+        }
+    }
+
+    fn dropped(&self, outcome: SpanOutcome, spans: usize, reason: &ExportError) {
+        self.settle(outcome, spans);
+        if self.loss_warning.is_due() {
+            let endpoint = &self.collector.endpoint;
+            tracing::warn!(%reason, %endpoint, spans, "cannot export spans; dropping them");
+        }
+    }
+
+    fn settle(&self, outcome: SpanOutcome, spans: usize) {
+        self.in_progress.fetch_sub(spans, Ordering::Relaxed);
+        (self.count)(outcome, spans);
+    }
+}
+
+impl Throttle {
+    /// Returns `true` at most once per [`WARNING_INTERVAL`].
+    fn is_due(&self) -> bool {
+        let mut last = self.0.lock();
+        let is_due = last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+/// Returns the delay before a retry. Its jitter keeps nodes from retrying simultaneously.
+fn retry_delay(backoff: Duration, retry_after: Duration) -> Duration {
+    let jitter = backoff.mul_f64(rand::random::<f64>() / 2.0);
+    backoff
+        .max(retry_after.min(RETRY_AFTER_MAX))
+        .saturating_add(jitter)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn a_request_uses_the_otlp_field_names() {
-        let step = TrailStep {
-            client_id: "c".to_owned(),
-            topic: "a/b".to_owned(),
-            message: 2,
-            ..TrailStep::default()
-        };
-        let mut span = span(&step, Direction::FromClient, UNIX_EPOCH);
-        span.end_time_unix_nano = "1".to_owned();
-        let text =
-            |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
-        let expected = json!({ "resourceSpans": [{
-            "resource": { "attributes": [
-                text("service.name", "holdfast"),
-                text("service.instance.id", "node-1"),
-            ] },
-            "scopeSpans": [{ "scope": { "name": "holdfast" }, "spans": [{
-                "traceId": "00000002000000000000000000000003",
-                "spanId": "0000000000000003",
-                "parentSpanId": "",
-                "name": "publish a/b",
-                "kind": 5,
-                "startTimeUnixNano": "0",
-                "endTimeUnixNano": "1",
-                "attributes": [
-                    text("messaging.system", "mqtt"),
-                    text("messaging.destination.name", "a/b"),
-                    text("messaging.client.id", "c"),
-                    text("holdfast.detail", ""),
-                ],
-            }] }],
-        }] });
-        let request = export_request("node-1", vec![span]);
-        assert_eq!(serde_json::to_value(request).unwrap(), expected);
+    fn a_retry_waits_for_the_backoff_and_a_bounded_retry_after() {
+        let backoff = Duration::from_secs(2);
+        for (retry_after, least) in [
+            (Duration::ZERO, backoff),
+            (Duration::from_secs(30), Duration::from_secs(30)),
+            (Duration::MAX, RETRY_AFTER_MAX),
+        ] {
+            let delay = retry_delay(backoff, retry_after);
+            assert!((least..=least + backoff / 2).contains(&delay), "{delay:?}");
+        }
     }
 }

@@ -5,7 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use metrics::{counter, gauge};
 
 use crate::metrics::{
-    BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS, MEMBER_REPLACEMENTS_TOTAL, REPLICA_CHECKS_TOTAL,
+    ACCESS_RELOAD_FAILURES_TOTAL, ACL_RESTORED_MESSAGES_TOTAL, ACL_WITHHELD_MESSAGES_TOTAL,
+    BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS, MEMBER_REPLACEMENTS_TOTAL, OTLP_DROPPED_SPANS_TOTAL,
+    REPLICA_CHECKS_TOTAL, SPAN_LOSS_REASONS,
 };
 
 /// Records the time of a successful backup, as `admin/backup.rs` defines it.
@@ -19,7 +21,13 @@ pub(crate) fn initialize_rare_counters() {
     for result in ["same", "different", "missed"] {
         counter!(REPLICA_CHECKS_TOTAL, "result" => result).increment(0);
     }
+    for reason in SPAN_LOSS_REASONS {
+        counter!(OTLP_DROPPED_SPANS_TOTAL, "reason" => reason).increment(0);
+    }
     counter!(MEMBER_REPLACEMENTS_TOTAL).increment(0);
+    counter!(ACCESS_RELOAD_FAILURES_TOTAL).increment(0);
+    counter!(ACL_WITHHELD_MESSAGES_TOTAL).increment(0);
+    counter!(ACL_RESTORED_MESSAGES_TOTAL).increment(0);
 }
 
 /// Counts a comparison of one shard replica with the others.

@@ -1,0 +1,79 @@
+//! Records the metrics of authentication and authorization.
+
+use std::sync::OnceLock;
+
+use metrics::{Counter, counter};
+
+use crate::metrics::{
+    ACCESS_RELOAD_FAILURES_TOTAL, ACL_CHECKS_TOTAL, ACL_RESTORED_MESSAGES_TOTAL,
+    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL,
+};
+
+/// The result of an authentication attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LoginResult {
+    /// The client is authenticated.
+    Accepted,
+    /// Authentication failed, or the client disconnected.
+    Refused,
+    /// The credentials were not checked, because of too many earlier failures.
+    Throttled,
+}
+
+/// Counts an authentication attempt.
+pub(crate) fn login(result: LoginResult) {
+    let result = match result {
+        LoginResult::Accepted => "accepted",
+        LoginResult::Refused => "refused",
+        LoginResult::Throttled => "throttled",
+    };
+    counter!(AUTH_ATTEMPTS_TOTAL, "result" => result).increment(1);
+}
+
+/// The action that is checked against the ACL rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AclAction {
+    /// The topic of a PUBLISH.
+    Publish,
+    /// A topic filter in SUBSCRIBE.
+    Subscribe,
+    /// The will topic in CONNECT.
+    Will,
+    /// A delivery to a client that may not receive everything it subscribed to.
+    Receive,
+}
+
+/// Counts an ACL check, and returns `is_allowed`.
+pub(crate) fn acl_check(action: AclAction, is_allowed: bool) -> bool {
+    static CHECKS: OnceLock<[[Counter; 2]; 4]> = OnceLock::new();
+    let [publish, subscribe, will, receive] = CHECKS.get_or_init(|| {
+        ["publish", "subscribe", "will", "receive"].map(|action| {
+            ["allow", "deny"]
+                .map(|result| counter!(ACL_CHECKS_TOTAL, "action" => action, "result" => result))
+        })
+    });
+    let [allowed, denied] = match action {
+        AclAction::Publish => publish,
+        AclAction::Subscribe => subscribe,
+        AclAction::Will => will,
+        AclAction::Receive => receive,
+    };
+    let counter = if is_allowed { allowed } else { denied };
+    counter.increment(1);
+    is_allowed
+}
+
+/// Counts a queued message that was withheld because an ACL change denied it.
+pub(crate) fn withheld() {
+    counter!(ACL_WITHHELD_MESSAGES_TOTAL).increment(1);
+}
+
+/// Counts a withheld message that was released because it is allowed again.
+pub(crate) fn restored() {
+    counter!(ACL_RESTORED_MESSAGES_TOTAL).increment(1);
+}
+
+/// Counts a failed reload of a credential, ban, token, secret or CRL file.
+pub(crate) fn access_reload_failed() {
+    counter!(ACCESS_RELOAD_FAILURES_TOTAL).increment(1);
+}
