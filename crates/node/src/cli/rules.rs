@@ -1,14 +1,25 @@
 //! `holdfast rules`: manages the ACL rules stored in the cluster.
 
+mod change;
+pub(super) mod confirm;
+mod difference;
+mod merge;
+mod preview;
+pub(super) mod shell;
+
+use std::collections::BTreeSet;
+
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
-use super::api::{Api, ApiArguments, Document};
-use super::output::{MISSING, OutputFormat, counted, print_result, table, words};
+use self::change::ChangeArguments;
+use self::merge::merged;
+use super::api::{ApiArguments, Document};
+use super::output::{MISSING, OutputFormat, print_result, table, words};
 use super::{CliError, Failure, UsageError, example};
-use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
+use crate::api::rules::{Rule, Rules};
 use crate::config::{AclRule, RuleError, RuleText};
 
-const PATH: &str = "/api/v1/rules";
+pub(super) const PATH: &str = "/api/v1/rules";
 
 /// Arguments of `holdfast rules`.
 #[derive(Debug, Args)]
@@ -29,45 +40,61 @@ enum RulesCommand {
         api: ApiArguments,
     },
     /// Add an ACL rule, by default at the end of the list.
+    ///
+    /// On a terminal, shows the effect first, and prompts for confirmation if a client loses access
+    /// or the effect is not fully known. Prints the command that undoes the change, which is valid
+    /// until the ACL rules change again.
     #[command(after_help = example("holdfast rules add --who 'user:sensor-*' --allow publish 'sensors/%u/#'"))]
     #[command(group(ArgGroup::new("permission").args(["allow", "deny"]).required(true)))]
     Add {
         #[command(flatten)]
-        api: ApiArguments,
-        /// Clients that the rule applies to: `all`, `anonymous`, `user:PATTERN`, `client:PATTERN`
-        /// or `group:NAME`.
-        #[arg(long)]
-        who: String,
-        /// Comma-separated actions to allow.
-        #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
-        allow: Vec<Action>,
-        /// Comma-separated actions to deny.
-        #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
-        deny: Vec<Action>,
-        /// Insert the rule before the rule with this number.
-        #[arg(long, value_name = "NUMBER")]
-        before: Option<usize>,
-        /// Topic filters; `%u` expands to the username, and `%c` to the client ID.
-        #[arg(required = true, value_name = "TOPIC")]
-        topics: Vec<String>,
+        rule: RuleArguments,
+        #[command(flatten)]
+        change: ChangeArguments,
     },
-    /// Remove an ACL rule.
+    /// Remove ACL rules.
+    ///
+    /// Prompts and prints an undo command as `rules add` does. Also prompts if no rule remains and
+    /// everything becomes allowed.
     #[command(after_help = example("holdfast rules remove 2"))]
     Remove {
         #[command(flatten)]
-        api: ApiArguments,
-        /// Number of the rule, as shown by `holdfast rules list`.
-        number: usize,
+        change: ChangeArguments,
+        /// Numbers of the rules, as shown by `holdfast rules list`.
+        #[arg(required = true, value_name = "NUMBER")]
+        numbers: Vec<usize>,
     },
     /// Copy the ACL rules from the node's configuration into the cluster.
     ///
-    /// The rules are appended to those already stored. Afterward, `[[acl]]` can be removed from
-    /// the configuration of all nodes.
+    /// The rules are inserted before those already stored, and repeated rules are dropped, so every
+    /// decision of this node remains the same. Afterward, `[[acl]]` can be removed from the
+    /// configuration of all nodes.
     #[command(after_help = example("holdfast rules import"))]
     Import {
         #[command(flatten)]
-        api: ApiArguments,
+        change: ChangeArguments,
     },
+}
+
+/// The rule that `holdfast rules add` inserts, and its position.
+#[derive(Debug, Args)]
+struct RuleArguments {
+    /// Clients that the rule applies to: `all`, `anonymous`, `user:PATTERN`, `client:PATTERN` or
+    /// `group:NAME`.
+    #[arg(long)]
+    who: String,
+    /// Comma-separated actions to allow.
+    #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
+    allow: Vec<Action>,
+    /// Comma-separated actions to deny.
+    #[arg(long, value_name = "ACTIONS", value_delimiter = ',')]
+    deny: Vec<Action>,
+    /// Insert the rule before the rule with this number.
+    #[arg(long, value_name = "NUMBER")]
+    before: Option<usize>,
+    /// Topic filters; `%u` expands to the username, and `%c` to the client ID.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
 }
 
 /// An action that an ACL rule allows or denies.
@@ -82,7 +109,7 @@ enum Action {
 /// Runs `holdfast rules …`.
 ///
 /// # Errors
-/// The request fails, or the rule does not exist.
+/// A request fails, the rule does not exist, or the operator does not confirm the change.
 pub(super) fn rules(arguments: &RulesArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
         RulesCommand::List { api } => {
@@ -90,79 +117,52 @@ pub(super) fn rules(arguments: &RulesArguments, format: OutputFormat) -> Result<
             print_result(format, &rules, &describe(&rules));
             Ok(())
         }
-        RulesCommand::Add {
-            api,
-            who,
-            allow,
-            deny,
-            before,
-            topics,
-        } => {
-            let api = api.api()?;
-            let mut current: Rules = api.get(PATH)?;
-            let index = match before {
-                Some(number) => index_of(&current, *number)?,
-                None => current.rules.len(),
-            };
-            let rule = Rule {
-                who: who.clone(),
-                allow: names(allow),
-                deny: names(deny),
-                topics: topics.clone(),
-                ..Rule::default()
-            };
-            check_who(&rule)?;
-            current.rules.insert(index, rule);
-            store(&api, current, format)
+        RulesCommand::Add { rule, change } => {
+            change.apply(format, |current| with_rule(current, rule))
         }
-        RulesCommand::Remove { api, number } => {
-            let api = api.api()?;
-            let mut current: Rules = api.get(PATH)?;
-            let index = index_of(&current, *number)?;
-            current.rules.remove(index);
-            store(&api, current, format)
+        RulesCommand::Remove { change, numbers } => {
+            change.apply(format, |current| without_rules(current, numbers))
         }
-        RulesCommand::Import { api } => {
-            let api = api.api()?;
-            let mut current: Rules = api.get(PATH)?;
-            let configured = current.configured.iter();
-            let new = configured.filter(|rule| !current.rules.contains(rule));
-            let new: Vec<Rule> = new.cloned().collect();
-            current.rules.extend(new);
-            store(&api, current, format)
-        }
+        RulesCommand::Import { change } => change.apply(format, |current| Ok(merged(current))),
     }
 }
 
-/// Validates `--who`. The node would report it by its index in the request instead.
-fn check_who(rule: &Rule) -> Result<(), Failure> {
-    let text = RuleText {
+fn with_rule(current: &Rules, new: &RuleArguments) -> Result<Vec<Rule>, CliError> {
+    let index = match new.before {
+        Some(number) => index_of(current, number)?,
+        None => current.rules.len(),
+    };
+    let rule = Rule {
+        who: new.who.clone(),
+        allow: names(&new.allow),
+        deny: names(&new.deny),
+        topics: new.topics.clone(),
+        ..Rule::default()
+    };
+    // The node would report an invalid `--who` by its index in the request instead.
+    if let Err(RuleError::Who { who }) = parse(&rule) {
+        return Err(Failure::InvalidWho { who }.into());
+    }
+    let mut rules = current.rules.clone();
+    rules.insert(index, rule);
+    Ok(rules)
+}
+
+fn without_rules(current: &Rules, numbers: &[usize]) -> Result<Vec<Rule>, CliError> {
+    let removed = numbers.iter().map(|number| index_of(current, *number));
+    let removed = removed.collect::<Result<BTreeSet<usize>, UsageError>>()?;
+    let rules = current.rules.iter().enumerate();
+    let kept = rules.filter(|(index, _)| !removed.contains(index));
+    Ok(kept.map(|(_, rule)| rule.clone()).collect())
+}
+
+fn parse(rule: &Rule) -> Result<AclRule, RuleError> {
+    AclRule::parse(&RuleText {
         who: rule.who.clone(),
         allow: rule.allow.clone(),
         deny: rule.deny.clone(),
         topics: rule.topics.clone(),
-    };
-    if let Err(RuleError::Who { who }) = AclRule::parse(&text) {
-        return Err(Failure::InvalidWho { who });
-    }
-    Ok(())
-}
-
-/// Stores the edited rules. The node rejects the request if they have changed since they were read.
-fn store(api: &Api, edited: Rules, format: OutputFormat) -> Result<(), CliError> {
-    let text = if edited.rules.is_empty() && edited.configured.is_empty() {
-        "no ACL rules remain: every client that can connect has full access".to_owned()
-    } else {
-        let count = counted(edited.rules.len(), "ACL rule");
-        format!("the cluster now has {count}; anything that no rule allows is denied")
-    };
-    let request = NewRules {
-        rules: edited.rules,
-        version: Some(edited.version),
-    };
-    let replaced: Document<RulesReplaced> = api.put(PATH, &request)?;
-    print_result(format, &replaced, &text);
-    Ok(())
+    })
 }
 
 fn names(actions: &[Action]) -> Vec<String> {
@@ -181,18 +181,20 @@ fn index_of(current: &Rules, number: usize) -> Result<usize, UsageError> {
 }
 
 fn describe(current: &Rules) -> String {
-    let row = |number: String, rule: &Rule| {
-        let permission = if rule.deny.is_empty() {
-            format!("allow {}", words(&rule.allow))
-        } else {
-            format!("deny {}", words(&rule.deny))
-        };
-        vec![number, rule.who.clone(), permission, words(&rule.topics)]
-    };
     let configured = current.configured.iter();
     let configured = configured.map(|rule| row(MISSING.to_owned(), rule));
     let numbered = (1_usize..).zip(&current.rules);
     let stored = numbered.map(|(number, rule)| row(number.to_string(), rule));
     let rows: Vec<Vec<String>> = configured.chain(stored).collect();
     table(&["NUMBER", "WHO", "PERMISSION", "TOPICS"], &rows)
+}
+
+/// Formats a rule as the table cells that follow `label`.
+fn row(label: String, rule: &Rule) -> Vec<String> {
+    let permission = if rule.deny.is_empty() {
+        format!("allow {}", words(&rule.allow))
+    } else {
+        format!("deny {}", words(&rule.deny))
+    };
+    vec![label, rule.who.clone(), permission, words(&rule.topics)]
 }

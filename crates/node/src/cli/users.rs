@@ -1,23 +1,33 @@
 //! `holdfast users`: manages the MQTT users stored in the cluster.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use raft_store::NodeId;
+use serde::Serialize;
 
-use super::api::{Api, ApiArguments, Document, escaped};
+use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::hash_password::password;
 use super::list::{List, ListArguments, Page, Remainder};
-use super::output::{OutputFormat, counted, print_result, words};
-use super::{CliError, Failure, example};
+use super::output::{OutputFormat, counted, print_result, printable, words};
+use super::rules::confirm::{ConfirmArguments, confirm, warn};
+use super::rules::shell::{Invocation, print_undo};
+use super::{CliError, Failure, example, rules};
 use crate::access::hash_password;
 use crate::access::passwords::read_entries;
+use crate::api::rules::Rules;
 use crate::api::users::{
-    NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
+    NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UserWarning,
+    UsersAdded,
 };
+use crate::cluster::listed;
 
 const PATH: &str = "/api/v1/users";
 /// Maximum number of users per import request. Each request becomes one Raft log entry.
 const IMPORT_BATCH_USERS: usize = 5_000;
+/// Number of users per page when searching for one user.
+const SEARCH_PAGE_USERS: usize = 1_000;
 
 /// Arguments of `holdfast users`.
 #[derive(Debug, Args)]
@@ -52,11 +62,14 @@ enum UsersCommand {
     },
     /// Remove users and close their connections.
     ///
-    /// Their sessions are kept.
+    /// Their sessions are kept. Warns on standard error if a user can still log in, for example
+    /// through `auth.password_file`. On a terminal, prompts before removing the last user.
     #[command(after_help = example("holdfast users remove alice"))]
     Remove {
         #[command(flatten)]
         api: ApiArguments,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
         /// Names of the users to remove.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -72,6 +85,8 @@ enum UsersCommand {
         name: String,
     },
     /// Replace a user's groups.
+    ///
+    /// Prints the previous groups and the command that restores them.
     #[command(after_help = example("holdfast users groups alice operators night-shift"))]
     Groups {
         #[command(flatten)]
@@ -91,7 +106,7 @@ enum UsersCommand {
         api: ApiArguments,
         /// Password file to import.
         file: PathBuf,
-        /// Overwrite users that already exist, instead of failing.
+        /// Replace the passwords of existing users, instead of failing; their groups are kept.
         #[arg(long)]
         replace: bool,
     },
@@ -118,63 +133,116 @@ impl Page for UserPage {
 /// Runs `holdfast users …`.
 ///
 /// # Errors
-/// The request fails, the password is empty, or the password file is invalid.
+/// A request fails, the password is empty, the password file is invalid, or the operator does not
+/// confirm the change.
 pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
-        UsersCommand::List { api, list } => {
-            let users = List {
-                api: &api.api()?,
-                path: PATH,
-                parameters: &[],
-            };
-            users.print::<UserPage>(list, format)?;
-        }
-        UsersCommand::Add { api, name, groups } => {
-            let user = NewUser {
-                name: name.clone(),
-                password: None,
-                hash: Some(read_password_hash()?),
-                groups: groups.clone(),
-            };
-            let request = NewUsers {
-                users: vec![user],
-                replace: false,
-            };
-            let added: Document<UsersAdded> = api.api()?.post(PATH, &request)?;
-            print_result(format, &added, &format!("added user {name}"));
-        }
-        UsersCommand::Remove { api, names } => {
+        UsersCommand::List { api, list } => all_users(&api.api()?).print::<UserPage>(list, format),
+        UsersCommand::Add { api, name, groups } => add(&api.api()?, name, groups, format),
+        UsersCommand::Remove {
+            api,
+            confirm,
+            names,
+        } => {
             let api = api.api()?;
-            for name in names {
-                let removed: Document<UserRemoved> = api.delete(&path(name))?;
-                print_result(format, &removed, &format!("removed user {name}"));
+            if confirm.is_interactive() {
+                confirm_if_last(&api, names)?;
             }
+            names.iter().try_for_each(|name| remove(&api, name, format))
         }
-        UsersCommand::Password { api, name } => {
-            let api = api.api()?;
-            let change = UserChange {
-                hash: Some(read_password_hash()?),
-                ..UserChange::default()
-            };
-            let changed: Document<UserChanged> = api.put(&path(name), &change)?;
-            print_result(format, &changed, &format!("changed the password of {name}"));
-        }
-        UsersCommand::Groups { api, name, groups } => {
-            let change = UserChange {
-                groups: Some(groups.clone()),
-                ..UserChange::default()
-            };
-            let changed: Document<UserChanged> = api.api()?.put(&path(name), &change)?;
-            let text = if groups.is_empty() {
-                format!("removed {name} from all groups")
-            } else {
-                format!("set the groups of {name} to {}", groups.join(", "))
-            };
-            print_result(format, &changed, &text);
-        }
+        UsersCommand::Password { api, name } => set_password(&api.api()?, name, format),
+        UsersCommand::Groups { api, name, groups } => set_groups(api, name, groups, format),
         UsersCommand::Import { api, file, replace } => {
-            import(&api.api()?, &read_entries(file)?, *replace, format)?;
+            import(&api.api()?, &read_entries(file)?, *replace, format)
         }
+    }
+}
+
+fn add(api: &Api, name: &str, groups: &[String], format: OutputFormat) -> Result<(), CliError> {
+    let user = NewUser {
+        name: name.to_owned(),
+        password: None,
+        hash: Some(read_password_hash()?),
+        groups: Some(groups.to_vec()),
+    };
+    let request = NewUsers {
+        users: vec![user],
+        replace: false,
+    };
+    let added: Document<UsersAdded> = api.post(PATH, &request)?;
+    let text = format!("added user {name}");
+    report(format, &added, &text, &described(&added.warnings));
+    Ok(())
+}
+
+/// Prompts if `names` includes every user of the cluster.
+fn confirm_if_last(api: &Api, names: &[String]) -> Result<(), CliError> {
+    let mut first = Vec::new();
+    let count = names.len().saturating_add(1);
+    all_users(api).for_each::<UserPage>(None, count, |user| first.push(user.parsed.name))?;
+    if first.is_empty() || first.iter().any(|name| !names.contains(name)) {
+        return Ok(());
+    }
+    warn(
+        "this removes the last user: unless auth.password_file, auth.jwt or auth.http is set, \
+         credentials are then no longer checked where anonymous access is allowed",
+    );
+    confirm("Remove the last user?")
+}
+
+fn remove(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
+    let removed: Document<UserRemoved> = api.delete(&path(name))?;
+    let warnings = revocation_warnings(&removed, &removed.warnings);
+    report(format, &removed, &format!("removed user {name}"), &warnings);
+    Ok(())
+}
+
+fn set_password(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
+    let change = UserChange {
+        hash: Some(read_password_hash()?),
+        ..UserChange::default()
+    };
+    let changed: Document<UserChanged> = api.put(&path(name), &change)?;
+    let warnings = revocation_warnings(&changed, &changed.warnings);
+    let text = format!("changed the password of {name}");
+    report(format, &changed, &text, &warnings);
+    Ok(())
+}
+
+fn set_groups(
+    arguments: &ApiArguments,
+    name: &str,
+    groups: &[String],
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let api = arguments.api()?;
+    // If the user does not exist, the node rejects the change.
+    let previous = find(&api, name)?
+        .map(|user| user.groups)
+        .unwrap_or_default();
+    let change = UserChange {
+        groups: Some(groups.to_vec()),
+        ..UserChange::default()
+    };
+    let changed: Document<UserChanged> = api.put(&path(name), &change)?;
+    let text = if groups.is_empty() {
+        format!("removed {name} from all groups")
+    } else {
+        format!("set the groups of {name} to {}", groups.join(", "))
+    };
+    let text = if previous.is_empty() {
+        format!("{text} (no previous groups)")
+    } else {
+        format!("{text} (previous groups: {})", previous.join(", "))
+    };
+    let warnings = revocation_warnings(&changed, &changed.warnings);
+    report(format, &changed, &text, &warnings);
+    if previous != groups {
+        let undo = [Invocation {
+            words: vec!["users".to_owned(), "groups".to_owned()],
+            operands: [vec![name.to_owned()], previous].concat(),
+        }];
+        print_undo(Some(undo.as_slice()), arguments, format);
     }
     Ok(())
 }
@@ -186,19 +254,123 @@ fn import(
     replace: bool,
     format: OutputFormat,
 ) -> Result<(), CliError> {
+    let groups = if replace {
+        groups_to_resend(api)?
+    } else {
+        BTreeMap::new()
+    };
+    let mut total = UsersAdded {
+        added: 0,
+        warnings: Vec::new(),
+    };
     for batch in users.chunks(IMPORT_BATCH_USERS) {
-        let users = batch.iter().map(|(name, hash)| NewUser {
+        let batch = batch.iter().map(|(name, hash)| NewUser {
             name: name.clone(),
+            password: None,
             hash: Some(hash.clone()),
-            ..NewUser::default()
+            groups: groups.get(name).cloned(),
         });
-        let users = users.collect();
-        api.post::<UsersAdded>(PATH, &NewUsers { users, replace })?;
+        let request = NewUsers {
+            users: batch.collect(),
+            replace,
+        };
+        let added = api.post::<UsersAdded>(PATH, &request);
+        if added.is_err() && total.added > 0 {
+            for warning in described(&total.warnings) {
+                warn(&warning);
+            }
+            warn(&format!(
+                "the first {} of {} users were imported before the error",
+                total.added,
+                users.len()
+            ));
+        }
+        let added = added?;
+        total.added += added.added;
+        for warning in added.warnings {
+            if !total.warnings.contains(&warning) {
+                total.warnings.push(warning);
+            }
+        }
     }
-    let added = users.len();
-    let text = format!("imported {}", counted(added, "user"));
-    print_result(format, &UsersAdded { added }, &text);
+    let text = format!("imported {}", counted(total.added, "user"));
+    report(format, &total, &text, &described(&total.warnings));
     Ok(())
+}
+
+/// Returns the groups that a request must repeat so that replaced users keep them. A node of an
+/// earlier release erases omitted groups. Other nodes get none, because repeating them would revert
+/// a concurrent change.
+fn groups_to_resend(api: &Api) -> Result<BTreeMap<String, Vec<String>>, CliError> {
+    let rules: Document<Rules> = api.get(rules::PATH)?;
+    // The release that keeps omitted groups is the first to report this field.
+    let keeps_groups = rules.raw.get("denies_by_default").is_some();
+    let mut groups = BTreeMap::new();
+    if !keeps_groups {
+        all_users(api).for_each::<UserPage>(None, usize::MAX, |user| {
+            groups.insert(user.parsed.name, user.parsed.groups);
+        })?;
+    }
+    Ok(groups)
+}
+
+fn all_users(api: &Api) -> List<'_> {
+    List {
+        api,
+        path: PATH,
+        parameters: &[],
+    }
+}
+
+/// Reads the list of users up to the one with this name.
+fn find(api: &Api, name: &str) -> Result<Option<User>, CliError> {
+    let mut cursor = None;
+    loop {
+        let limit = Some(SEARCH_PAGE_USERS.to_string());
+        let parameters = query(&[("limit", limit), ("cursor", cursor)]);
+        let page: UserPage = api.get(&format!("{PATH}{parameters}"))?;
+        let user = page.users.into_iter().find(|user| user.name == name);
+        if user.is_some() || page.next_cursor.is_none() {
+            return Ok(user);
+        }
+        cursor = page.next_cursor;
+    }
+}
+
+/// Prints the result of a change, and then the warnings that limit it.
+fn report(format: OutputFormat, document: &impl Serialize, text: &str, warnings: &[String]) {
+    let limit = if warnings.is_empty() {
+        ""
+    } else {
+        ", but the change may not apply to every login"
+    };
+    print_result(format, document, &format!("{}{limit}", printable(text)));
+    for warning in warnings {
+        warn(warning);
+    }
+}
+
+/// Formats the warnings about a change that takes access away. A node of an earlier release reports
+/// none, which does not mean that there are none.
+fn revocation_warnings<T>(response: &Document<T>, warnings: &[UserWarning]) -> Vec<String> {
+    if response.raw.get("warnings").is_some() {
+        return described(warnings);
+    }
+    let warning = "this node is of an earlier release, and does not report other ways to log in: \
+                   check auth.password_file and the other [auth] keys on all nodes";
+    vec![warning.to_owned()]
+}
+
+fn described(warnings: &[UserWarning]) -> Vec<String> {
+    let describe = |warning: &UserWarning| {
+        let nodes: Vec<NodeId> = warning.nodes.iter().copied().map(NodeId).collect();
+        if nodes.is_empty() {
+            warning.message.clone()
+        } else {
+            format!("{} ({})", warning.message, listed(&nodes))
+        }
+    };
+    warnings.iter().map(describe).collect()
 }
 
 /// Reads a password and hashes it, so that the password itself never leaves this process.
