@@ -83,7 +83,9 @@ export function Members({ state, role }) {
   const confirmation = (node) =>
     `Remove node ${node.id} from the cluster? Its clients will move to the other nodes, ` +
     "and its data directory cannot be reused.";
+  // The key closes an open dialog when another node moves into its row.
   const remove = (node) => html`<${Action}
+    key=${node.id}
     name="Remove"
     danger
     confirmation=${confirmation(node)}

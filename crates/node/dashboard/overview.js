@@ -96,7 +96,7 @@ function Nodes({ state, role }) {
     bytes(node.disk?.free_bytes),
     duration(node.uptime_s),
     node.version,
-    html`<${Drain} node=${node} state=${state} role=${role} />`,
+    html`<${Drain} key=${node.id} node=${node} state=${state} role=${role} />`,
   ]);
   return html`<${Table} label="Nodes" head=${head} rows=${rows} />`;
 }

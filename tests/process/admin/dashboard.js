@@ -157,30 +157,96 @@ async function members(page) {
   assert.match((await download).suggestedFilename(), /^holdfast-.*\.tar\.zst$/);
 }
 
-async function access(page) {
+/** Removing a user shows the warnings of the node, as text. */
+async function users(page) {
   await page.getByRole("link", { name: "Access" }).click();
   await page.getByLabel("Username").fill("<b>bob</b>");
   await page.getByLabel("Password").fill("secret");
   await click(page, "Add user");
+  const addWarning = async (route) => {
+    const json = await (await route.fetch()).json();
+    json.warnings.push({ source: "auth.http", nodes: [1, 3], message: "<i>still</i> admitted" });
+    await route.fulfill({ json });
+  };
+  await page.route("**/api/v1/users/*", addWarning, { times: 1 });
   const user = page
     .getByRole("region", { name: "Users" })
     .getByRole("row")
     .filter({ hasText: "<b>bob</b>" });
   await user.getByRole("button", { name: "Remove" }).click();
+  await sees(page.getByRole("dialog"), "This is the last user");
   await confirm(page, "Remove");
   await sees(page, "No users are stored in the cluster.");
+  await sees(page, "Removed user <b>bob</b>, but the change may not apply to every login.");
+  await page.getByRole("alert").filter({ hasText: "<i>still</i> admitted (nodes 1, 3)" }).waitFor();
+}
+
+/** Calls `/rules` as another administrator would. */
+async function rulesApi(page, method, data) {
+  const headers = { authorization: `Bearer ${admin}` };
+  const response = await page.request.fetch(`${url}/api/v1/rules`, { method, headers, data });
+  assert.ok(response.ok(), await response.text());
+  return response.json();
+}
+
+/** A rule is applied only after its preview is confirmed, and can be undone. */
+async function previewAndUndo(page) {
+  const dialog = page.getByRole("dialog");
+  await sees(page, "Without rules, everything is allowed.");
   await page.getByLabel("Applies to").fill("role:x");
   await page.getByLabel("Topics").fill("a/# b");
   await click(page, "Add rule");
-  await sees(page, "rules.0.who");
+  await sees(dialog, "rules.0.who");
+  assert.ok(await dialog.getByRole("button", { name: "Add rule" }).isDisabled());
+  await confirm(page, "Cancel");
+  await dialog.waitFor({ state: "hidden" });
   await page.getByLabel("Applies to").fill("all");
   await click(page, "Add rule");
-  const rule = page
-    .getByRole("region", { name: "ACL rules" })
-    .getByRole("row")
-    .filter({ hasText: "a/#" });
-  await rule.getByRole("button", { name: "Remove" }).click();
-  await confirm(page, "Remove");
+  await sees(dialog, "This adds the first ACL rule");
+  for (const name of [/^Clients that lose access [1-9]/, /^Queued messages withheld [1-9]/]) {
+    await dialog.getByRole("row", { name }).waitFor();
+  }
+  assert.equal(await page.locator(":focus").innerText(), "Cancel");
+  await page.keyboard.press("Escape");
+  await dialog.waitFor({ state: "hidden" });
+  assert.deepEqual((await rulesApi(page, "GET")).rules, []);
+
+  await click(page, "Add rule");
+  await confirm(page, "Add rule");
+  await sees(page, "Rule added.");
+  await click(page, "Undo");
+  await sees(dialog, "Everything becomes allowed");
+  await confirm(page, "Allow everything");
+  await sees(page, "Change undone.");
+  await sees(page, "No ACL rules.");
+}
+
+/** A dialog never applies to other rules than those that it was opened for. */
+async function concurrentRuleChange(page) {
+  const dialog = page.getByRole("dialog");
+  const table = page.getByRole("region", { name: "ACL rules" });
+  const remove = (text) =>
+    table.getByRole("row").filter({ hasText: text }).getByRole("button").click();
+  const all = { who: "all", allow: ["publish", "subscribe"], topics: ["#"] };
+  const secret = { who: "all", deny: ["subscribe"], topics: ["secret/#"] };
+  await rulesApi(page, "PUT", { rules: [all] });
+  await remove("allow");
+  await sees(dialog, "Clients examined");
+  await rulesApi(page, "PUT", { rules: [secret, all] });
+  await sees(page, "secret/#");
+  await confirm(page, "Allow everything");
+  await dialog.locator(".error").waitFor();
+  assert.deepEqual((await rulesApi(page, "GET")).rules, [secret, all]);
+  await confirm(page, "Cancel");
+
+  const unavailable = (route) => route.fulfill({ status: 503, json: { detail: "busy" } });
+  await page.route("**/api/v1/rules/preview", unavailable, { times: 1 });
+  await remove("secret/#");
+  await sees(dialog, "The effect is unknown (busy).");
+  await confirm(page, "Remove rule");
+  await table.getByText("secret/#").waitFor({ state: "detached" });
+  await remove("allow");
+  await confirm(page, "Allow everything");
   await sees(page, "No ACL rules.");
 }
 
@@ -258,7 +324,9 @@ async function main() {
   await topics(page);
   await sorting(page);
   await clients(page);
-  await access(page);
+  await users(page);
+  await previewAndUndo(page);
+  await concurrentRuleChange(page);
   await trace(page);
   await members(page);
   await drain(page);
