@@ -1,6 +1,6 @@
 //! A connection that records every packet, before writing it or after reading it.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use testkit::NodeId;
 use testkit::recording::{End, Recording, Step};
 use testkit::wire::{decoder, encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 /// A node that is stopped still accepts connections; one that is dead refuses them.
@@ -50,7 +50,24 @@ impl Wire {
     /// Opens a connection; `None` when nobody accepts.
     pub(crate) async fn open(address: Address, name: Name, recording: &Recording) -> Option<Self> {
         let stream = timeout(OPENED_WITHIN, TcpStream::connect(address.mqtt)).await;
-        let stream = stream.ok()?.ok()?;
+        Self::over(stream.ok()?.ok()?, address.node, name, recording)
+    }
+
+    /// [`open`](Self::open) from a chosen loopback address.
+    pub(crate) async fn open_from(
+        source: Ipv4Addr,
+        address: Address,
+        name: Name,
+        recording: &Recording,
+    ) -> Option<Self> {
+        let socket = TcpSocket::new_v4().expect("a socket can be created");
+        let source = SocketAddr::from((source, 0));
+        socket.bind(source).expect("loopback has a free port");
+        let stream = timeout(OPENED_WITHIN, socket.connect(address.mqtt)).await;
+        Self::over(stream.ok()?.ok()?, address.node, name, recording)
+    }
+
+    fn over(stream: TcpStream, node: NodeId, name: Name, recording: &Recording) -> Option<Self> {
         stream.set_nodelay(true).ok()?;
         let wire = Self {
             stream,
@@ -59,7 +76,7 @@ impl Wire {
             name,
             recording: recording.clone(),
         };
-        wire.record(Step::Opened(address.node));
+        wire.record(Step::Opened(node));
         Some(wire)
     }
 

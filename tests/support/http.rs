@@ -50,17 +50,31 @@ pub async fn request(
     headers: &[(&str, &str)],
     body: &str,
 ) -> Answer {
+    let answer = try_request(address, (method, path), headers, body).await;
+    answer.unwrap_or_else(|| panic!("{method} {path}: no answer"))
+}
+
+/// [`request`] to a node that may be dead. Returns `None` if the connection is refused, or closed
+/// without a response. In either case, the node is no longer processing the request.
+///
+/// # Panics
+/// When the connection stays open without a response.
+pub async fn try_request(
+    address: SocketAddr,
+    (method, path): (&str, &str),
+    headers: &[(&str, &str)],
+    body: &str,
+) -> Option<Answer> {
     let sent = send(address, (method, path), headers, body);
     let answer = tokio::time::timeout(ANSWER_OF_API_WITHIN, sent).await;
-    let answer = answer.ok().flatten();
-    let answer = answer.unwrap_or_else(|| panic!("{method} {path}: no answer"));
-    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer has a head");
-    let (status, _) = parse_response(&answer).expect("an answer has a status");
-    Answer {
+    let answer = answer.unwrap_or_else(|_elapsed| panic!("{method} {path}: no answer in time"))?;
+    let (head, _) = answer.split_once("\r\n\r\n")?;
+    let (status, body) = parse_response(&answer)?;
+    Some(Answer {
         status,
         head: head.to_lowercase(),
-        body: body.to_owned(),
-    }
+        body,
+    })
 }
 
 async fn send(
