@@ -32,7 +32,10 @@
 //! `counting.rs` measures how much was checked. `story.rs` builds connections, sessions and
 //! messages from the records, and `subscription.rs` computes the subscriptions that a session may
 //! or must have had at a given time.
+//!
+//! [`access`] is a separate checker, for histories in which users and ACL rules change.
 
+pub mod access;
 mod copies;
 mod counting;
 mod drain;
