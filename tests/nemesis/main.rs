@@ -8,6 +8,8 @@
 //!
 //! `testkit::monitor` checks availability during a fault, and the output of `holdfast status`.
 //! `HOLDFAST_NEMESIS_PLANS` restricts the faults to those named, such as `InboundCut,ForeignDisk`.
+//!
+//! A second test, in `access.rs`, changes users and ACL rules during faults.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -17,6 +19,7 @@
     reason = "tests fail by panicking, and whatever they do not expect is a failure"
 )]
 
+mod access;
 mod actor;
 mod backups;
 mod faults;
