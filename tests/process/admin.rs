@@ -1,11 +1,13 @@
 //! The admin API, the dashboard, metrics, tracing and configuration reloads.
 
 mod api;
+mod audit;
 mod dashboard;
 mod durations;
 mod losses;
 mod openapi;
 mod otlp;
 mod reload;
+mod secrets;
 mod sys_topics;
 mod trace;

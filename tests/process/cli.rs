@@ -1,5 +1,6 @@
 //! The commands of `holdfast`.
 
+mod access_changes;
 mod command_tls;
 pub(crate) mod commands;
 mod escaping;

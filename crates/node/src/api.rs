@@ -2,8 +2,7 @@
 //!
 //! Nodes and CLIs of different releases talk to each other, so these rules apply:
 //!
-//! - Requests omit unset fields, so that earlier releases accept them. They reject unknown fields,
-//!   except for [`users::UserChange`].
+//! - Requests omit unset fields, so that earlier releases accept them. They reject unknown fields.
 //! - Responses ignore unknown fields. Types that one node relays for another keep them in `other`.
 //! - A field that an earlier release lacks is optional or has a default. A field that decides
 //!   success or an exit code is required.
@@ -61,6 +60,7 @@
 //! | `DELETE /users/{name}` | | [`users::UserRemoved`] |
 //! | `GET /rules` | | [`rules::Rules`] |
 //! | `PUT /rules` | [`rules::NewRules`] | [`rules::RulesReplaced`] |
+//! | `POST /rules/preview` | [`rules::NewRules`] | [`rules::RulesPreview`] |
 //! | `POST /trace` | [`trace::NewTrace`] | [`trace::TraceStarted`] |
 //! | `GET /trace/{id}` | | [`trace::Trace`] |
 //! | `DELETE /trace/{id}` | | [`trace::TraceStopped`] |

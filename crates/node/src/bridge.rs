@@ -150,7 +150,7 @@ impl BridgeTask {
         let forwarder = Forwarder::new(mappings, self.mark(), limits);
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         bridges::bridge_is_up(name, direction, true);
-        tracing::info!(name, direction, url = self.bridge.url, "bridge connected");
+        tracing::info!(name, direction, url = %self.bridge.url, "bridge connected");
         relay(forwarder, source, target, |count| {
             bridges::bridge_forwarded(name, direction, count);
         })
@@ -162,16 +162,25 @@ impl BridgeTask {
     async fn reclaim_session(&self) {
         let broker = &self.broker;
         let shard = broker.shards.shard(broker.shard_of(&self.client_id));
-        let view = shard.and_then(|shard| shard.with_machine(|machine| machine.session_view(&self.client_id)));
+        let view = shard
+            .and_then(|shard| shard.with_machine(|machine| machine.session_view(&self.client_id)));
         let (Some(view), Some(local)) = (view, broker.serving()) else {
             return;
         };
         let user = view.owner.as_ref().map(Utf8::as_str);
-        if user == Origin::of_bridge(&self.bridge.name).certificate_identity.as_deref() {
+        if user
+            == Origin::of_bridge(&self.bridge.name)
+                .certificate_identity
+                .as_deref()
+        {
             return;
         }
         let client_id = self.client_id.as_str();
-        tracing::warn!(client_id, user, "ending a session that uses the client ID of a bridge");
+        tracing::warn!(
+            client_id,
+            user,
+            "ending a session that uses the client ID of a bridge"
+        );
         if let Err(error) = session_purge::purge(broker, &local, &view).await {
             tracing::warn!(client_id, %error, "failed to end session");
         }
@@ -285,7 +294,7 @@ impl BridgeTask {
     /// differs from the mark of a bridge that the remote broker may have to this cluster.
     fn mark(&self) -> Utf8 {
         let (name, url) = (&self.bridge.name, &self.bridge.url);
-        let digest = Sha256::digest(url);
+        let digest = Sha256::digest(url.expose());
         let [first, second, ..] = <[u8; 32]>::from(digest);
         let mark = format!("{name}-{first:02x}{second:02x}");
         Utf8::try_from(mark.as_str()).unwrap_or_default()

@@ -27,6 +27,7 @@ pub(crate) mod partitions;
 pub(crate) mod peer_probe;
 pub(crate) mod peer_reports;
 pub(crate) mod peers;
+pub(crate) mod proposal;
 pub(crate) mod reachability;
 pub(crate) mod session_expiry;
 pub(crate) mod session_purge;

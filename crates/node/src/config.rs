@@ -40,8 +40,10 @@ pub(crate) mod value;
 
 pub(crate) use acl::{AclRule, Actions, Permission, RuleError, RuleText, WHO, Who};
 pub(crate) use admin::AdminConfig;
-pub(crate) use auth::{AclDefault, AnonymousAccess, AuthConfig, FirstUser, JwtConfig, WideSubscriptions};
-pub(crate) use auth_http::HttpAuthConfig;
+pub(crate) use auth::{
+    AclDefault, AnonymousAccess, AuthConfig, FirstUser, JwtConfig, WideSubscriptions,
+};
+pub(crate) use auth_http::{HttpAuthConfig, HttpDialect, ResponseMode};
 pub(crate) use bridge::{BridgeConfig, BridgeTopic, Direction};
 pub(crate) use client_rule::{ClientRule, QosSet, RuleTopic};
 pub(crate) use cluster::{ClusterConfig, Peer, peer};

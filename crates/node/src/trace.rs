@@ -37,7 +37,7 @@ pub(crate) use self::export::{Exporter, SpanOutcome};
 /// The length to which recorded topics and the client IDs of spans are truncated.
 const TEXT_BYTES_MAX: usize = 256;
 /// The prefix of the cluster settings that define traces.
-const PREFIX: &str = "trace/";
+pub(crate) const PREFIX: &str = "trace/";
 
 /// The direction of a message, relative to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

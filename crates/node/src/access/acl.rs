@@ -118,7 +118,9 @@ fn compile(rules: &[AclRule], subject: Subject<'_>) -> Box<[Rule]> {
         qos: QosSet::ALL,
         retain: None,
     });
-    own.chain(general).filter(|rule| !rule.filters.is_empty()).collect()
+    own.chain(general)
+        .filter(|rule| !rule.filters.is_empty())
+        .collect()
 }
 
 fn applies_to(who: &Who, subject: Subject<'_>) -> bool {
@@ -146,7 +148,9 @@ fn filters(rule: &AclRule, subject: Subject<'_>) -> Arc<[Box<str>]> {
         }
         let own = substituted(topic, subject);
         // A name that starts with `$` must not reach `$SYS` or similar, unless the rule itself does.
-        let is_ordinary = own.as_ref().is_some_and(|own| !own.starts_with('$') || topic.starts_with('$'));
+        let is_ordinary = own
+            .as_ref()
+            .is_some_and(|own| !own.starts_with('$') || topic.starts_with('$'));
         match rule.permission {
             _ if is_ordinary => [own, None],
             Permission::Allow => [None, None],
@@ -181,7 +185,9 @@ fn substituted(topic: &str, subject: Subject<'_>) -> Option<Box<str>> {
         rest = from.get(2..).unwrap_or_default();
     }
     filter.push_str(rest);
-    TopicFilter::try_from(filter.as_str()).is_ok().then(|| filter.into())
+    TopicFilter::try_from(filter.as_str())
+        .is_ok()
+        .then(|| filter.into())
 }
 
 /// Returns a filter that covers every possible substitution of `%u` and `%c`.
@@ -196,7 +202,12 @@ fn covering_filter(topic: &str) -> Box<str> {
 mod tests {
     use super::*;
 
-    pub(super) fn rule(permission: Permission, who: Who, actions: &str, topics: &[&str]) -> AclRule {
+    pub(super) fn rule(
+        permission: Permission,
+        who: Who,
+        actions: &str,
+        topics: &[&str],
+    ) -> AclRule {
         AclRule {
             who,
             permission,
@@ -214,7 +225,7 @@ mod tests {
             user,
             client_id: "c1",
             groups: &groups,
- rules: &[],
+            rules: &[],
         };
         Rights::new(&Acl::of(rules.to_vec()), subject)
     }
@@ -243,7 +254,13 @@ mod tests {
 
     #[test]
     fn a_name_with_a_leading_dollar_sign_is_denied_but_not_allowed() {
-        let of = |permission, topic| filters(&rule(permission, Who::All, "s", &[topic]), subject(Some("$SYS"), "c")).join(" ");
+        let of = |permission, topic| {
+            filters(
+                &rule(permission, Who::All, "s", &[topic]),
+                subject(Some("$SYS"), "c"),
+            )
+            .join(" ")
+        };
         assert_eq!(of(Permission::Allow, "%u/#"), "");
         assert_eq!(of(Permission::Deny, "%u/#"), "$SYS/# #");
         assert_eq!(of(Permission::Allow, "$SYS/%u"), "$SYS/$SYS");

@@ -72,7 +72,9 @@ impl Bans {
     pub(super) fn has_client(&self, client_id: &str, address: Option<IpAddr>) -> bool {
         let is_in = |address: IpAddr| {
             let address = address.to_canonical();
-            self.networks.iter().any(|network| network.contains(&address))
+            self.networks
+                .iter()
+                .any(|network| network.contains(&address))
         };
         self.clients.contains(client_id) || address.is_some_and(is_in)
     }
@@ -116,7 +118,11 @@ mod tests {
             ("2001:db8::1", true),
             ("2001:db8::2", false),
         ] {
-            assert_eq!(bans.has_client("x", Some(address(text))), expected, "{text}");
+            assert_eq!(
+                bans.has_client("x", Some(address(text))),
+                expected,
+                "{text}"
+            );
         }
     }
 

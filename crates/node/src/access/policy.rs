@@ -145,7 +145,9 @@ impl AccessPolicy {
 
     /// Returns whether `auth.scram_file` has the user.
     pub(crate) fn has_scram_user(&self, user: &str) -> bool {
-        self.scram.as_ref().is_some_and(|scram| scram.fingerprint(user).is_some())
+        self.scram
+            .as_ref()
+            .is_some_and(|scram| scram.fingerprint(user).is_some())
     }
 
     /// Returns whether `user` is `auth.first_user`, and is about to be created.
@@ -158,8 +160,14 @@ impl AccessPolicy {
     }
 
     /// Returns whether the ban file lists the client ID, the username or the address.
-    pub(crate) fn is_banned(&self, client_id: &str, user: Option<&str>, address: Option<IpAddr>) -> bool {
-        self.bans.has_client(client_id, address) || user.is_some_and(|user| self.bans.has_user(user))
+    pub(crate) fn is_banned(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+        address: Option<IpAddr>,
+    ) -> bool {
+        self.bans.has_client(client_id, address)
+            || user.is_some_and(|user| self.bans.has_user(user))
     }
 
     /// Checks a client against the ban file.

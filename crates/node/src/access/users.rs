@@ -76,7 +76,11 @@ impl ClusterUser {
         let mut changed = after.iter().filter(|(name, setting)| {
             Some(setting.version) > newest && name.as_str().starts_with(PREFIX)
         });
-        changed.any(|(name, new)| before.get(name).is_some_and(|old| groups(old) != groups(new)))
+        changed.any(|(name, new)| {
+            before
+                .get(name)
+                .is_some_and(|old| groups(old) != groups(new))
+        })
     }
 
     /// Returns the value of the user's setting.
@@ -111,12 +115,15 @@ impl Users {
     /// Returns whether the user exists. A user that this version cannot parse exists, and cannot
     /// log in.
     pub(crate) fn contains(&self, user: &str) -> bool {
-        self.is_in_file(user) || ClusterUser::setting(user).is_some_and(|name| self.settings.contains_key(&name))
+        self.is_in_file(user)
+            || ClusterUser::setting(user).is_some_and(|name| self.settings.contains_key(&name))
     }
 
     /// Returns whether the password file has the user.
     pub(crate) fn is_in_file(&self, user: &str) -> bool {
-        self.file.as_ref().is_some_and(|file| file.fingerprint(user).is_some())
+        self.file
+            .as_ref()
+            .is_some_and(|file| file.fingerprint(user).is_some())
     }
 
     /// Returns the fingerprint of a user's password hash.

@@ -31,16 +31,25 @@ pub(crate) struct WillAuthor {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Method {
-    Anonymous { is_local: bool },
+    Anonymous {
+        is_local: bool,
+    },
     Bridge,
     Certificate,
     /// `credential` is set only for a cluster user, because the files of the nodes may have
     /// different hashes for one password.
-    Password { credential: Option<u64> },
+    Password {
+        credential: Option<u64>,
+    },
     Scram,
     /// `is_granted` is set if the service's rules for the client allow the will.
-    Service { is_granted: bool },
-    Token { credential: Option<u64>, groups: Vec<String> },
+    Service {
+        is_granted: bool,
+    },
+    Token {
+        credential: Option<u64>,
+        groups: Vec<String>,
+    },
 }
 
 /// Why a will is discarded.
@@ -67,20 +76,33 @@ pub(crate) struct WillCheck<'a> {
 
 impl WillAuthor {
     /// Describes a client that `policy` has admitted with `will`.
-    pub(crate) fn new(principal: &Principal, origin: &Origin, policy: &AccessPolicy, will: &Will) -> Self {
+    pub(crate) fn new(
+        principal: &Principal,
+        origin: &Origin,
+        policy: &AccessPolicy,
+        will: &Will,
+    ) -> Self {
         let is_delayed = will.delay_interval_s > 0;
         let method = match principal.evidence {
-            Evidence::None => Method::Anonymous { is_local: origin.is_local },
+            Evidence::None => Method::Anonymous {
+                is_local: origin.is_local,
+            },
             Evidence::Bridge => Method::Bridge,
             Evidence::Certificate => Method::Certificate,
             Evidence::Password(hash) => {
-                let is_in_file = policy.users.is_in_file(principal.user().unwrap_or_default());
-                Method::Password { credential: (is_delayed && !is_in_file).then(|| hash.short()) }
+                let is_in_file = policy
+                    .users
+                    .is_in_file(principal.user().unwrap_or_default());
+                Method::Password {
+                    credential: (is_delayed && !is_in_file).then(|| hash.short()),
+                }
             }
             Evidence::Scram(_) => Method::Scram,
             Evidence::Service { .. } => {
                 let own = Rights::new(&Acl::deny_all(), principal.subject(""));
-                Method::Service { is_granted: own.may_publish_will(will) }
+                Method::Service {
+                    is_granted: own.may_publish_will(will),
+                }
             }
             Evidence::Token { key, .. } => Method::Token {
                 credential: is_delayed.then(|| key.short()),
@@ -111,10 +133,13 @@ impl WillCheck<'_> {
         let (client_id, message) = (will.client_id.as_str(), &will.message);
         match &will.origin {
             WillOrigin::Author(stored) => {
-                let author = serde_json::from_slice(stored).map_err(|_json| WillDenied::Unparsable)?;
+                let author =
+                    serde_json::from_slice(stored).map_err(|_json| WillDenied::Unparsable)?;
                 self.by_author(&author, client_id, message)
             }
-            WillOrigin::Owner(owner) => self.by_owner(owner.as_ref().map(Utf8::as_str), client_id, message),
+            WillOrigin::Owner(owner) => {
+                self.by_owner(owner.as_ref().map(Utf8::as_str), client_id, message)
+            }
             // The will is due as soon as its connection ends, and the connection has checked it.
             WillOrigin::Unknown => Ok(()),
         }
@@ -124,7 +149,12 @@ impl WillCheck<'_> {
     ///
     /// # Errors
     /// The will must be discarded.
-    pub(crate) fn by_author(self, author: &WillAuthor, client_id: &str, message: &Message) -> Result<(), WillDenied> {
+    pub(crate) fn by_author(
+        self,
+        author: &WillAuthor,
+        client_id: &str,
+        message: &Message,
+    ) -> Result<(), WillDenied> {
         let user = author.user.as_deref();
         if self.policy.is_banned(client_id, user, Some(author.address)) {
             return Err(WillDenied::Banned);
@@ -137,9 +167,20 @@ impl WillCheck<'_> {
             Method::Bridge | Method::Service { is_granted: true } => return Ok(()),
             Method::Password { .. } => self.policy.users.groups(user.unwrap_or_default()),
             Method::Token { groups, .. } => groups.clone(),
-            Method::Anonymous { .. } | Method::Certificate | Method::Scram | Method::Service { .. } => Vec::new(),
+            Method::Anonymous { .. }
+            | Method::Certificate
+            | Method::Scram
+            | Method::Service { .. } => Vec::new(),
         };
-        self.by_rules(Subject { user, client_id, groups: &groups, rules: &[] }, message)
+        self.by_rules(
+            Subject {
+                user,
+                client_id,
+                groups: &groups,
+                rules: &[],
+            },
+            message,
+        )
     }
 
     fn may_log_in(self, author: &WillAuthor) -> bool {
@@ -147,9 +188,10 @@ impl WillCheck<'_> {
         match author.method {
             Method::Anonymous { is_local } => policy.admits_anonymous(is_local),
             Method::Bridge | Method::Certificate => true,
-            Method::Password { credential } => policy.users.fingerprint(user).is_some_and(|hash| {
-                credential.is_none_or(|credential| credential == hash.short())
-            }),
+            Method::Password { credential } => policy
+                .users
+                .fingerprint(user)
+                .is_some_and(|hash| credential.is_none_or(|credential| credential == hash.short())),
             Method::Scram => policy.has_scram_user(user),
             Method::Service { .. } => policy.service.is_some(),
             Method::Token { credential, .. } => policy.tokens.as_ref().is_some_and(|tokens| {
@@ -159,7 +201,12 @@ impl WillCheck<'_> {
     }
 
     /// Authorizes a will that an earlier cluster version stored, as far as its username allows.
-    fn by_owner(self, user: Option<&str>, client_id: &str, message: &Message) -> Result<(), WillDenied> {
+    fn by_owner(
+        self,
+        user: Option<&str>,
+        client_id: &str,
+        message: &Message,
+    ) -> Result<(), WillDenied> {
         let policy = self.policy;
         if policy.is_banned(client_id, user, None) {
             return Err(WillDenied::Banned);
@@ -177,12 +224,23 @@ impl WillCheck<'_> {
             return Err(WillDenied::Revoked);
         }
         let groups = policy.users.groups(name);
-        self.by_rules(Subject { user, client_id, groups: &groups, rules: &[] }, message)
+        self.by_rules(
+            Subject {
+                user,
+                client_id,
+                groups: &groups,
+                rules: &[],
+            },
+            message,
+        )
     }
 
     fn by_rules(self, subject: Subject<'_>, message: &Message) -> Result<(), WillDenied> {
         let rights = Rights::new(&self.policy.acl, subject);
-        rights.may_publish(&message.topic, message.qos, message.retain).then_some(()).ok_or(WillDenied::Acl)
+        rights
+            .may_publish(&message.topic, message.qos, message.retain)
+            .then_some(())
+            .ok_or(WillDenied::Acl)
     }
 }
 
@@ -193,9 +251,12 @@ mod tests {
     /// Shards and backups contain this format.
     #[test]
     fn the_stored_format_is_stable() {
-        let stored = r#"{"method":{"password":{"credential":7}},"address":"192.0.2.1","user":"ann"}"#;
+        let stored =
+            r#"{"method":{"password":{"credential":7}},"address":"192.0.2.1","user":"ann"}"#;
         let author = WillAuthor {
-            method: Method::Password { credential: Some(7) },
+            method: Method::Password {
+                credential: Some(7),
+            },
             address: [192, 0, 2, 1].into(),
             user: Some("ann".to_owned()),
             certificate: None,

@@ -28,7 +28,7 @@ macro_rules! file {
 }
 
 const INDEX: File = file!("index.html", "text/html; charset=utf-8");
-const FILES: [File; 15] = [
+const FILES: [File; 16] = [
     file!("icon.svg", "image/svg+xml"),
     file!("style.css", "text/css"),
     (
@@ -47,6 +47,7 @@ const FILES: [File; 15] = [
     file!("trace.js", "text/javascript"),
     file!("overview.js", "text/javascript"),
     file!("parts.js", "text/javascript"),
+    file!("preview.js", "text/javascript"),
     file!("topics.js", "text/javascript"),
 ];
 

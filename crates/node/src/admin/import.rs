@@ -19,7 +19,7 @@ use super::{AdminState, publish};
 use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::cluster::broker::Broker;
-use crate::cluster::session_purge::propose;
+use crate::cluster::proposal::propose;
 use crate::cluster::upgrade::WITH_SETTINGS;
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other

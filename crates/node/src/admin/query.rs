@@ -21,8 +21,9 @@ use crate::access::rules;
 use crate::base::proto::query::query_server::{Query, QueryServer};
 use crate::base::proto::query::{
     Connection, ConnectionsReply, ConnectionsRequest, DrainReply, DrainRequest, EndedReply,
-    EndedRequest, KickReply, KickRequest, LoginSourcesReply, LoginSourcesRequest, PreviewRulesReply, PreviewRulesRequest, NodeReply, NodeRequest, Subscription, TrailReply,
-    TrailRequest, TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
+    EndedRequest, KickReply, KickRequest, LoginSourcesReply, LoginSourcesRequest, NodeReply,
+    NodeRequest, PreviewRulesReply, PreviewRulesRequest, Subscription, TrailReply, TrailRequest,
+    TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -171,7 +172,10 @@ impl Query for QueryService {
         Ok(Response::new(UndrainReply {}))
     }
 
-    async fn preview_rules(&self, request: Request<PreviewRulesRequest>) -> Result<Response<PreviewRulesReply>, Status> {
+    async fn preview_rules(
+        &self,
+        request: Request<PreviewRulesRequest>,
+    ) -> Result<Response<PreviewRulesReply>, Status> {
         let request = request.into_inner();
         self.admit(&request.cluster)?;
         let rules = rules::parse(&request.rules);
@@ -181,11 +185,17 @@ impl Query for QueryService {
         }
         let preview = rules_preview::scan(&self.broker, rules, Scope::Connected).await;
         let preview = preview.map_err(|busy| Status::unavailable(busy.to_string()))?;
-        let json = serde_json::to_vec(&preview).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(PreviewRulesReply { document: json.into() }))
+        let json =
+            serde_json::to_vec(&preview).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(PreviewRulesReply {
+            document: json.into(),
+        }))
     }
 
-    async fn login_sources(&self, request: Request<LoginSourcesRequest>) -> Result<Response<LoginSourcesReply>, Status> {
+    async fn login_sources(
+        &self,
+        request: Request<LoginSourcesRequest>,
+    ) -> Result<Response<LoginSourcesReply>, Status> {
         let request = request.into_inner();
         self.admit(&request.cluster)?;
         Ok(Response::new(login_sources(&self.broker, &request.users)))

@@ -140,6 +140,7 @@ fn write_routes() -> Vec<Route> {
         administer(put, "/api/v1/users/{name}", users::change),
         administer(delete, "/api/v1/users/{name}", users::remove),
         administer(put, "/api/v1/rules", rules::replace),
+        administer(post, "/api/v1/rules/preview", rules::preview),
         operate(post, "/api/v1/nodes/{id}/drain", cluster::drain),
         operate(post, "/api/v1/nodes/{id}/undrain", cluster::undrain),
         operate(delete, "/api/v1/clients/{id}", clients::kick),

@@ -97,12 +97,15 @@ impl Validated {
     async fn read(request: Request) -> Result<Self, Problem> {
         let body: NewRules<RuleText> = read_json(request, RULES_BYTES_MAX).await?;
         let rules = body.rules.iter().enumerate().map(|(index, rule)| {
-            AclRule::parse(rule).map_err(|problem| Problem::bad_request(format!("rules.{index}.{problem}")))
+            AclRule::parse(rule)
+                .map_err(|problem| Problem::bad_request(format!("rules.{index}.{problem}")))
         });
         let value = serde_json::to_vec(&body.rules);
         Ok(Self {
             rules: rules.collect::<Result<_, _>>()?,
-            value: value.map_err(|error| Problem::bad_request(error.to_string()))?.into(),
+            value: value
+                .map_err(|error| Problem::bad_request(error.to_string()))?
+                .into(),
             version: body.version,
         })
     }

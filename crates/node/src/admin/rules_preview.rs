@@ -48,7 +48,11 @@ pub(super) struct Busy;
 ///
 /// # Errors
 /// Another scan does not end in time.
-pub(super) async fn scan(broker: &Arc<Broker>, rules: Vec<AclRule>, scope: Scope) -> Result<RulesPreview, Busy> {
+pub(super) async fn scan(
+    broker: &Arc<Broker>,
+    rules: Vec<AclRule>,
+    scope: Scope,
+) -> Result<RulesPreview, Busy> {
     let Ok(Ok(permit)) = tokio::time::timeout(SCAN_TIMEOUT / 3, SCANS.acquire()).await else {
         return Err(Busy);
     };
@@ -98,7 +102,8 @@ struct Scan<'a> {
 
 impl Scan<'_> {
     fn run(mut self, scope: &Scope) -> RulesPreview {
-        self.preview.allows_everything = self.after.allows_everything() && !self.policy.acl.allows_everything();
+        self.preview.allows_everything =
+            self.after.allows_everything() && !self.policy.acl.allows_everything();
         self.preview.grace_s = self.policy.grace.as_secs();
         for shard in self.broker.shards.iter() {
             self.topics.clear();
@@ -136,50 +141,74 @@ impl Scan<'_> {
     fn examine(&mut self, shard: &Shard, view: &SessionView) {
         let (details, subscriptions) = self.connection(view).unzip();
         let (before, after) = self.rights(view, details.as_ref());
-        let change = RightsChange { before: &before, after: &after };
+        let change = RightsChange {
+            before: &before,
+            after: &after,
+        };
         self.preview.clients += 1;
         if before == after {
             return;
         }
         self.preview.clients_widened += u64::from(change.widens());
         let will = details.and_then(|details| details.will);
-        self.preview.clients_disconnected += u64::from(will.is_some_and(|will| !after.may_publish_will(&will)));
+        self.preview.clients_disconnected +=
+            u64::from(will.is_some_and(|will| !after.may_publish_will(&will)));
         if !change.restricts() {
             return;
         }
         self.preview.clients_restricted += 1;
         if self.preview.examples.len() < EXAMPLES_MAX {
-            self.preview.examples.push(view.client_id.as_str().to_owned());
+            self.preview
+                .examples
+                .push(view.client_id.as_str().to_owned());
         }
         let stored = || {
             let stored = shard.with_machine(|machine| machine.subscriptions_of(&view.client_id));
             let stored = stored.unwrap_or_default().into_iter();
-            stored.map(|(filter, it)| (filter, it.options.qos)).collect()
+            stored
+                .map(|(filter, it)| (filter, it.options.qos))
+                .collect()
         };
         for (filter, qos) in subscriptions.unwrap_or_else(stored) {
-            let is_suspended = filter.is_shared() && after.grant(&filter, qos) == Grant::Denied && before.grant(&filter, qos) != Grant::Denied;
+            let is_suspended = filter.is_shared()
+                && after.grant(&filter, qos) == Grant::Denied
+                && before.grant(&filter, qos) != Grant::Denied;
             self.preview.shared_subscriptions += u64::from(is_suspended);
-            self.preview.subscriptions += u64::from(is_suspended || change.restricts_subscription(&filter));
+            self.preview.subscriptions +=
+                u64::from(is_suspended || change.restricts_subscription(&filter));
         }
         self.preview.queued_messages += self.denied_messages(shard, view, change);
     }
 
     /// Returns the details and subscriptions of the session's connection, if it is on this node.
-    fn connection(&self, view: &SessionView) -> Option<(ConnectionDetails, Vec<(TopicFilter, codec::Qos)>)> {
+    fn connection(
+        &self,
+        view: &SessionView,
+    ) -> Option<(ConnectionDetails, Vec<(TopicFilter, codec::Qos)>)> {
         let (holder, local) = view.holder.zip(self.broker.dispatch.incarnation())?;
         if holder != local.holder(holder.connection) {
             return None;
         }
         let details = local.registry.facts(holder.connection)?;
         let subscriptions = local.registry.subscriptions(holder.connection).into_iter();
-        Some((details, subscriptions.map(|(filter, it)| (filter, it.options.qos)).collect()))
+        Some((
+            details,
+            subscriptions
+                .map(|(filter, it)| (filter, it.options.qos))
+                .collect(),
+        ))
     }
 
     /// Returns the rights of a client before and after the change.
-    fn rights(&mut self, view: &SessionView, details: Option<&ConnectionDetails>) -> (Rights, Rights) {
+    fn rights(
+        &mut self,
+        view: &SessionView,
+        details: Option<&ConnectionDetails>,
+    ) -> (Rights, Rights) {
         let user = view.owner.as_ref().map(Utf8::as_str);
         let users = &self.policy.users;
-        let is_external = self.policy.has_external_users() && user.is_some_and(|user| !users.contains(user));
+        let is_external =
+            self.policy.has_external_users() && user.is_some_and(|user| !users.contains(user));
         self.preview.is_estimate |= details.is_none() && is_external;
         let groups = match details.and_then(|details| details.groups.as_deref()) {
             Some(groups) => groups.to_vec(),
@@ -191,12 +220,22 @@ impl Scan<'_> {
             groups: &groups,
             rules: details.map(|details| &*details.rules).unwrap_or_default(),
         };
-        (Rights::new(&self.policy.acl, subject), Rights::new(&self.after, subject))
+        (
+            Rights::new(&self.policy.acl, subject),
+            Rights::new(&self.after, subject),
+        )
     }
 
     /// Counts the queued and in-flight messages of a session that the change denies.
-    fn denied_messages(&mut self, shard: &Shard, view: &SessionView, change: RightsChange<'_>) -> u64 {
-        let backlog = view.stored.map_or(0, |stored| stored.in_flight + stored.queued);
+    fn denied_messages(
+        &mut self,
+        shard: &Shard,
+        view: &SessionView,
+        change: RightsChange<'_>,
+    ) -> u64 {
+        let backlog = view
+            .stored
+            .map_or(0, |stored| stored.in_flight + stored.queued);
         let mut left = u64::try_from(backlog).unwrap_or(u64::MAX);
         if !change.before.are_limited() && !change.after.may_receive_some() {
             return left;
@@ -207,7 +246,8 @@ impl Scan<'_> {
                 self.preview.is_estimate = true;
                 return denied + left;
             }
-            let page = shard.with_machine(|machine| machine.deliveries_from(&view.client_id, from, PAGE));
+            let page =
+                shard.with_machine(|machine| machine.deliveries_from(&view.client_id, from, PAGE));
             let page = page.unwrap_or_default();
             let Some((last, _)) = page.last() else { break };
             from = last + 1;
@@ -225,7 +265,8 @@ impl Scan<'_> {
             if self.topics.len() >= TOPICS_CACHED_MAX {
                 self.topics.clear();
             }
-            self.topics.insert(body, shard.message(body)?.message.topic.detached());
+            self.topics
+                .insert(body, shard.message(body)?.message.topic.detached());
         }
         self.topics.get(&body)
     }

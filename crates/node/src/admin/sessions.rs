@@ -21,7 +21,8 @@ use crate::api::sessions::{
     Delivery, DeliveryState, InFlightPage, QueuePage, Session, SessionDetails, SessionEnded,
 };
 use crate::cluster::broker::Broker;
-use crate::cluster::session_purge::{self, NoResponse, PurgeError};
+use crate::cluster::proposal::NoResponse;
+use crate::cluster::session_purge::{self, PurgeError};
 
 /// Query for one page of a list: `?limit&cursor`.
 #[derive(Debug, Deserialize)]

@@ -7,7 +7,6 @@ use super::query::Cluster;
 use crate::api::users::UserWarning;
 use crate::base::proto::query::LoginSourcesReply;
 use crate::cluster::broker::Broker;
-use crate::cluster::listed;
 
 /// A reason why a user may log in other than as the cluster's settings specify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +43,11 @@ pub(super) fn login_sources(broker: &Broker, users: &[String]) -> LoginSourcesRe
 }
 
 /// Queries all nodes, and returns the warnings about a change that is in effect.
-pub(super) async fn collect(cluster: &Cluster, users: Vec<String>, change: Change) -> Vec<UserWarning> {
+pub(super) async fn collect(
+    cluster: &Cluster,
+    users: Vec<String>,
+    change: Change,
+) -> Vec<UserWarning> {
     let any = users.first().cloned().unwrap_or_default();
     let mut found: BTreeMap<Source, (String, Vec<_>)> = BTreeMap::new();
     for (node, reply) in cluster.login_sources(users).await {
@@ -53,14 +56,20 @@ pub(super) async fn collect(cluster: &Cluster, users: Vec<String>, change: Chang
             None => vec![(Source::Unknown, any.clone())],
         };
         for (source, user) in sources {
-            if change == Change::Removed || matches!(source, Source::PasswordFile | Source::ScramFile) {
-                found.entry(source).or_insert((user, Vec::new())).1.push(node);
+            if change == Change::Removed
+                || matches!(source, Source::PasswordFile | Source::ScramFile)
+            {
+                found
+                    .entry(source)
+                    .or_insert((user, Vec::new()))
+                    .1
+                    .push(node);
             }
         }
     }
     let warning = |(source, (user, nodes)): (Source, (String, Vec<_>))| UserWarning {
         source: source.key().to_owned(),
-        message: source.message(change, &user, &listed(&nodes)),
+        message: source.message(change, &user),
         nodes: nodes.iter().map(|node| node.0).collect(),
     };
     found.into_iter().map(warning).collect()
@@ -77,7 +86,9 @@ fn sources(reply: LoginSourcesReply, any: &str) -> Vec<(Source, String)> {
         (Source::Certificate, general(reply.has_certificate_users)),
         (Source::Anonymous, general(reply.ignores_credentials)),
     ];
-    all.into_iter().filter_map(|(source, user)| Some((source, user?))).collect()
+    all.into_iter()
+        .filter_map(|(source, user)| Some((source, user?)))
+        .collect()
 }
 
 impl Source {
@@ -93,29 +104,29 @@ impl Source {
         }
     }
 
-    fn message(self, change: Change, user: &str, nodes: &str) -> String {
+    fn message(self, change: Change, user: &str) -> String {
         let key = self.key();
         match (self, change) {
             (Self::PasswordFile | Self::ScramFile, Change::Set) => format!(
-                "user {user:?} is also in {key} on {nodes}, and logs in with that password and without groups: remove the user from the file"
+                "user {user:?} is also in {key}, and logs in with that password and without groups: remove the user from the file"
             ),
             (Self::PasswordFile | Self::ScramFile, Change::Removed) => format!(
-                "user {user:?} can still log in on {nodes}, because it is also in {key}: remove it from the file"
+                "user {user:?} can still log in, because it is also in {key}: remove it from the file"
             ),
             (Self::Http, _) => format!(
-                "user {user:?} can still log in on {nodes} if {key} accepts it: remove it from that service too"
+                "user {user:?} can still log in if {key} accepts it: remove it from that service too"
             ),
             (Self::Jwt, _) => format!(
-                "user {user:?} can still log in on {nodes} if it has a valid token: add it to auth.ban_file"
+                "user {user:?} can still log in if it has a valid token: add it to auth.ban_file"
             ),
             (Self::Certificate, _) => format!(
-                "user {user:?} can still log in on {nodes} if it has a client certificate: revoke the certificate"
+                "user {user:?} can still log in if it has a client certificate: revoke the certificate"
             ),
             (Self::Anonymous, _) => format!(
-                "no users remain, so credentials are ignored on {nodes}, and user {user:?} can still connect anonymously: set {key} to false"
+                "no users remain, so credentials are ignored, and user {user:?} can still connect anonymously: set {key} to false"
             ),
             (Self::Unknown, _) => format!(
-                "no report from {nodes}: check that user {user:?} is not in a password file there"
+                "not all nodes reported their configuration: check that user {user:?} is not in their password files"
             ),
         }
     }

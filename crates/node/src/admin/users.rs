@@ -120,7 +120,9 @@ pub(super) async fn add(
             }
             let groups = match groups {
                 Some(groups) => groups.clone(),
-                None => find(settings, name)?.map(|user| user.groups).unwrap_or_default(),
+                None => find(settings, name)?
+                    .map(|user| user.groups)
+                    .unwrap_or_default(),
             };
             let hash = hash.clone();
             Ok((setting.clone(), Some(ClusterUser { hash, groups }.encode())))
@@ -164,7 +166,10 @@ pub(super) async fn change(
     };
     broker.change_settings(change).await?;
     let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Set).await;
-    ok(UserChanged { name: name.0, warnings })
+    ok(UserChanged {
+        name: name.0,
+        warnings,
+    })
 }
 
 /// Handles `DELETE /users/{name}`. The user's connections are closed, and its sessions are kept.
@@ -184,7 +189,10 @@ pub(super) async fn remove(
     };
     broker.change_settings(remove).await?;
     let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Removed).await;
-    ok(UserRemoved { removed: name.0, warnings })
+    ok(UserRemoved {
+        removed: name.0,
+        warnings,
+    })
 }
 
 fn unknown_user(name: &Name) -> ChangeError {
@@ -198,7 +206,9 @@ fn unknown_user(name: &Name) -> ChangeError {
 fn find(settings: &Settings, name: &str) -> Result<Option<ClusterUser>, ChangeError> {
     let exists = ClusterUser::setting(name).is_some_and(|setting| settings.contains_key(&setting));
     match ClusterUser::find(settings, name) {
-        None if exists => Err(ChangeError::UnparsableUser { name: name.to_owned() }),
+        None if exists => Err(ChangeError::UnparsableUser {
+            name: name.to_owned(),
+        }),
         user => Ok(user),
     }
 }

@@ -204,7 +204,9 @@ fn flattened_responses_keep_their_shape() {
 #[test]
 fn an_acl_rule_keeps_its_unknown_fields() {
     let rule = json!({ "who": "all", "allow": ["publish"], "topics": ["#"], "qos_max": 1 });
-    round_trip::<Rules>(&json!({ "rules": [rule], "version": 2, "configured": [] }));
+    round_trip::<Rules>(
+        &json!({ "rules": [rule], "version": 2, "configured": [], "denies_by_default": false }),
+    );
 }
 
 #[test]

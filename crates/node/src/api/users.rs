@@ -103,7 +103,7 @@ pub(crate) struct UserWarning {
     pub(crate) source: String,
     /// The nodes that it applies to.
     pub(crate) nodes: Vec<u16>,
-    /// A human-readable explanation, with the fix.
+    /// A human-readable explanation, with the fix. It does not list the nodes.
     pub(crate) message: String,
 }
 

@@ -25,6 +25,8 @@ use crate::base::text_file;
 use crate::transport::trust::{HttpLimits, http_agent};
 
 const HEADING: &str = "Admin API options";
+const DEFAULT_URL: &str = "http://127.0.0.1:8080";
+const URL_VARIABLE: &str = "HOLDFAST_URL";
 const LIMITS: HttpLimits = HttpLimits {
     // Longer than the 30 s after which the node itself times out a request.
     timeout: Duration::from_secs(40),
@@ -50,9 +52,9 @@ pub(super) struct ApiArguments {
     #[arg(
         long,
         value_name = "URL",
-        env = "HOLDFAST_URL",
+        env = URL_VARIABLE,
         hide_env_values = true,
-        default_value = "http://127.0.0.1:8080",
+        default_value = DEFAULT_URL,
         help_heading = HEADING
     )]
     url: SecretUrl,
@@ -94,6 +96,22 @@ impl ApiArguments {
             url: self.url.expose().trim_end_matches('/').into(),
             token,
         })
+    }
+
+    /// Returns the options that make another command use the same node and files. Secrets in the
+    /// URL are redacted, because the options are printed.
+    pub(super) fn to_words(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        if self.url.expose() != DEFAULT_URL || std::env::var_os(URL_VARIABLE).is_some() {
+            words.push(format!("--url={}", self.url));
+        }
+        for (option, file) in [
+            ("--token-file", self.token_file.as_deref()),
+            ("--ca-file", self.trust.ca().file),
+        ] {
+            words.extend(file.map(|file| format!("{option}={}", file.display())));
+        }
+        words
     }
 }
 

@@ -172,6 +172,10 @@ pub(crate) enum Failure {
     QuorumCritical { reason: String },
     #[error("invalid --who {who:?}: expected {WHO}")]
     InvalidWho { who: String },
+    #[error("not confirmed: nothing was changed")]
+    NotConfirmed,
+    #[error("this node cannot preview a change: query a node that has been upgraded")]
+    NoRulesPreview,
     #[error("the drain of node {node} was canceled")]
     DrainCanceled { node: u16 },
     #[error("timed out waiting for node {node} to drain (stage: {stage})")]

@@ -258,7 +258,9 @@ impl Broker {
 
     /// Makes every connection check its credentials again.
     pub(crate) fn recheck_access(&self) {
-        self.dispatch.access.send_modify(|access| *access = Arc::new(AccessPolicy::clone(access)));
+        self.dispatch
+            .access
+            .send_modify(|access| *access = Arc::new(AccessPolicy::clone(access)));
     }
 
     /// Returns the check for wills under `policy`.
@@ -267,7 +269,8 @@ impl Broker {
         WillCheck {
             policy,
             tls: &self.tls,
-            has_certificate_users: listeners.any(|listener| listener.identity_from != IdentityFrom::Username),
+            has_certificate_users: listeners
+                .any(|listener| listener.identity_from != IdentityFrom::Username),
         }
     }
 

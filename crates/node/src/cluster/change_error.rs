@@ -68,7 +68,9 @@ pub(crate) enum ChangeError {
     #[error("the cluster can store at most {max} traces: stop some first")]
     TooManyTraces { max: usize },
     /// This node may not have the newest settings.
-    #[error("this node is starting, catching up or without a quorum, so its users and ACL rules may be outdated: retry, or use another node")]
+    #[error(
+        "this node is starting, catching up or without a quorum, so its users and ACL rules may be outdated: retry, or use another node"
+    )]
     NotCurrent,
     /// A settings change was not confirmed in time, and may still take effect.
     #[error("timed out waiting for a quorum to confirm the change: check whether it was applied")]
@@ -134,15 +136,15 @@ impl ChangeError {
             | Self::RemovalLosesQuorum { .. }
             | Self::UserExists { .. }
             | Self::UnparsableUser { .. }
-| Self::RulesChanged
+            | Self::RulesChanged
             | Self::TooManyUsers { .. }
-| Self::TooManyTraces { .. }
+            | Self::TooManyTraces { .. }
             | Self::VersionTooLow { .. }
             | Self::OutdatedMembers { .. }
             | Self::MembersDown { .. } => ChangeErrorKind::Conflict,
             Self::MembersTimeout
             | Self::NotCurrent
-| Self::SettingsTimeout
+            | Self::SettingsTimeout
             | Self::VersionUnconfirmed { .. }
             | Self::FinalizeTimeout => ChangeErrorKind::Unavailable,
         }

@@ -5,26 +5,17 @@
 //! follows the MQTT standard.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use raft_store::{Command, Connect, Ending, Holder, Response, SessionView, ShardId, model::command};
+use raft_store::{
+    Command, Connect, Ending, Holder, Response, SessionView, ShardId, model::command,
+};
 use session::SessionLimits;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use crate::cluster::broker::Broker;
+use crate::cluster::proposal::{NoResponse, propose};
 use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
-use crate::delivery::waiter::CommandWaiter;
-
-/// A shard that does not respond within this time is assumed to have no leader.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A shard did not respond to a command in time.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("shard {0} did not respond; the request may still take effect")]
-pub(crate) struct NoResponse(pub(crate) ShardId);
 
 /// Why a session was not ended.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +30,11 @@ pub(crate) enum PurgeError {
 ///
 /// # Errors
 /// The shard does not respond, or the session now has another owner.
-pub(crate) async fn purge(broker: &Broker, local: &LocalIncarnation, view: &SessionView) -> Result<(), PurgeError> {
+pub(crate) async fn purge(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    view: &SessionView,
+) -> Result<(), PurgeError> {
     // The mailbox is never read: anything that the shard sends to this short-lived connection is
     // dropped.
     let limits = LiveLimits {
@@ -55,7 +50,12 @@ pub(crate) async fn purge(broker: &Broker, local: &LocalIncarnation, view: &Sess
     ended
 }
 
-async fn end_session(local: &LocalIncarnation, shard: ShardId, view: &SessionView, holder: Holder) -> Result<(), PurgeError> {
+async fn end_session(
+    local: &LocalIncarnation,
+    shard: ShardId,
+    view: &SessionView,
+    holder: Holder,
+) -> Result<(), PurgeError> {
     let client_id = &view.client_id;
     let connect = Command::Connect(Box::new(Connect {
         client_id: client_id.clone(),
@@ -82,19 +82,4 @@ async fn end_session(local: &LocalIncarnation, shard: ShardId, view: &SessionVie
     });
     propose(local, shard, &disconnect).await?;
     Ok(())
-}
-
-/// Proposes a command as this incarnation, which applies it in order and exactly once, and returns
-/// the shard's response.
-///
-/// # Errors
-/// The shard does not respond in time, or the incarnation ends.
-pub(crate) async fn propose(local: &LocalIncarnation, shard: ShardId, command: &Command) -> Result<Response, NoResponse> {
-    let (sender, receiver) = oneshot::channel();
-    local.propose(shard, command, CommandWaiter::Task(sender));
-    let received = timeout(PROPOSAL_TIMEOUT, receiver);
-    match local.ended.run_until_cancelled(received).await {
-        Some(Ok(Ok(response))) => Ok(response),
-        Some(Ok(Err(_)) | Err(_)) | None => Err(NoResponse(shard)),
-    }
 }

@@ -9,15 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::Utf8;
-use raft_store::{Command, Refusal, Response, SettingChange, Settings, ShardId};
+use raft_store::{Command, Response, SettingChange, Settings, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::access;
 use crate::access::users::{self, ClusterUser};
+use crate::base::audit;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
+use crate::cluster::proposal::propose;
 use crate::cluster::upgrade::{self, WITH_SETTINGS};
 use crate::config::FirstUser;
+use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::seen::Seen;
 use crate::trace;
 
@@ -50,8 +53,11 @@ impl Broker {
         Ok(self.access())
     }
 
-    async fn wait_until_serving(&self) {
-        while self.serving().is_none() {
+    async fn wait_until_serving(&self) -> Arc<LocalIncarnation> {
+        loop {
+            if let Some(local) = self.serving() {
+                return local;
+            }
             sleep(RETRY_DELAY).await;
         }
     }
@@ -71,7 +77,7 @@ impl Broker {
             let mut proposed: Option<Wanted> = None;
             loop {
                 // Outdated settings could make a change look invalid, or already applied.
-                self.wait_until_serving().await;
+                let local = self.wait_until_serving().await;
                 let settings = self.settings();
                 let is_done = proposed
                     .take()
@@ -84,14 +90,14 @@ impl Broker {
                     return Ok(());
                 }
                 check_limits(&settings, &wanted)?;
-                let changes = changes(&settings, &wanted);
-                let command = [Command::SetSettings(changes.clone())];
+                let command = Command::SetSettings(changes(&settings, &wanted));
                 self.require_version(WITH_SETTINGS, "changing users, ACL rules or traces")
                     .await?;
-                if let Ok(responses) = self.propose_idempotent(ShardId::ZERO, &command).await
-                    && responses.first() != Some(&Response::Refused(Refusal::OtherSettings))
-                {
-                    self.wait_until_known(&changes).await;
+                // The command is not idempotent: a late duplicate would restore a removed user.
+                if matches!(
+                    propose(&local, ShardId::ZERO, &command).await,
+                    Ok(Response::Done)
+                ) {
                     return Ok(());
                 }
                 proposed = Some(wanted);
@@ -100,6 +106,16 @@ impl Broker {
         };
         let done = async {
             changed.await?;
+            // The response to an entry arrives before the entry counts as seen. After the next
+            // entry, it does.
+            while propose(
+                &*self.wait_until_serving().await,
+                ShardId::ZERO,
+                &Command::Barrier,
+            )
+            .await
+            .is_err()
+            {}
             self.wait_until_in_force(ShardId::ZERO).await;
             Ok(())
         };
@@ -121,18 +137,6 @@ impl Broker {
             hash
         });
         hashed.await.ok()?.ok()
-    }
-
-    /// Waits until this node has applied the change, or a later one.
-    async fn wait_until_known(&self, changes: &[SettingChange]) {
-        let mut access = self.dispatch.access.subscribe();
-        let is_known = |access: &Arc<access::AccessPolicy>| {
-            let settings = &access.users.settings;
-            let mut changes = changes.iter();
-            changes.all(|change| version(settings, &change.name) != change.replaces)
-        };
-        // The sender lives as long as the broker.
-        drop(access.wait_for(is_known).await);
     }
 
     /// Waits until every serving node has seen the changes that this node has seen in `shard`.
@@ -234,6 +238,12 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
         tracing::warn!(%refused, "failed to create auth.first_user; retrying");
         sleep(RETRY_DELAY).await;
     }
+    if ClusterUser::find(&broker.settings(), name).is_some_and(|user| user.encode() == value) {
+        tracing::info!(
+            target: audit::RELOAD_TARGET,
+            trigger = "startup", what = "auth.first_user", applied = true, user = name, "reload"
+        );
+    }
     tracing::info!(
         user = name,
         "auth.first_user created, or skipped because users already exist"
@@ -255,7 +265,8 @@ mod tests {
             value: value.clone(),
         };
         let full = Settings::from([(name("user/a"), setting)]);
-        let exceeds = |text, value| grows_beyond(&full, &Wanted::from([(name(text), value)]), "user/", 1);
+        let exceeds =
+            |text, value| grows_beyond(&full, &Wanted::from([(name(text), value)]), "user/", 1);
         assert!(!exceeds("user/a", None));
         assert!(!exceeds("user/a", Some(value.clone())));
         assert!(!exceeds("rules", Some(value.clone())));

@@ -223,7 +223,12 @@ fn acl_default(section: &mut Section<'_>) -> AclDefault {
         ("allow_if_empty", AclDefault::AllowIfEmpty),
         ("deny", AclDefault::Deny),
     ];
-    section.choice("acl_default", "allow_if_empty", &choices, AclDefault::AllowIfEmpty)
+    section.choice(
+        "acl_default",
+        "allow_if_empty",
+        &choices,
+        AclDefault::AllowIfEmpty,
+    )
 }
 
 fn wide_subscriptions(section: &mut Section<'_>) -> WideSubscriptions {
@@ -231,5 +236,10 @@ fn wide_subscriptions(section: &mut Section<'_>) -> WideSubscriptions {
         ("reject", WideSubscriptions::Reject),
         ("filter", WideSubscriptions::Filter),
     ];
-    section.choice("acl_wide_subscriptions", "reject", &choices, WideSubscriptions::Reject)
+    section.choice(
+        "acl_wide_subscriptions",
+        "reject",
+        &choices,
+        WideSubscriptions::Reject,
+    )
 }

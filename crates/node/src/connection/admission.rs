@@ -31,11 +31,19 @@ impl Admitted {
     ///
     /// # Errors
     /// The current policy may not admit the client with the same identity.
-    pub(super) fn refresh(&mut self, broker: &Broker, connect: &Connect, origin: &Origin) -> Result<(), Refused> {
+    pub(super) fn refresh(
+        &mut self,
+        broker: &Broker,
+        connect: &Connect,
+        origin: &Origin,
+    ) -> Result<(), Refused> {
         let policy = broker.access();
         let method = login::method(&policy, connect, origin)?;
         let client_id = connect.client_id.as_str();
-        match self.principal.recheck(&policy, &broker.tls, client_id, origin) {
+        match self
+            .principal
+            .recheck(&policy, &broker.tls, client_id, origin)
+        {
             Ok(()) if method == self.method => {}
             Err(CloseCause::Banned) => return Err(Refused::of(RejectCause::Banned)),
             Ok(()) | Err(_) => return Err(Refused::of(RejectCause::AccessChanged)),

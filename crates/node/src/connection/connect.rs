@@ -10,7 +10,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::connection::Connection;
-use crate::connection::admission::{Admitted, check_client_id, check_will, live_limits, without_content};
+use crate::connection::admission::{
+    Admitted, check_client_id, check_will, live_limits, without_content,
+};
 use crate::connection::client::Client;
 use crate::connection::connect_wait::{Arrival, UNAVAILABLE};
 use crate::connection::end::End;
@@ -48,7 +50,9 @@ pub(crate) async fn accept(
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
     let arrival = Arrival::new(&broker, &negotiated.client_id, origin.since, deadline);
-    let policy = arrival.current_policy(&broker, login::claimed(connect)).await;
+    let policy = arrival
+        .current_policy(&broker, login::claimed(connect))
+        .await;
     let checked = policy.and_then(|policy| Ok((login::method(&policy, connect, &origin)?, policy)));
     let (method, policy) = match checked {
         Ok(checked) => checked,
@@ -87,7 +91,11 @@ pub(crate) async fn accept(
         negotiated,
         arrival,
     };
-    let admitted = Admitted { method, principal, policy };
+    let admitted = Admitted {
+        method,
+        principal,
+        policy,
+    };
     open(broker, wire, request, origin, admitted).await
 }
 
@@ -169,7 +177,10 @@ async fn open(
     let is_discarded = connect.clean_start && broker.knows(&negotiated.client_id);
     let (sender, mut receiver) = oneshot::channel();
     let owner = admitted.principal.user.clone();
-    let author = connect.will.as_ref().map(|will| admitted.will_author(&origin, will));
+    let author = connect
+        .will
+        .as_ref()
+        .map(|will| admitted.will_author(&origin, will));
     let command = negotiated.connect_command(connect, holder, owner, author.as_ref());
     let command = Command::Connect(Box::new(command));
     local.propose(shard, &command, CommandWaiter::Task(sender));

@@ -77,10 +77,15 @@ impl Arrival {
     ///
     /// # Errors
     /// The node cannot serve in time, or `user` is `auth.first_user` and is not created in time.
-    pub(super) async fn current_policy(&self, broker: &Broker, user: Option<&str>) -> Result<Arc<AccessPolicy>, Refused> {
+    pub(super) async fn current_policy(
+        &self,
+        broker: &Broker,
+        user: Option<&str>,
+    ) -> Result<Arc<AccessPolicy>, Refused> {
         self.served(broker).await?;
         let mut access = broker.dispatch.access.subscribe();
-        let is_ready = |policy: &Arc<AccessPolicy>| !user.is_some_and(|user| policy.is_about_to_create(user));
+        let is_ready =
+            |policy: &Arc<AccessPolicy>| !user.is_some_and(|user| policy.is_about_to_create(user));
         match timeout_at(self.deadline, access.wait_for(is_ready)).await {
             Ok(Ok(policy)) => Ok(Arc::clone(&policy)),
             Ok(Err(_)) | Err(_) => Err(Refused::of(RejectCause::AccessChanged)),

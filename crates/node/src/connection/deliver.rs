@@ -94,7 +94,11 @@ impl Connection {
             let SessionStore::Hosted(hosted) = &mut self.session_store else {
                 return;
             };
-            let quota = if hosted.is_paced { hosted.window } else { self.client.receive_maximum };
+            let quota = if hosted.is_paced {
+                hosted.window
+            } else {
+                self.client.receive_maximum
+            };
             let full = hosted.resent.len() >= usize::from(quota);
             // A PUBREL takes no quota [MQTT-4.9.0-3].
             let waits = |resend: &Resend| full && matches!(resend, Resend::Publish { .. });
@@ -105,7 +109,9 @@ impl Connection {
                     delivery,
                 }) => {
                     hosted.resent.insert(packet_id);
-                    if position <= hosted.resumed_position || !self.drop_if_expired(packet_id, &delivery) {
+                    if position <= hosted.resumed_position
+                        || !self.drop_if_expired(packet_id, &delivery)
+                    {
                         self.send_hosted(position, packet_id, &delivery);
                     }
                 }
@@ -126,8 +132,16 @@ impl Connection {
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.sent_position = hosted.sent_position.max(position);
             if hosted.is_paced {
-                let delivery = if hosted.resend.is_empty() { delivery.clone() } else { by_reference(delivery) };
-                hosted.resend.push_back(Resend::Publish { position, packet_id, delivery });
+                let delivery = if hosted.resend.is_empty() {
+                    delivery.clone()
+                } else {
+                    by_reference(delivery)
+                };
+                hosted.resend.push_back(Resend::Publish {
+                    position,
+                    packet_id,
+                    delivery,
+                });
                 return self.resend_in_flight();
             }
         }
@@ -182,7 +196,9 @@ impl Connection {
 
     fn transmission(&self, position: u64) -> Transmission {
         match &self.session_store {
-            SessionStore::Hosted(hosted) if position <= hosted.resumed_position => Transmission::Repeated,
+            SessionStore::Hosted(hosted) if position <= hosted.resumed_position => {
+                Transmission::Repeated
+            }
             SessionStore::Hosted(_) | SessionStore::Transient(_) => Transmission::First,
         }
     }
@@ -366,7 +382,12 @@ impl Connection {
 
     /// Completes an unsent message as if the client had acknowledged it, with `refusal` as the
     /// reason code at QoS 2.
-    pub(super) fn complete_unsent(&mut self, packet_id: Option<PacketId>, qos: Qos, refusal: ReasonCode) {
+    pub(super) fn complete_unsent(
+        &mut self,
+        packet_id: Option<PacketId>,
+        qos: Qos,
+        refusal: ReasonCode,
+    ) {
         let Some(packet_id) = packet_id else { return };
         // Deferred to avoid recursion: the next message may be discarded too.
         self.discarded.push_back(match qos {

@@ -16,7 +16,7 @@ use codec::{Connect, Utf8};
 use tokio::time::{Instant, timeout};
 
 use crate::access::credentials::Fingerprint;
-use crate::access::http_auth::{AuthRequest, LoginService};
+use crate::access::http_auth::{LoginService, Rejection};
 use crate::access::jwt;
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
@@ -271,7 +271,11 @@ impl Login<'_> {
         let (logins, user) = (&broker.logins, claimed(connect));
         let name = user.unwrap_or_default();
         let line = policy.users.fingerprint(name);
-        if let Some(service) = policy.service.as_ref().filter(|_| !policy.users.contains(name)) {
+        if let Some(service) = policy
+            .service
+            .as_ref()
+            .filter(|_| !policy.users.contains(name))
+        {
             return self.by_service(service).await;
         }
         let digest = logins.digest(name, line, connect.password.as_deref());
@@ -307,10 +311,10 @@ impl Login<'_> {
     /// Authenticates a user that the broker does not know through `auth.http`.
     ///
     /// # Errors
-    /// The service denies the client or is unavailable.
+    /// The service denies the client, is unavailable, or sends a response that cannot be applied.
     async fn by_service(
         self,
-        service: &Arc<LoginService>,
+        service: &LoginService,
     ) -> Result<(Principal, Option<Proof>), Failure> {
         let Self {
             broker,
@@ -318,33 +322,34 @@ impl Login<'_> {
             origin,
             ..
         } = self;
-        let user = claimed(connect);
+        let (client_id, user) = (connect.client_id.as_str(), claimed(connect));
         check_throttle(broker, origin, user)?;
-        let password = connect.password.as_deref().unwrap_or_default();
-        let (client_id, address) = (connect.client_id.as_str(), origin.address.ip().to_string());
-        // The response may depend on any of these, so all are part of the cache key.
-        let cache_key = [user.unwrap_or_default(), client_id, &address].join("\0");
-        let digest = broker.logins.digest(&cache_key, None, Some(password));
-        let request = AuthRequest {
-            user: user.unwrap_or_default().to_owned(),
-            password: String::from_utf8_lossy(password).into_owned(),
-            client_id: client_id.to_owned(),
-            address,
-        };
-        let response = Arc::clone(service).authenticate(digest, request).await;
-        let admission = response.map_err(|error| {
-            tracing::warn!(
-                client_id, user, reason = %error,
-                "auth.http is unavailable; rejecting the connection"
-            );
-            Failure::refused(RejectCause::AuthenticationService)
-        })?;
-        let Some(admission) = admission else {
-            if broker.logins.refused.add(digest) {
+        let result = service.authenticate(&broker.logins, connect, origin.address);
+        let admission = result.await.map_err(|rejected| {
+            if rejected.is_new_guess {
                 record_attempt(broker, origin, user, false);
             }
-            return Err(Failure::refused(RejectCause::Password));
-        };
+            // A string field is escaped in the log.
+            let reason = rejected.reason.to_string();
+            match &rejected.reason {
+                Rejection::Denied(_) => {
+                    tracing::info!(client_id, user, reason, "auth.http denied the login");
+                }
+                Rejection::Unsupported(_) => tracing::warn!(
+                    client_id,
+                    user,
+                    reason,
+                    "cannot apply the response of auth.http; rejecting the connection"
+                ),
+                Rejection::Unavailable(_) => tracing::warn!(
+                    client_id,
+                    user,
+                    reason,
+                    "auth.http is unavailable; rejecting the connection"
+                ),
+            }
+            Failure::refused(rejected.reason.cause())
+        })?;
         record_attempt(broker, origin, user, true);
         let expires_at = admission.expires_at.map(|at| {
             let left = at.duration_since(SystemTime::now()).unwrap_or_default();

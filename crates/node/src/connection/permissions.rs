@@ -9,7 +9,11 @@ impl Connection {
     /// Returns whether the ACL rules allow the client to publish to `topic`.
     pub(super) fn may_publish(&self, topic: &TopicName, publish: &Publish) -> bool {
         let rights = &self.client.rights;
-        !rights.are_limited() || count::acl_check(AclAction::Publish, rights.may_publish(topic, publish.qos, publish.retain))
+        !rights.are_limited()
+            || count::acl_check(
+                AclAction::Publish,
+                rights.may_publish(topic, publish.qos, publish.retain),
+            )
     }
 
     /// Returns whether the ACL rules allow the client to receive messages on `topic`. The rules are

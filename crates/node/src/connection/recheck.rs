@@ -38,7 +38,10 @@ impl Connection {
         let client_id = client.client_id.as_str();
         let previous = std::mem::replace(&mut client.policy, policy);
         let (policy, tls) = (&client.policy, &self.broker.tls);
-        if let Err(cause) = client.principal.recheck(policy, tls, client_id, &client.origin) {
+        if let Err(cause) = client
+            .principal
+            .recheck(policy, tls, client_id, &client.origin)
+        {
             return Err(self.revoked(&previous, cause));
         }
         if !client.principal.update_groups(policy) && Arc::ptr_eq(&policy.acl, &previous.acl) {
@@ -49,7 +52,11 @@ impl Connection {
             return Ok(());
         }
         client.rights = rights;
-        if client.will.as_ref().is_some_and(|will| !client.rights.may_publish_will(will)) {
+        if client
+            .will
+            .as_ref()
+            .is_some_and(|will| !client.rights.may_publish_will(will))
+        {
             return Err(End::Revoked(CloseCause::Acl));
         }
         self.mark_backlog();
@@ -64,7 +71,9 @@ impl Connection {
         let is_will_denied = client.will.as_deref().is_some_and(|will| {
             let author = WillAuthor::new(&client.principal, &client.origin, admitted_by, will);
             let check = self.broker.will_check(&client.policy);
-            check.by_author(&author, client.client_id.as_str(), &will.message).is_err()
+            check
+                .by_author(&author, client.client_id.as_str(), &will.message)
+                .is_err()
         });
         if is_will_denied {
             End::Revoked(cause)
@@ -78,10 +87,27 @@ impl Connection {
     /// topic of every later delivery is checked: queued messages outlive their subscriptions, so the
     /// current subscriptions do not show what is queued.
     pub(super) fn recheck_subscriptions(&mut self) {
-        let all = self.local.registry.subscriptions(self.client.holder.connection);
-        let all = all.into_iter().map(|(filter, router::Subscription { options, identifier })| {
-            (filter, Subscription { options, identifier })
-        });
+        let all = self
+            .local
+            .registry
+            .subscriptions(self.client.holder.connection);
+        let all = all.into_iter().map(
+            |(
+                filter,
+                router::Subscription {
+                    options,
+                    identifier,
+                },
+            )| {
+                (
+                    filter,
+                    Subscription {
+                        options,
+                        identifier,
+                    },
+                )
+            },
+        );
         self.recheck(&all.collect::<Vec<_>>());
     }
 
@@ -91,7 +117,8 @@ impl Connection {
         self.filters_deliveries = rights.are_limited();
         let (mut added, mut ended) = (Vec::new(), BTreeSet::new());
         for (filter, subscription) in subscriptions {
-            let is_denied = |shared| rights.grant(shared, subscription.options.qos) == Grant::Denied;
+            let is_denied =
+                |shared| rights.grant(shared, subscription.options.qos) == Grant::Denied;
             let original = suspended::original(filter);
             let replacement = match &original {
                 None if filter.is_shared() && is_denied(filter) => suspended::suspend(filter),

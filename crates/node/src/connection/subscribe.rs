@@ -256,7 +256,9 @@ impl Connection {
     fn added_in_shard(&mut self, accepted: &[(TopicFilter, Subscription)], existed: &[bool]) {
         let connection = self.client.holder.connection;
         for (filter, subscription) in accepted {
-            self.local.registry.subscribe(connection, filter, subscription);
+            self.local
+                .registry
+                .subscribe(connection, filter, subscription);
         }
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             let added = existed.iter().filter(|existed| !**existed).count();
@@ -366,7 +368,9 @@ impl Connection {
         let shared = filters.iter().filter(|filter| filter.is_shared());
         let suspended: Vec<_> = shared.filter_map(suspended::suspend).collect();
         // Without limited rights, a subscription is suspended only while it is being resumed.
-        if !suspended.is_empty() && (self.client.rights.are_limited() || !self.subscriptions.is_empty()) {
+        if !suspended.is_empty()
+            && (self.client.rights.are_limited() || !self.subscriptions.is_empty())
+        {
             self.unsubscribe(suspended, None);
         }
         self.unsubscribe(filters, Some(packet_id));
@@ -374,7 +378,11 @@ impl Connection {
     }
 
     /// Adds and then removes subscriptions on the broker's initiative, without a SUBACK or UNSUBACK.
-    pub(super) fn replace_subscriptions(&mut self, added: Vec<(TopicFilter, Subscription)>, ended: Vec<TopicFilter>) {
+    pub(super) fn replace_subscriptions(
+        &mut self,
+        added: Vec<(TopicFilter, Subscription)>,
+        ended: Vec<TopicFilter>,
+    ) {
         match &self.session_store {
             SessionStore::Transient(_) => drop(self.add_here(added)),
             SessionStore::Hosted(_) => {
@@ -385,7 +393,9 @@ impl Connection {
                     filters: added.clone(),
                     reads_retained: false,
                 });
-                self.subscriptions.pending.insert(tag, Pending::Replacement { added });
+                self.subscriptions
+                    .pending
+                    .insert(tag, Pending::Replacement { added });
                 self.command(self.client.shard, tag, &command);
             }
         }

@@ -61,7 +61,11 @@ impl Withheld {
             Acknowledgement::Pubrec(id, _) => (id, Qos::ExactlyOnce),
             Acknowledgement::Pubcomp(_) => return,
         };
-        if self.messages.get(&packet_id).is_some_and(|message| message.delivery.qos == qos) {
+        if self
+            .messages
+            .get(&packet_id)
+            .is_some_and(|message| message.delivery.qos == qos)
+        {
             self.remove(packet_id);
         }
     }
@@ -73,7 +77,9 @@ impl Withheld {
         if withheld > 0 && withheld <= self.extra_window {
             return self.extra_window;
         }
-        withheld.saturating_add(withheld.min(STEP_MAX)).min(EXTRA_WINDOW_MAX)
+        withheld
+            .saturating_add(withheld.min(STEP_MAX))
+            .min(EXTRA_WINDOW_MAX)
     }
 }
 
@@ -89,14 +95,21 @@ impl Connection {
         };
         let shard = self.broker.shards.shard(self.client.shard);
         let client_id = &self.client.client_id;
-        let end = shard.and_then(|shard| shard.with_machine(|machine| machine.next_position(client_id)));
+        let end =
+            shard.and_then(|shard| shard.with_machine(|machine| machine.next_position(client_id)));
         let withheld = hosted.withheld.get_or_insert_default();
         withheld.backlog_end = end.unwrap_or(u64::MAX);
         withheld.earlier = None;
     }
 
     /// Withholds a denied message. Returns `false` if it is to be dropped instead.
-    pub(super) fn withhold(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery, topic: &TopicName) -> bool {
+    pub(super) fn withhold(
+        &mut self,
+        position: u64,
+        packet_id: PacketId,
+        delivery: &Delivery,
+        topic: &TopicName,
+    ) -> bool {
         let SessionStore::Hosted(hosted) = &mut self.session_store else {
             return false;
         };
@@ -123,7 +136,10 @@ impl Connection {
         if !hosted.is_paced {
             hosted.is_paced = true;
             hosted.resent.extend(self.owed.packet_ids());
-            tracing::info!(client_id = client.client_id.as_str(), "withholding queued messages denied by an ACL change");
+            tracing::info!(
+                client_id = client.client_id.as_str(),
+                "withholding queued messages denied by an ACL change"
+            );
         }
         hosted.resent.remove(&packet_id);
         count::withheld();
@@ -132,22 +148,36 @@ impl Connection {
 
     /// Queues the withheld messages that are allowed again, ahead of all later ones (G4).
     pub(super) fn restore_withheld(&mut self) {
-        let SessionStore::Hosted(HostedSession { withheld: Some(withheld), resend, .. }) = &mut self.session_store else {
+        let SessionStore::Hosted(HostedSession {
+            withheld: Some(withheld),
+            resend,
+            ..
+        }) = &mut self.session_store
+        else {
             return;
         };
         let allowed = withheld.messages.iter();
         let allowed = allowed.filter(|(_, message)| self.client.rights.may_receive(&message.topic));
         let allowed: Vec<PacketId> = allowed.map(|(packet_id, _)| *packet_id).collect();
         for packet_id in allowed {
-            if let Some(WithheldMessage { position, delivery, .. }) = withheld.remove(packet_id) {
-                resend.push_back(Resend::Publish { position, packet_id, delivery });
+            if let Some(WithheldMessage {
+                position, delivery, ..
+            }) = withheld.remove(packet_id)
+            {
+                resend.push_back(Resend::Publish {
+                    position,
+                    packet_id,
+                    delivery,
+                });
                 count::restored();
             }
         }
-        resend.make_contiguous().sort_by_key(|waiting| match waiting {
-            Resend::Pubrel { .. } => 0,
-            Resend::Publish { position, .. } => *position,
-        });
+        resend
+            .make_contiguous()
+            .sort_by_key(|waiting| match waiting {
+                Resend::Pubrel { .. } => 0,
+                Resend::Publish { position, .. } => *position,
+            });
     }
 
     /// Returns when the next withheld message is dropped.
@@ -155,7 +185,12 @@ impl Connection {
         let SessionStore::Hosted(hosted) = &self.session_store else {
             return None;
         };
-        hosted.withheld.as_ref()?.deadlines.first().map(|(until, _)| *until)
+        hosted
+            .withheld
+            .as_ref()?
+            .deadlines
+            .first()
+            .map(|(until, _)| *until)
     }
 
     /// Sends restored messages, drops those whose grace period has ended, and adjusts the window.
@@ -177,18 +212,31 @@ impl Connection {
             return None;
         };
         let withheld = hosted.withheld.as_mut()?;
-        let (_, packet_id) = *withheld.deadlines.first().filter(|(until, _)| *until <= self.arrived)?;
+        let (_, packet_id) = *withheld
+            .deadlines
+            .first()
+            .filter(|(until, _)| *until <= self.arrived)?;
         Some((packet_id, withheld.remove(packet_id)?))
     }
 
     fn adjust_window(&mut self) {
-        let SessionStore::Hosted(HostedSession { withheld: Some(withheld), window, .. }) = &mut self.session_store else {
+        let SessionStore::Hosted(HostedSession {
+            withheld: Some(withheld),
+            window,
+            ..
+        }) = &mut self.session_store
+        else {
             return;
         };
         // If nothing is allowed, the backlog may as well stay in the queue.
-        let wanted = if self.client.rights.may_receive_some() { withheld.wanted_extra_window() } else { 0 };
+        let wanted = if self.client.rights.may_receive_some() {
+            withheld.wanted_extra_window()
+        } else {
+            0
+        };
         let shard = self.broker.shards.shard(self.client.shard);
-        let is_supported = || shard.is_some_and(|shard| shard.with_machine(|machine| machine.sets_windows()));
+        let is_supported =
+            || shard.is_some_and(|shard| shard.with_machine(|machine| machine.sets_windows()));
         if wanted == withheld.extra_window || !is_supported() {
             return;
         }
@@ -205,10 +253,15 @@ impl Connection {
     /// Drops a message that has expired while this connection kept it waiting, and returns whether
     /// it has [MQTT-3.3.2-5].
     pub(super) fn drop_if_expired(&mut self, packet_id: PacketId, delivery: &Delivery) -> bool {
-        let is_expired = delivery.body.expires_at().is_some() && delivery.body.is_expired(self.shard_time());
+        let is_expired =
+            delivery.body.expires_at().is_some() && delivery.body.is_expired(self.shard_time());
         if is_expired {
             count::dropped_by_session(DropCause::Expired);
-            self.complete_unsent(Some(packet_id), delivery.qos, codec::ReasonCode::UnspecifiedError);
+            self.complete_unsent(
+                Some(packet_id),
+                delivery.qos,
+                codec::ReasonCode::UnspecifiedError,
+            );
         }
         is_expired
     }

@@ -15,6 +15,7 @@ pub(crate) enum RejectCause {
     Anonymous,
     Authentication,
     AuthenticationMethod,
+    AuthenticationResponse,
     AuthenticationService,
     Banned,
     BuffersFull,
@@ -96,6 +97,11 @@ impl RejectCause {
                 "authentication_method",
                 ReasonCode::BadAuthenticationMethod,
                 "the authentication method is not supported",
+            ),
+            Self::AuthenticationResponse => row(
+                "authentication_response",
+                ReasonCode::NotAuthorized,
+                "the response of the authentication service cannot be applied",
             ),
             Self::AuthenticationService => row(
                 "authentication_service",

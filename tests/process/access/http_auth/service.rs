@@ -67,17 +67,6 @@ impl Service {
         self.requests.lock().unwrap().last().unwrap().clone()
     }
 
-    /// Returns the spans that the service has received as an OpenTelemetry collector.
-    pub(crate) fn spans(&self) -> Vec<Value> {
-        let requests = self.requests.lock().unwrap();
-        let spans = requests.iter().flat_map(|request| {
-            let export = request.json();
-            let spans = &export["resourceSpans"][0]["scopeSpans"][0]["spans"];
-            spans.as_array().cloned().unwrap_or_default()
-        });
-        spans.collect()
-    }
-
     /// Serves one request after the other, until the client closes the connection.
     async fn serve(&self, stream: TcpStream) -> Option<()> {
         let mut stream = BufReader::new(stream);

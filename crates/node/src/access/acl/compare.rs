@@ -24,7 +24,8 @@ impl RightsChange<'_> {
     /// Returns whether the client loses the right to publish to or receive any topic.
     pub(crate) fn restricts(self) -> bool {
         self.regions().any(|region| {
-            sample(&region).is_some_and(|topic| self.stops_publishing(&topic) || self.stops_receiving(&topic))
+            sample(&region)
+                .is_some_and(|topic| self.stops_publishing(&topic) || self.stops_receiving(&topic))
         })
     }
 
@@ -38,7 +39,9 @@ impl RightsChange<'_> {
     pub(crate) fn restricts_subscription(self, filter: &TopicFilter) -> bool {
         let inner = filter.share().map(|(_, inner)| inner);
         let filter = inner.as_ref().unwrap_or(filter).as_str();
-        let parts = self.regions().filter_map(|region| intersection(&region, filter));
+        let parts = self
+            .regions()
+            .filter_map(|region| intersection(&region, filter));
         let mut parts = [filter.to_owned()].into_iter().chain(parts);
         parts.any(|part| sample(&part).is_some_and(|topic| self.stops_receiving(&topic)))
     }
@@ -61,13 +64,23 @@ impl RightsChange<'_> {
         let same = |(one, other): &(_, _)| one == other;
         let start = before.iter().zip(after).take_while(same).count();
         let (old, new) = (before.iter().skip(start), after.iter().skip(start));
-        let end = old.clone().rev().zip(new.clone().rev()).take_while(same).count();
+        let end = old
+            .clone()
+            .rev()
+            .zip(new.clone().rev())
+            .take_while(same)
+            .count();
         let changed = old.rev().skip(end).chain(new.rev().skip(end));
         let changed = changed.flat_map(|rule| rule.filters.iter().map(|filter| &**filter));
         let has_other_default = self.before.are_limited() != self.after.are_limited();
-        let defaults = ["#", "$SYS/#"].into_iter().filter(move |_| has_other_default);
+        let defaults = ["#", "$SYS/#"]
+            .into_iter()
+            .filter(move |_| has_other_default);
         defaults.chain(changed).flat_map(move |changed| {
-            let others = before.iter().chain(after).flat_map(|rule| rule.filters.iter());
+            let others = before
+                .iter()
+                .chain(after)
+                .flat_map(|rule| rule.filters.iter());
             let parts = others.filter_map(move |other| intersection(changed, other));
             [changed.to_owned()].into_iter().chain(parts)
         })
@@ -117,7 +130,11 @@ mod tests {
         let (before, after) = (&rights(before, None, &[]), &rights(after, None, &[]));
         let change = RightsChange { before, after };
         let filter = TopicFilter::try_from("a/+").unwrap();
-        (change.restricts(), change.widens(), change.restricts_subscription(&filter))
+        (
+            change.restricts(),
+            change.widens(),
+            change.restricts_subscription(&filter),
+        )
     }
 
     #[test]
@@ -129,11 +146,31 @@ mod tests {
             (vec![], vec![of_other.clone()], (true, false, true)),
             (vec![], vec![allow("a/#")], (true, false, false)),
             (vec![allow("a/#")], vec![], (false, true, false)),
-            (vec![allow("a/#")], vec![allow("a/#"), of_other], (false, false, false)),
-            (vec![allow("a/#")], vec![allow("a/#"), deny("a/b")], (false, false, false)),
-            (vec![allow("a/+")], vec![deny("+/b"), allow("a/+")], (true, false, true)),
-            (vec![allow("#")], vec![deny("b/#"), allow("#")], (true, false, false)),
-            (vec![allow("a/#")], vec![allow("a/+"), allow("b")], (true, true, false)),
+            (
+                vec![allow("a/#")],
+                vec![allow("a/#"), of_other],
+                (false, false, false),
+            ),
+            (
+                vec![allow("a/#")],
+                vec![allow("a/#"), deny("a/b")],
+                (false, false, false),
+            ),
+            (
+                vec![allow("a/+")],
+                vec![deny("+/b"), allow("a/+")],
+                (true, false, true),
+            ),
+            (
+                vec![allow("#")],
+                vec![deny("b/#"), allow("#")],
+                (true, false, false),
+            ),
+            (
+                vec![allow("a/#")],
+                vec![allow("a/+"), allow("b")],
+                (true, true, false),
+            ),
         ] {
             assert_eq!(effect(&before, &after), expected, "{before:?} to {after:?}");
         }

@@ -45,7 +45,8 @@ impl AclHistory {
         if self.earlier.len() >= EARLIER_MAX {
             self.earlier.pop_front();
         }
-        self.earlier.push_back((Instant::now(), Arc::clone(replaced)));
+        self.earlier
+            .push_back((Instant::now(), Arc::clone(replaced)));
     }
 
     /// Records a change that the earlier ACLs do not describe.
@@ -56,7 +57,10 @@ impl AclHistory {
     /// Returns whether anything has changed within `grace`.
     pub(crate) fn has_changed_within(&self, grace: Duration) -> bool {
         let newest = self.earlier.back().map(|(at, _)| *at);
-        newest.into_iter().chain([self.unknown_before]).any(|at| at.elapsed() < grace)
+        newest
+            .into_iter()
+            .chain([self.unknown_before])
+            .any(|at| at.elapsed() < grace)
     }
 
     /// Compiles the rights that a client has had within `grace`.

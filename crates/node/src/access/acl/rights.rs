@@ -94,7 +94,9 @@ impl Rights {
     /// Returns `false` if no rule allows the client to receive anything.
     pub(crate) fn may_receive_some(&self) -> bool {
         let allows = |rule: &Rule| rule.actions.subscribe && rule.permission == Permission::Allow;
-        self.rules.as_ref().is_none_or(|rules| rules.iter().any(allows))
+        self.rules
+            .as_ref()
+            .is_none_or(|rules| rules.iter().any(allows))
     }
 
     /// Authorizes a subscription. A shared subscription is checked by the filter after its share
@@ -147,8 +149,11 @@ impl Rule {
 
     /// Returns whether the rule decides on some topic of `wanted`.
     fn overlaps(&self, wanted: &str) -> bool {
-        let names_topics = |own: &str| self.matching == Matching::Filter || !own.contains(['+', '#']);
-        self.filters.iter().any(|own| names_topics(own) && overlap(own, wanted))
+        let names_topics =
+            |own: &str| self.matching == Matching::Filter || !own.contains(['+', '#']);
+        self.filters
+            .iter()
+            .any(|own| names_topics(own) && overlap(own, wanted))
     }
 }
 
@@ -175,7 +180,10 @@ mod tests {
         assert_eq!(grant(&open, "#"), Grant::Full);
         let rules = [rule(Allow, Who::User("alice".to_owned()), "p", &["a/#"])];
         let alice = rights(&rules, Some("alice"), &[]);
-        assert!(alice.may_publish(&topic("a/b"), Qos::AtMostOnce, false) && !alice.may_publish(&topic("b"), Qos::AtMostOnce, false));
+        assert!(
+            alice.may_publish(&topic("a/b"), Qos::AtMostOnce, false)
+                && !alice.may_publish(&topic("b"), Qos::AtMostOnce, false)
+        );
         assert!(!alice.may_receive(&topic("a/b")));
         assert_eq!(grant(&alice, "a/b"), Grant::Denied);
         for other in [Some("bob"), None] {
@@ -192,7 +200,10 @@ mod tests {
         ];
         let rights = rights(&rules, None, &[]);
         assert!(!rights.may_publish(&topic("a/secret/x"), Qos::AtMostOnce, false));
-        assert!(rights.may_publish(&topic("a/x"), Qos::AtMostOnce, false) && rights.may_publish(&topic("a/late"), Qos::AtMostOnce, false));
+        assert!(
+            rights.may_publish(&topic("a/x"), Qos::AtMostOnce, false)
+                && rights.may_publish(&topic("a/late"), Qos::AtMostOnce, false)
+        );
         assert!(!rights.may_receive(&topic("a/secret")) && rights.may_receive(&topic("a")));
         for (filter, expected) in [
             ("a/x", Grant::Full),
@@ -217,7 +228,10 @@ mod tests {
             rule(Allow, Who::Group("ops".to_owned()), "s", &["#", "$SYS/#"]),
         ];
         let sensor = rights(&rules, Some("s-1"), &[]);
-        assert!(sensor.may_publish(&topic("of/s-1/t"), Qos::AtMostOnce, false) && !sensor.may_publish(&topic("of/s-2/t"), Qos::AtMostOnce, false));
+        assert!(
+            sensor.may_publish(&topic("of/s-1/t"), Qos::AtMostOnce, false)
+                && !sensor.may_publish(&topic("of/s-2/t"), Qos::AtMostOnce, false)
+        );
         assert!(sensor.may_publish(&topic("clients/c1"), Qos::AtMostOnce, false));
         assert_eq!(grant(&sensor, "of/s-1/#"), Grant::Full);
         assert_eq!(grant(&sensor, "of/+/t"), Grant::Denied);
@@ -228,7 +242,8 @@ mod tests {
         // A username that contains a wildcard is not expanded, and matches nothing.
         let attacker = rights(&rules, Some("s-+"), &[]);
         assert!(
-            !attacker.may_publish(&topic("of/s-1x/t"), Qos::AtMostOnce, false) && !attacker.may_publish(&topic("of/s-1/t"), Qos::AtMostOnce, false)
+            !attacker.may_publish(&topic("of/s-1x/t"), Qos::AtMostOnce, false)
+                && !attacker.may_publish(&topic("of/s-1/t"), Qos::AtMostOnce, false)
         );
         assert_eq!(grant(&attacker, "of/+/t"), Grant::Denied);
     }
@@ -287,7 +302,10 @@ mod tests {
     fn the_rules_of_a_client_can_be_exact_and_depend_on_qos_and_retain() {
         let own = |permission, topic, qos: &[Qos], retain| ClientRule {
             permission,
-            actions: Actions { publish: true, subscribe: true },
+            actions: Actions {
+                publish: true,
+                subscribe: true,
+            },
             topic,
             qos: qos.iter().copied().collect(),
             retain,
@@ -295,11 +313,19 @@ mod tests {
         let any = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
         let rules = [
             own(Deny, RuleTopic::Exact("a/#".into()), &any, None),
-            own(Deny, RuleTopic::Filter("a/q".into()), &[Qos::AtLeastOnce], None),
+            own(
+                Deny,
+                RuleTopic::Filter("a/q".into()),
+                &[Qos::AtLeastOnce],
+                None,
+            ),
             own(Allow, RuleTopic::Filter("a/#".into()), &any, Some(false)),
             own(Allow, RuleTopic::Exact("b/+".into()), &any, None),
         ];
-        let subject = Subject { rules: &rules, ..subject(None, "c") };
+        let subject = Subject {
+            rules: &rules,
+            ..subject(None, "c")
+        };
         let rights = Rights::new(&Acl::of(Vec::new()), subject);
         for (filter, expected) in [
             ("a/#", Grant::Denied),

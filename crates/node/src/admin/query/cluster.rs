@@ -17,8 +17,9 @@ use crate::api::nodes::{Node, NodeHistory};
 use crate::api::rules::RulesPreview;
 use crate::base::proto::query::query_client::QueryClient;
 use crate::base::proto::query::{
-    Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest, LastEnd, LoginSourcesReply, LoginSourcesRequest, NodeRequest, PreviewRulesRequest,
-    TrailRequest, TrailStep, TransferRequest, UndrainRequest,
+    Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest, LastEnd,
+    LoginSourcesReply, LoginSourcesRequest, NodeRequest, PreviewRulesRequest, TrailRequest,
+    TrailStep, TransferRequest, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
 use crate::delivery::recent_disconnects;
@@ -375,18 +376,25 @@ impl Cluster {
     pub(crate) async fn preview_rules(&self, rules: &Bytes) -> Vec<(NodeId, Option<RulesPreview>)> {
         let peers = self.broker.live_nodes().into_keys();
         let peers = peers.filter(|node| *node != self.broker.node);
-        join_all(peers.map(|node| async move { (node, self.fetch_preview(node, rules).await) })).await
+        join_all(peers.map(|node| async move { (node, self.fetch_preview(node, rules).await) }))
+            .await
     }
 
     async fn fetch_preview(&self, node: NodeId, rules: &Bytes) -> Option<RulesPreview> {
-        let request = PreviewRulesRequest { cluster: self.name(), rules: rules.clone() };
+        let request = PreviewRulesRequest {
+            cluster: self.name(),
+            rules: rules.clone(),
+        };
         let mut peer = self.peer(node).ok()?;
         let reply = timeout(SCAN_TIMEOUT + RESPONSE_TIMEOUT, peer.preview_rules(request)).await;
         serde_json::from_slice(&reply.ok()?.ok()?.into_inner().document).ok()
     }
 
     /// Returns how `users` can log in on each member, or `None` for one that does not respond.
-    pub(crate) async fn login_sources(&self, users: Vec<String>) -> Vec<(NodeId, Option<LoginSourcesReply>)> {
+    pub(crate) async fn login_sources(
+        &self,
+        users: Vec<String>,
+    ) -> Vec<(NodeId, Option<LoginSourcesReply>)> {
         let (live, users) = (&self.broker.live_nodes(), &users);
         let members = self.broker.members();
         let queries = members.members.keys().map(|node| async move {
@@ -396,9 +404,18 @@ impl Cluster {
             let Some(mut peer) = self.peer(*node).ok().filter(|_| live.contains_key(node)) else {
                 return (*node, None);
             };
-            let request = LoginSourcesRequest { cluster: self.name(), users: users.clone() };
+            let request = LoginSourcesRequest {
+                cluster: self.name(),
+                users: users.clone(),
+            };
             let reply = timeout(WARNING_TIMEOUT, peer.login_sources(request)).await;
-            (*node, reply.ok().and_then(Result::ok).map(tonic::Response::into_inner))
+            (
+                *node,
+                reply
+                    .ok()
+                    .and_then(Result::ok)
+                    .map(tonic::Response::into_inner),
+            )
         });
         join_all(queries).await
     }

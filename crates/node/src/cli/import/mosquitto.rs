@@ -113,6 +113,9 @@ pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> 
                 path: path.clone(),
                 source,
             })?;
+            // With an ACL file, Mosquitto denies everything, even if the file has no rules.
+            converter.set("auth", "acl_default", quoted("deny"));
+            converter.set("auth", "acl_wide_subscriptions", quoted("filter"));
             mosquitto_acl::convert(&path, &text, &mut converter.notes)
         }
     };
@@ -416,6 +419,19 @@ mod tests {
     }
 
     #[test]
+    fn an_acl_file_is_converted_without_widening_access() {
+        let converted_acl = |text: &str| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), text).unwrap();
+            converted(&format!("acl_file {}\n", file.path().display())).1
+        };
+        assert!(converted_acl("# no rules\n").contains("acl_default = \"deny\""));
+        let toml = converted_acl("user a\ntopic all/#\nuser b\nuser a\ntopic deny all/secret\n");
+        assert!(toml.find("all/secret").unwrap() < toml.find("all/#").unwrap());
+        assert!(converted_acl("pattern #\npattern deny of-%u/#\n").contains("of-%u/#"));
+    }
+
+    #[test]
     fn a_tls_bridge_is_converted() {
         let (loaded, _, notes) = converted(
             "connection cloud up\naddress example.com:8883\nbridge_protocol_version mqttv311\nbridge_insecure false\nbridge_cafile /ca.pem\nbridge_certfile /c.pem\nbridge_keyfile /k.pem\nclientid plant\nnotifications false\ntopic \"\" out 1 devices/a/telemetry iot/v1/telemetry\ntopic cmd/# in\n",
@@ -423,7 +439,7 @@ mod tests {
         assert_eq!(notes.len(), 1, "{notes:?}");
         let bridge = &loaded.config.bridges[0];
         assert_eq!(
-            (bridge.name.as_str(), bridge.url.as_str()),
+            (bridge.name.as_str(), bridge.url.expose()),
             ("cloud-up", "mqtts://example.com:8883")
         );
         assert_eq!(

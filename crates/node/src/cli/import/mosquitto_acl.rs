@@ -7,7 +7,8 @@ use super::mosquitto_notes::{Note, Warning};
 use crate::base::text_file;
 use crate::config::{AclRule, RuleText};
 
-/// The rules for one set of clients. In Mosquitto, deny rules take precedence over allow rules.
+/// The rules of the `topic` lines or of the `pattern` lines. In Mosquitto, deny rules take
+/// precedence over allow rules, even across several sections for the same user.
 #[derive(Debug, Default)]
 struct Group {
     denied: Vec<RuleText>,
@@ -18,7 +19,7 @@ struct Group {
 /// `pattern` rules, which apply to all clients.
 pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String {
     let mut who = "anonymous".to_owned();
-    let mut user_groups: Vec<Group> = vec![Group::default()];
+    let mut users = Group::default();
     let mut patterns = Group::default();
     for (line, text) in text_file::lines(text) {
         let mut note = |warning: Warning| {
@@ -38,7 +39,6 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
                     note(Warning::AclWildcardUser);
                     who.clear();
                 }
-                user_groups.push(Group::default());
             }
             "topic" | "pattern" => {
                 let is_pattern = word == "pattern";
@@ -52,11 +52,11 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
                     continue;
                 };
                 let group = if is_pattern {
-                    Some(&mut patterns)
+                    &mut patterns
                 } else {
-                    user_groups.last_mut()
+                    &mut users
                 };
-                if let Some(group) = group.filter(|_| !who.is_empty()) {
+                if !who.is_empty() {
                     let rules = if rule.deny.is_empty() {
                         &mut group.allowed
                     } else {
@@ -69,7 +69,7 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
         }
     }
     let mut toml = String::new();
-    for Group { denied, allowed } in user_groups.into_iter().chain([patterns]) {
+    for Group { denied, allowed } in [users, patterns] {
         for rule in denied.into_iter().chain(allowed) {
             table(&mut toml, "[[acl]]", &keys(&rule));
         }
@@ -89,7 +89,9 @@ fn placeholder_mismatch(is_pattern: bool, text: &str) -> Option<Warning> {
         return Some(Warning::AclLiteralPlaceholder);
     }
     let topic = text.rsplit(char::is_whitespace).next().unwrap_or_default();
-    let is_partial = is_pattern && topic.split('/').any(is_within);
+    // Mosquitto 2.0 expands them within a level, so skipping a deny rule would widen access.
+    let is_deny = text.split_whitespace().next() == Some("deny");
+    let is_partial = is_pattern && !is_deny && topic.split('/').any(is_within);
     is_partial.then_some(Warning::AclPartialPlaceholder)
 }
 

@@ -93,7 +93,7 @@ mod tests {
             for topic in TOPICS {
                 let topic = TopicName::try_from(topic).unwrap();
                 messages.push(rights.may_publish(&topic, Qos::AtLeastOnce, false));
-                messages.push(rights.may_receive(&topic, Qos::AtLeastOnce));
+                messages.push(rights.may_receive(&topic));
             }
             for filter in FILTERS {
                 let filter = TopicFilter::try_from(filter).unwrap();

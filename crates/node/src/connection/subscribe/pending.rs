@@ -28,7 +28,9 @@ pub(super) enum Pending {
     /// Subscriptions whose retained read an earlier connection left unfinished.
     Earlier { wanted: Vec<FilterRead> },
     /// Subscriptions that the broker adds in place of others.
-    Replacement { added: Vec<(TopicFilter, Subscription)> },
+    Replacement {
+        added: Vec<(TopicFilter, Subscription)>,
+    },
     Unsubscribe {
         /// `None` if the broker removes the subscriptions on its own initiative.
         packet_id: Option<PacketId>,
@@ -68,7 +70,9 @@ impl PendingSubscriptions {
                 reason_codes,
                 ..
             } => Some((packet_id, reason_codes)),
-            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => None,
+            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => {
+                None
+            }
         }
     }
 
@@ -87,7 +91,9 @@ impl PendingSubscriptions {
     pub(super) fn accepted(&self) -> usize {
         let accepted = |pending: &Pending| match pending {
             Pending::Subscribe { accepted, .. } => accepted.len(),
-            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => 0,
+            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => {
+                0
+            }
         };
         self.pending.values().map(accepted).sum()
     }

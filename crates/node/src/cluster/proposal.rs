@@ -1,0 +1,37 @@
+//! Proposes a single command and waits for its response, outside any client connection.
+
+use std::time::Duration;
+
+use raft_store::{Command, Response, ShardId};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::waiter::CommandWaiter;
+
+/// A shard that does not respond within this time is assumed to have no leader.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A shard did not respond to a command in time.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("shard {0} did not respond; the request may still take effect")]
+pub(crate) struct NoResponse(pub(crate) ShardId);
+
+/// Proposes a command as this incarnation, which applies it in order and exactly once, and returns
+/// the shard's response.
+///
+/// # Errors
+/// The shard does not respond in time, or the incarnation ends.
+pub(crate) async fn propose(
+    local: &LocalIncarnation,
+    shard: ShardId,
+    command: &Command,
+) -> Result<Response, NoResponse> {
+    let (sender, receiver) = oneshot::channel();
+    local.propose(shard, command, CommandWaiter::Task(sender));
+    let received = timeout(PROPOSAL_TIMEOUT, receiver);
+    match local.ended.run_until_cancelled(received).await {
+        Some(Ok(Ok(response))) => Ok(response),
+        Some(Ok(Err(_)) | Err(_)) | None => Err(NoResponse(shard)),
+    }
+}
