@@ -74,14 +74,19 @@ pub(crate) fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
     let mut end = 0;
     for (start, _) in text.match_indices(BEGIN) {
         let (before, rest) = text.split_at(start);
-        let line_prefix = before.rsplit('\n').next().unwrap_or_default();
-        // Skip a marker inside a block, or in a comment that mentions one.
-        if start < end || !line_prefix.trim().is_empty() {
+        // Skip a marker inside a block.
+        let Some(gap) = before.get(end..) else {
+            continue;
+        };
+        // Skip a marker in a comment. A block may directly follow another one, as `cat` leaves them
+        // if a file has no final newline.
+        let line_prefix = gap.rsplit('\n').next().unwrap_or_default();
+        if !text_file::trim(line_prefix).is_empty() {
             continue;
         }
         let line = 1 + before.matches('\n').count();
-        let (label, body) = label_and_body(rest).ok_or(PemError::MissingEnd { line })?;
-        end = start + BEGIN.len() + label.len() + DASHES.len() + body.len();
+        let (label, body, after) = split_block(rest).ok_or(PemError::MissingEnd { line })?;
+        end = text.len() - after.len();
         blocks.push(Block { label, line, body });
     }
     Ok(blocks)
@@ -174,11 +179,12 @@ impl Found {
     }
 }
 
-/// Splits the block at the start of `text`. Returns `None` if the block does not end.
-fn label_and_body(text: &str) -> Option<(&str, &str)> {
+/// Splits the block at the start of `text` into its label, its body and the text after it. Returns
+/// `None` if the block does not end.
+fn split_block(text: &str) -> Option<(&str, &str, &str)> {
     let (label, rest) = text.strip_prefix(BEGIN)?.split_once(DASHES)?;
-    let (body, _) = rest.split_once(&format!("-----END {label}{DASHES}"))?;
-    (!label.contains('\n')).then_some((label, body))
+    let (body, after) = rest.split_once(&format!("-----END {label}{DASHES}"))?;
+    (!label.contains('\n')).then_some((label, body, after))
 }
 
 #[cfg(test)]
@@ -207,6 +213,16 @@ mod tests {
         let two = blocks(&two).unwrap();
         assert_eq!((two.len(), two[1].line), (2, 5));
         assert!(blocks("a secret").unwrap().is_empty());
+    }
+
+    #[test]
+    fn files_without_a_final_newline_can_be_concatenated() {
+        for separator in ["", " ", "\u{feff}"] {
+            let text = [BLOCK, BLOCK, BLOCK].join(separator);
+            assert_eq!(blocks(&text).unwrap().len(), 3, "{text}");
+        }
+        let comment = format!("{BLOCK} # -----BEGIN X Y-----");
+        assert_eq!(blocks(&comment).unwrap().len(), 1);
     }
 
     #[test]
