@@ -1,12 +1,17 @@
-//! Test CAs and the certificates that they issue.
+//! Test CAs, and the certificates and CRLs that they issue.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
+    DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, RevokedCertParams, SanType, date_time_ymd,
 };
+
+/// The validity period of a test CRL.
+const CRL_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 
 /// A certificate authority.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -22,6 +27,8 @@ pub struct Subject {
     pub address: Option<IpAddr>,
     /// Whether the certificate has expired.
     pub expired: bool,
+    /// Its serial number; random if `None`.
+    pub serial: Option<u64>,
 }
 
 impl Subject {
@@ -33,6 +40,16 @@ impl Subject {
             host: Some("localhost".to_owned()),
             address: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
             expired: false,
+            serial: None,
+        }
+    }
+
+    /// Sets the serial number, by which a CRL revokes the certificate.
+    #[must_use]
+    pub fn serial(self, serial: u64) -> Self {
+        Self {
+            serial: Some(serial),
+            ..self
         }
     }
 }
@@ -53,13 +70,55 @@ impl Authority {
     /// Never: the parameters are valid.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().expect("ring makes keys");
-        Self(CertifiedIssuer::self_signed(params, key).expect("the parameters are sound"))
+        Self(CertifiedIssuer::self_signed(ca_params(name), key).expect("the parameters are sound"))
+    }
+
+    /// Creates an intermediate CA.
+    ///
+    /// # Panics
+    /// Never: the parameters are valid.
+    #[must_use]
+    pub fn intermediate(&self, name: &str, serial: u64) -> Self {
+        let mut params = ca_params(name);
+        params.serial_number = Some(serial.into());
+        let key = KeyPair::generate().expect("ring makes keys");
+        Self(CertifiedIssuer::signed_by(params, key, &self.0).expect("the parameters are sound"))
+    }
+
+    /// Returns a PEM CRL that revokes these serial numbers, and is valid for 30 days from now.
+    #[must_use]
+    pub fn crl(&self, serials: &[u64]) -> String {
+        self.crl_until(serials, SystemTime::now() + CRL_LIFETIME)
+    }
+
+    /// Returns a PEM CRL that revokes these serial numbers, and is valid for the 30 days before
+    /// `next_update`.
+    ///
+    /// # Panics
+    /// When `next_update` is before 1970.
+    #[must_use]
+    pub fn crl_until(&self, serials: &[u64], next_update: SystemTime) -> String {
+        let since_epoch = next_update.duration_since(SystemTime::UNIX_EPOCH);
+        let since_epoch = Duration::from_secs(since_epoch.expect("it is after 1970").as_secs());
+        let next_update = date_time_ymd(1970, 1, 1) + since_epoch;
+        let this_update = next_update - CRL_LIFETIME;
+        let revoked = serials.iter().map(|serial| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: this_update,
+            reason_code: None,
+            invalidity_date: None,
+        });
+        let params = CertificateRevocationListParams {
+            this_update,
+            next_update,
+            crl_number: 1_u64.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let crl = params.signed_by(&self.0).expect("the parameters are sound");
+        crl.pem().expect("it can be encoded")
     }
 
     /// The CA certificate in PEM format.
@@ -98,6 +157,7 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
+        params.serial_number = subject.serial.map(Into::into);
         if subject.expired {
             params.not_before = date_time_ymd(2001, 1, 1);
             params.not_after = date_time_ymd(2002, 1, 1);
@@ -122,4 +182,13 @@ impl Authority {
         std::fs::write(&files.key, key).expect("the directory is writable");
         files
     }
+}
+
+fn ca_params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
 }
