@@ -90,6 +90,7 @@ impl Listener {
                 listener: Arc::clone(&name),
                 is_local,
                 certificate_identity: None,
+                certificate: None,
                 is_bridge: false,
             };
             connections.spawn(async move {

@@ -9,6 +9,7 @@ pub(crate) mod cluster_secret;
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -21,12 +22,15 @@ use crate::config::logging;
 use crate::config::{AuthConfig, Config, Entry, Loaded};
 use crate::error::StartError;
 use crate::metrics::count;
+use crate::transport::TrustReload;
 
 /// Loads the configuration again from all its sources.
 pub(crate) type Reread = Box<dyn Fn() -> Result<Loaded, StartError> + Send + Sync>;
 
 /// The sections and individual keys that can change without a restart.
 const RELOADABLE: [&str; 4] = ["auth", "acl", "limits", "log.level"];
+/// How often certificates and CRLs are checked for changes.
+const TLS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reloads the configuration, credentials and certificates of a running node.
 pub(crate) struct Reloader {
@@ -37,7 +41,7 @@ pub(crate) struct Reloader {
     credentials: Mutex<CredentialFiles>,
 }
 
-/// The files that are reloaded when they change. The admin port, the TLS store and
+/// The files that are reloaded when they change. The admin port, [`watch_tls`] and
 /// [`cluster_secret`] watch their own.
 pub(crate) struct CredentialFiles {
     /// The current `[auth]` section.
@@ -106,6 +110,7 @@ impl Reloader {
                 .broker
                 .reload_access(&files.auth, access.configured_rules())
             {
+                count::access_reload_failed();
                 tracing::error!(%error, "cannot reload the credential files; keeping the previous ones");
             }
         }
@@ -134,20 +139,22 @@ impl Reloader {
                 }
             }
             Err(error) => {
+                count::access_reload_failed();
                 tracing::error!(%error, "cannot reload the configuration; keeping the previous one");
             }
         }
         outcome
     }
 
-    /// Reloads the certificates of all listeners and of the cluster port. Blocks on disk I/O.
+    /// Reloads the certificates and CRLs of all ports. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`TlsReloadError`] if any new files are invalid. Those listeners keep their certificates.
     pub(crate) fn reload_tls(&self) -> Result<TlsReloaded, TlsReloadError> {
         let mut reloaded = TlsReloaded::default();
         let mut failures = Vec::new();
-        for outcome in self.broker.tls.reload() {
+        let on_trust = |reload| apply_trust(&self.broker, reload);
+        for outcome in self.broker.tls.reload(&on_trust) {
             match outcome.result {
                 Ok(true) => reloaded.changed.push(outcome.listener),
                 Ok(false) => reloaded.unchanged.push(outcome.listener),
@@ -179,6 +186,31 @@ impl Reloader {
             tracing::debug!(%reason, "cannot change the log level");
         }
         Ok(())
+    }
+}
+
+/// Reloads certificates and CRLs whenever they change. Returns only if none are configured.
+pub(crate) async fn watch_tls(broker: Arc<Broker>) {
+    if broker.tls.is_empty() {
+        return;
+    }
+    let mut tick = ticks::every(TLS_POLL_INTERVAL);
+    loop {
+        tick.tick().await;
+        let broker = Arc::clone(&broker);
+        // The store logs the results.
+        let poll = move || drop(broker.tls.reload(&|reload| apply_trust(&broker, reload)));
+        if let Err(error) = tokio::task::spawn_blocking(poll).await {
+            tracing::error!(%error, "failed to check certificate files");
+        }
+    }
+}
+
+/// Disconnects the clients that new CAs or CRLs exclude, or counts the failure to load them.
+fn apply_trust(broker: &Broker, reload: TrustReload) {
+    match reload {
+        TrustReload::Applied => broker.recheck_access(),
+        TrustReload::Failed => count::access_reload_failed(),
     }
 }
 

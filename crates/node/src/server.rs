@@ -64,6 +64,7 @@ use crate::error::StartError;
 use crate::identity_of;
 use crate::listener::{Listener, listen};
 use crate::metrics::history;
+use crate::reload;
 use crate::trace;
 use crate::transport::{TlsStore, trust};
 
@@ -301,7 +302,7 @@ impl Server {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));
         }
-        self.tasks.spawn(Arc::clone(&broker.tls).watch());
+        self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
     }
 
     fn spawn_outboxes(&mut self) {

@@ -4,6 +4,7 @@
 //! a slow or hostile client delays no other client.
 
 mod certificate;
+mod client_certificate;
 pub(crate) mod dial;
 mod frames;
 mod origin;
@@ -21,17 +22,20 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::config::{IdentityFrom, ListenerConfig, ListenerKind};
 use crate::metrics::causes::RejectCause;
 
 pub(crate) use certificate::key_of_certificate;
+pub(crate) use client_certificate::ClientCertificate;
 pub(crate) use origin::Origin;
 pub(crate) use sniff::WireProtocol;
 pub(crate) use stream::{Reader, Transport, Writer};
-pub(crate) use tls::{CheckedCertificates, ListenerCertificate, TlsStore, check_certificates};
+pub(crate) use tls::{
+    CheckedCertificates, ListenerCertificate, TlsStore, TrustReload, check_certificates,
+    crl_warning_s,
+};
 use websocket::WebSocket;
 
 /// The maximum number of encrypted bytes buffered for a socket.
@@ -173,12 +177,11 @@ impl Gate {
         let Some(certificate) = &self.certificate else {
             return Err(failed(io::Error::other("the listener has no certificate")));
         };
-        let mut stream = TlsAcceptor::from(certificate.current())
-            .accept(stream)
-            .await
-            .map_err(failed)?;
+        let mut stream = certificate.accept(stream).await.map_err(failed)?;
         stream.get_mut().1.set_buffer_limit(Some(TLS_BYTES_MAX));
         let presented = stream.get_ref().1.peer_certificates();
+        let verified = certificate.verify_client(presented.unwrap_or_default());
+        origin.certificate = verified.map_err(failed)?.map(Arc::new);
         if let Some(presented) = presented.and_then(<[_]>::first)
             && self.identity_from != IdentityFrom::Username
         {

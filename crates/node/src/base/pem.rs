@@ -12,6 +12,7 @@ use crate::base::text_file::{self, EncodingError};
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 const PRIVATE_KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
+const CRL_LABELS: [&str; 2] = ["X509 CRL", "CRL"];
 
 /// The text between a `BEGIN` line and its `END` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,9 @@ pub(crate) enum PemError {
     /// The file contains no certificate.
     #[error("no PEM certificate found: {0}")]
     NoCertificate(Found),
+    /// The file contains no certificate revocation list.
+    #[error("no PEM or DER CRL found: {0}")]
+    NoCrl(Found),
     /// The file contains no private key.
     #[error("no PEM private key found: {0}")]
     NoPrivateKey(Found),
@@ -107,6 +111,26 @@ pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>
     Ok(certificates)
 }
 
+/// Returns the DER encoding of each CRL block in a file, or the whole content of a DER file.
+///
+/// # Errors
+/// The file contains no CRL, or a malformed block.
+pub(crate) fn crls(content: &[u8]) -> Result<Vec<Vec<u8>>, PemError> {
+    if is_der(content) {
+        return Ok(vec![content.to_vec()]);
+    }
+    let text = text_file::decode_lossy(content)?;
+    let blocks = blocks(&text)?;
+    let crls = blocks
+        .iter()
+        .filter(|block| CRL_LABELS.contains(&block.label));
+    let crls: Vec<_> = crls.map(Block::der).collect::<Result<_, _>>()?;
+    if crls.is_empty() {
+        return Err(PemError::NoCrl(Found::new(content, &blocks)));
+    }
+    Ok(crls)
+}
+
 /// Returns the first unencrypted private key in a file.
 ///
 /// # Errors
@@ -172,11 +196,15 @@ impl Found {
         }
         match content {
             [] => Self::Empty,
-            // An ASN.1 sequence. 0x30 alone could be the digit 0 of a text.
-            [0x30, 0x80..=0xFF, ..] => Self::Der,
+            _ if is_der(content) => Self::Der,
             _ => Self::NoBlock,
         }
     }
+}
+
+/// Returns whether `content` starts with an ASN.1 sequence. 0x30 alone could be the digit 0.
+fn is_der(content: &[u8]) -> bool {
+    matches!(content, [0x30, 0x80..=0xFF, ..])
 }
 
 /// Splits the block at the start of `text` into its label, its body and the text after it. Returns

@@ -24,17 +24,20 @@ pub(super) struct TlsArguments {
 
 #[derive(Debug, Subcommand)]
 enum TlsCommand {
-    /// Reload a running node's certificates without closing connections.
+    /// Reload a running node's certificates and CRLs.
+    ///
+    /// Connections stay open, unless their client certificate is revoked or its CA is removed.
     #[command(after_help = example("holdfast tls reload --url http://127.0.0.1:8081"))]
     Reload {
         #[command(flatten)]
         api: ApiArguments,
     },
-    /// Check the certificates that a configuration refers to.
+    /// Check the certificates and CRLs that a configuration refers to.
     ///
     /// Performs the checks that a node does at startup: readable files, matching keys, validity
-    /// dates, chain order and, for `[cluster.tls]`, whether other nodes would accept the
-    /// certificate. Exits with 1 if a certificate is invalid, and with 2 if the configuration is.
+    /// dates, chain order, CRL signatures and, for `[cluster.tls]`, whether other nodes would
+    /// accept the certificate. Exits with 1 if a certificate or CRL is invalid or has expired, and
+    /// with 2 if the configuration is invalid.
     #[command(after_help = example("holdfast tls check --config holdfast.toml"))]
     Check(SourceArguments),
 }

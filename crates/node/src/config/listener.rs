@@ -26,8 +26,8 @@ pub(crate) struct ListenerConfig {
     /// `proxy_protocol`: whether every connection starts with a PROXY protocol header, version 1 or
     /// 2. Default off, because the header is trusted without verification.
     pub(crate) proxy_protocol: bool,
-    /// `cert`, `key`, `client_ca` and `client_cert`, for `mqtts` and `wss`. The first two are
-    /// required.
+    /// `cert`, `key`, `client_ca`, `crl` and `client_cert`, for `mqtts` and `wss`. The first two
+    /// are required.
     pub(crate) tls: Option<ListenerTls>,
     /// `identity_from`: the source of the client's username. Default: the User Name in CONNECT.
     pub(crate) identity_from: IdentityFrom,
@@ -113,6 +113,8 @@ pub(crate) struct ListenerTls {
     pub(crate) key: PathBuf,
     /// `client_ca`: PEM file with the CAs that sign client certificates, if any.
     pub(crate) client_ca: Option<PathBuf>,
+    /// `crl`: PEM or DER file with the revocation lists for client certificates, if any.
+    pub(crate) crl: Option<PathBuf>,
     /// `client_cert`: whether clients must present a certificate. Default `none`.
     pub(crate) client_cert: ClientCertificate,
 }
@@ -142,6 +144,8 @@ pub(crate) enum IdentityFrom {
 
 const DEFAULT_BIND: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1883);
 const SOCKET_PATH: &str = "the absolute path of a socket, such as \"/run/holdfast/mqtt.sock\"";
+const TLS_ONLY: &str =
+    "this key applies only to TLS listeners: remove it, or set kind = \"mqtts\" or \"wss\"";
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> Vec<ListenerConfig> {
     let mut tables = reader.list(root, "listener");
@@ -273,6 +277,7 @@ struct RawTlsConfig {
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
     client_ca: Option<PathBuf>,
+    crl: Option<PathBuf>,
     client_cert: ClientCertificate,
     identity_from: IdentityFrom,
 }
@@ -293,6 +298,7 @@ impl RawTlsConfig {
             cert: file(section, "cert"),
             key: file(section, "key"),
             client_ca: file(section, "client_ca"),
+            crl: file(section, "crl"),
             client_cert: section.choice(
                 "client_cert",
                 "none",
@@ -338,6 +344,9 @@ impl RawTlsConfig {
                 "cert_san requires client certificates: set client_cert = \"optional\" or \"required\"",
             ),
         }
+        if let Some((keys, message)) = self.crl_conflict(kind, proxied) {
+            report(keys, message);
+        }
         if !kind.is_tls() {
             let written = [
                 ("cert", self.cert.is_some()),
@@ -347,10 +356,7 @@ impl RawTlsConfig {
             ];
             for (key, is_written) in written {
                 if is_written {
-                    report(
-                        &["kind", key],
-                        "this key applies only to TLS listeners: remove it, or set kind = \"mqtts\" or \"wss\"",
-                    );
+                    report(&["kind", key], TLS_ONLY);
                 }
             }
             return None;
@@ -379,7 +385,36 @@ impl RawTlsConfig {
             cert: self.cert?,
             key: self.key?,
             client_ca: self.client_ca,
+            crl: self.crl,
             client_cert: self.client_cert,
         })
+    }
+
+    /// Returns the conflicting keys and the message if a revoked certificate could bypass `crl`.
+    fn crl_conflict(
+        &self,
+        kind: ListenerKind,
+        proxied: bool,
+    ) -> Option<(&'static [&'static str], &'static str)> {
+        self.crl.as_ref()?;
+        let trusts_proxy = proxied
+            && self.identity_from == IdentityFrom::CertificateCn
+            && self.client_cert != ClientCertificate::Required;
+        if trusts_proxy || (proxied && !kind.is_tls()) {
+            return Some((
+                &["kind", "proxy_protocol", "client_cert", "crl"],
+                "crl has no effect on certificates that a proxy verifies: configure the CRL in the proxy, or pass TLS through to an \"mqtts\" or \"wss\" listener with client_cert = \"required\"",
+            ));
+        }
+        if !kind.is_tls() {
+            return Some((&["kind", "crl"], TLS_ONLY));
+        }
+        if self.client_ca.is_none() && self.client_cert == ClientCertificate::None {
+            return Some((
+                &["client_ca", "client_cert", "crl"],
+                "crl has no effect without client certificates: set client_ca, and client_cert = \"optional\" or \"required\"",
+            ));
+        }
+        None
     }
 }

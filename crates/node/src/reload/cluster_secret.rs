@@ -12,6 +12,7 @@ use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::config::Config;
 use crate::error::StartError;
+use crate::metrics::count;
 
 /// The secret in use, and its file.
 pub(crate) struct ClusterSecret {
@@ -70,6 +71,7 @@ impl ClusterSecret {
         match self.read() {
             Ok(new) => self.rotate(&new),
             Err(error) => {
+                count::access_reload_failed();
                 tracing::error!(%error, "cannot reload the cluster secret; keeping the previous one");
             }
         }

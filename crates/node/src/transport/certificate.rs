@@ -3,7 +3,8 @@
 use std::io;
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
-use x509_parser::extensions::GeneralName;
+use x509_parser::asn1_rs::{Any, FromDer as _, ParseResult};
+use x509_parser::extensions::{DistributionPointName, GeneralName, ParsedExtension};
 use x509_parser::parse_x509_certificate;
 
 use crate::config::IdentityFrom;
@@ -16,6 +17,8 @@ const IDENTITY_BYTES_MAX: usize = 256;
 pub(super) struct Certificate {
     /// The issuer name, in DER.
     pub(super) issuer: Vec<u8>,
+    /// The serial number, as the contents of its DER integer.
+    pub(super) serial: Vec<u8>,
     /// The start and end of the validity period, in Unix seconds.
     pub(super) validity: (i64, i64),
     /// The subject name, in DER.
@@ -83,6 +86,7 @@ pub(super) fn parse(certificate: &CertificateDer<'_>) -> io::Result<Certificate>
     let validity = parsed.validity();
     Ok(Certificate {
         issuer: parsed.issuer().as_raw().to_vec(),
+        serial: parsed.raw_serial().to_vec(),
         validity: (
             validity.not_before.timestamp(),
             validity.not_after.timestamp(),
@@ -92,6 +96,50 @@ pub(super) fn parse(certificate: &CertificateDer<'_>) -> io::Result<Certificate>
         common_name: common_name.and_then(|name| name.as_str().ok().map(str::to_owned)),
         alternative_name: names.iter().find_map(text_of),
     })
+}
+
+/// Returns the subject, issuer and serial number of a certificate, escaped for the log.
+pub(super) fn describe(certificate: &[u8]) -> String {
+    let Ok((_, parsed)) = parse_x509_certificate(certificate) else {
+        return "malformed certificate".to_owned();
+    };
+    let (subject, issuer) = (parsed.subject().to_string(), parsed.issuer().to_string());
+    let serial = &parsed.tbs_certificate.serial;
+    format!("subject {subject:?}, issuer {issuer:?}, serial {serial:02X}")
+}
+
+/// Returns the names of the CRL distribution points of a certificate (RFC 5280, section 4.2.1.13),
+/// or `None` if the certificate is malformed.
+pub(super) fn distribution_points(certificate: &[u8]) -> Option<Vec<String>> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    let mut names = Vec::new();
+    for extension in parsed.extensions() {
+        if let ParsedExtension::CRLDistributionPoints(list) = extension.parsed_extension() {
+            let points = list.points.iter();
+            let points = points.filter_map(|point| point.distribution_point.as_ref());
+            names.extend(points.flat_map(names_of));
+        }
+    }
+    Some(names)
+}
+
+/// Returns the names of a distribution point, in a form that is only meant for comparison.
+pub(super) fn names_of(point: &DistributionPointName<'_>) -> Vec<String> {
+    match point {
+        DistributionPointName::FullName(names) => names.iter().map(ToString::to_string).collect(),
+        DistributionPointName::NameRelativeToCRLIssuer(name) => vec![format!("{name:?}")],
+    }
+}
+
+/// Returns the contents of the first DER value, and the bytes after that value.
+pub(super) fn split_der(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    let parsed: ParseResult<'_, Any<'_>> = Any::from_der(der);
+    parsed.ok().map(|(rest, value)| (value.data, rest))
+}
+
+/// Removes the tag and length of a DER value. `webpki` represents names and keys in this form.
+pub(super) fn der_contents(der: &[u8]) -> &[u8] {
+    split_der(der).map_or(der, |(contents, _)| contents)
 }
 
 /// Returns an email address, DNS name or URI (RFC 5280, section 4.2.1.6).

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::ClientCertificate;
+
 /// Where a connection comes from.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
@@ -20,6 +22,8 @@ pub(crate) struct Origin {
     /// The identity in the client certificate, if the listener's `identity_from` selects one. The
     /// broker or the proxy has verified the certificate.
     pub(crate) certificate_identity: Option<Arc<str>>,
+    /// The client certificate, if this node has verified one.
+    pub(crate) certificate: Option<Arc<ClientCertificate>>,
     /// Whether this is a bridge of this node, which needs no credentials and bypasses ACL rules.
     pub(crate) is_bridge: bool,
 }
@@ -33,6 +37,7 @@ impl Origin {
             since: Instant::now(),
             is_local: true,
             certificate_identity: Some(format!("bridge:{name}").into()),
+            certificate: None,
             is_bridge: true,
         }
     }

@@ -4,41 +4,49 @@
 //! Invariants:
 //! - New files take effect together or not at all. Until they are valid, the previous certificate
 //!   remains in use.
-//! - A reload does not affect open connections.
+//! - A reload does not affect open connections, except that the caller closes those for which
+//!   [`TlsStore::is_revoked`] becomes true.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::Mutex;
 use raft_store::PeerTls;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{MissedTickBehavior, interval};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
-use super::certificate;
 use super::trust::provider;
+use super::{ClientCertificate, certificate};
 use crate::base::pem::{self, Found, PemError};
 use crate::base::public_key::PublicKey;
-use crate::config::{ClientCertificate, Config};
+use crate::config::{ClientCertificate as ClientAuth, Config};
 use crate::error::StartError;
 use crate::metrics::count;
 
+mod acceptor;
 mod check;
+mod client_trust;
+mod crl;
+mod crl_log;
 mod error;
 mod source;
+mod verifier;
 
+use self::client_trust::ClientTrust;
+use self::crl::CrlValidity;
+use self::crl_log::CrlLog;
 use self::error::{Cause, FileError};
 use self::source::{Role, Source, sources};
 
+pub(crate) use self::acceptor::ListenerCertificate;
 pub(crate) use self::check::{Checked as CheckedCertificates, check as check_certificates};
+pub(crate) use self::crl::warning_s as crl_warning_s;
 
-/// How often the files are checked for changes.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The listener name of the cluster port in logs and metrics.
 const CLUSTER: &str = "cluster";
 /// The listener name of the admin port in logs and metrics.
@@ -57,22 +65,15 @@ pub(crate) struct Reloaded {
     pub(crate) listener: String,
     /// Whether a new certificate was loaded, or why the previous one remains in use.
     pub(crate) result: Result<bool, Arc<FileError>>,
-    /// The expiry time of the certificate in use, in Unix seconds.
-    pub(crate) expires: i64,
 }
 
-/// The certificate that a listener presents to new connections.
-#[derive(Debug)]
-pub(crate) struct ListenerCertificate {
-    client_cert: ClientCertificate,
-    current: RwLock<Arc<ServerConfig>>,
-}
-
-impl ListenerCertificate {
-    /// Returns the configuration for a handshake that starts now.
-    pub(crate) fn current(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.current.read())
-    }
+/// The result of reloading the changed `client_ca` or `crl` of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TrustReload {
+    /// The new files are in effect, so connected clients must be checked again.
+    Applied,
+    /// The previous files remain in effect.
+    Failed,
 }
 
 #[derive(Debug)]
@@ -80,6 +81,9 @@ struct Entry {
     name: String,
     files: Files,
     endpoint: Endpoint,
+    /// The expiry time of the certificate in use, in Unix seconds.
+    expires: AtomicI64,
+    /// Locked for a whole reload, which takes a while with a large CRL.
     state: Mutex<State>,
 }
 
@@ -94,8 +98,10 @@ enum Endpoint {
 #[derive(Debug)]
 struct State {
     seen: [u8; 32],
+    /// The digest of the CAs and CRLs in use.
+    trust: [u8; 32],
     failure: Option<Arc<FileError>>,
-    expires: i64,
+    crl_log: CrlLog,
 }
 
 /// The files of one certificate, each with its config key.
@@ -105,6 +111,8 @@ struct Files {
     key: File,
     /// The CAs that sign the certificates of the other side.
     ca: Option<File>,
+    /// The revocation lists for the certificates of the other side.
+    crl: Option<File>,
 }
 
 #[derive(Debug)]
@@ -122,6 +130,11 @@ impl TlsStore {
         let entries = sources(config).into_iter().map(Entry::load);
         let entries = entries.collect::<Result<_, FileError>>()?;
         Ok(Self { entries })
+    }
+
+    /// Returns whether no certificate is configured.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
     }
 
     /// Returns the certificate of a listener, if it has one.
@@ -148,28 +161,43 @@ impl TlsStore {
     /// Returns the name of each listener with the expiry time of its certificate, in Unix seconds.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = (&str, i64)> {
         let entries = self.entries.iter();
-        entries.map(|entry| (entry.name.as_str(), entry.state().expires))
+        entries.map(|entry| (entry.name.as_str(), entry.expires.load(Ordering::Relaxed)))
+    }
+
+    /// Returns the validity periods of the CRLs that a listener uses.
+    pub(crate) fn crls(&self, listener: &str) -> Vec<CrlValidity> {
+        let trust = self.client_trust(listener);
+        trust.map_or_else(Vec::new, |trust| trust.validities().to_vec())
+    }
+
+    /// Returns whether a CRL lists a certificate of the chain, or its CA is no longer in
+    /// `client_ca`. False if this node has no such listener with client certificates. An expired or
+    /// missing CRL revokes nothing. Costs a few hash lookups.
+    pub(crate) fn is_revoked(&self, certificate: &ClientCertificate) -> bool {
+        let trust = self.client_trust(&certificate.listener);
+        trust.is_some_and(|trust| trust.is_revoked(certificate))
     }
 
     /// Reads all files, and applies those that have changed. Blocks on the disk.
-    pub(crate) fn reload(&self) -> Vec<Reloaded> {
-        self.entries.iter().map(Entry::reload).collect()
+    ///
+    /// `on_trust` is called once per change, before a concurrent reload can return.
+    pub(crate) fn reload(&self, on_trust: &dyn Fn(TrustReload)) -> Vec<Reloaded> {
+        let entries = self.entries.iter();
+        entries.map(|entry| entry.reload(on_trust)).collect()
     }
 
-    /// Checks the files for changes every few seconds, indefinitely.
-    pub(crate) async fn watch(self: Arc<Self>) {
-        if self.entries.is_empty() {
-            return;
-        }
-        let mut tick = interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tick.tick().await;
-            let store = Arc::clone(&self);
-            match tokio::task::spawn_blocking(move || store.reload()).await {
-                Ok(results) => trace(&results),
-                Err(error) => tracing::error!(%error, "failed to check certificate files"),
-            }
+    fn client_trust(&self, listener: &str) -> Option<Arc<ClientTrust>> {
+        let entry = self.entries.iter().find(|entry| entry.name == listener)?;
+        entry.endpoint.client_trust()
+    }
+}
+
+impl Endpoint {
+    /// Returns the CAs and CRLs in use, if this is a listener with client certificates.
+    fn client_trust(&self) -> Option<Arc<ClientTrust>> {
+        match self {
+            Self::Listener(certificate) => certificate.client_trust(),
+            Self::Cluster(_) => None,
         }
     }
 }
@@ -183,19 +211,21 @@ impl Entry {
         count::certificate_expiry(&name, expires);
         let state = Mutex::new(State {
             seen: contents.digest(),
+            trust: contents.trust_digest(),
             failure: None,
-            expires,
+            crl_log: CrlLog::default(),
         });
         Ok(Self {
             name,
             files,
             endpoint,
+            expires: AtomicI64::new(expires),
             state,
         })
     }
 
-    fn reload(&self) -> Reloaded {
-        let mut state = self.state();
+    fn reload(&self, on_trust: &dyn Fn(TrustReload)) -> Reloaded {
+        let mut state = self.state.lock();
         let contents = self.files.read();
         // Hash a read error as well, so that it is reported only once.
         let seen = match &contents {
@@ -206,13 +236,25 @@ impl Entry {
             state.failure.clone().map_or(Ok(false), Err)
         } else {
             state.seen = seen;
-            self.apply(contents, &mut state)
+            let trust = contents.as_ref().ok().map(Contents::trust_digest);
+            let result = self.apply(contents, &mut state);
+            if trust != Some(state.trust) && self.endpoint.client_trust().is_some() {
+                match (trust, &result) {
+                    (Some(trust), Ok(_)) => {
+                        state.trust = trust;
+                        on_trust(TrustReload::Applied);
+                    }
+                    (None, _) | (_, Err(_)) => on_trust(TrustReload::Failed),
+                }
+            }
+            result
         };
-        Reloaded {
-            listener: self.name.clone(),
-            result,
-            expires: state.expires,
+        if let Some(trust) = self.endpoint.client_trust() {
+            state.crl_log.update(&self.name, &trust);
         }
+        let (listener, expires) = (self.name.clone(), self.expires.load(Ordering::Relaxed));
+        tracing::trace!(listener, ?result, expires, "checked certificate files");
+        Reloaded { listener, result }
     }
 
     fn apply(
@@ -231,7 +273,8 @@ impl Entry {
                 tracing::info!(listener = self.name, expires, "certificate reloaded");
                 count::certificate_expiry(&self.name, expires);
                 state.failure = None;
-                state.expires = expires;
+                state.crl_log = CrlLog::default();
+                self.expires.store(expires, Ordering::Relaxed);
                 Ok(true)
             }
             Err(problem) => {
@@ -249,24 +292,14 @@ impl Entry {
 
     fn replace(&self, contents: &Contents) -> Result<(), FileError> {
         match &self.endpoint {
-            Endpoint::Listener(certificate) => {
-                let server = self
-                    .files
-                    .server_config(contents, certificate.client_cert)?;
-                let mut current = certificate.current.write();
-                *current = server;
-            }
+            Endpoint::Listener(certificate) => certificate.replace(&self.files, contents)?,
             Endpoint::Cluster(tls) => {
-                let required = ClientCertificate::Required;
-                let server = self.files.server_config(contents, required)?;
+                let verifier = self.files.verifier(contents, ClientAuth::Required)?;
+                let server = self.files.server_config(contents, verifier)?;
                 tls.replace(server, self.files.client_config(contents)?);
             }
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -275,15 +308,16 @@ struct Contents {
     cert: Vec<u8>,
     key: Vec<u8>,
     ca: Vec<u8>,
+    crl: Vec<u8>,
 }
 
 impl Contents {
     fn digest(&self) -> [u8; 32] {
-        let mut hash = Sha256::new();
-        for content in [&self.cert, &self.key, &self.ca] {
-            hash.update(Sha256::digest(content));
-        }
-        hash.finalize().into()
+        digest(&[&self.cert, &self.key, &self.ca, &self.crl])
+    }
+
+    fn trust_digest(&self) -> [u8; 32] {
+        digest(&[&self.ca, &self.crl])
     }
 }
 
@@ -293,6 +327,7 @@ impl Files {
             cert: self.cert.read()?,
             key: self.key.read()?,
             ca: self.ca.as_ref().map_or(Ok(Vec::new()), File::read)?,
+            crl: self.crl.as_ref().map_or(Ok(Vec::new()), File::read)?,
         })
     }
 
@@ -302,10 +337,7 @@ impl Files {
             .first()
             .ok_or_else(|| self.cert.problem(PemError::NoCertificate(Found::Empty)))?;
         let (from, until) = certificate::validity(first).map_err(|e| self.cert.problem(e))?;
-        let now = std::time::SystemTime::UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default();
-        if !(from..=until).contains(&i64::try_from(now.as_secs()).unwrap_or(i64::MAX)) {
+        if !(from..=until).contains(&unix_s(UnixTime::now())) {
             tracing::warn!(file = %self.cert.path.display(), from, until, "certificate is outside its validity period");
         }
         Ok(until)
@@ -314,12 +346,12 @@ impl Files {
     fn server_config(
         &self,
         contents: &Contents,
-        client_cert: ClientCertificate,
+        verifier: Option<Arc<dyn ClientCertVerifier>>,
     ) -> Result<Arc<ServerConfig>, FileError> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| self.cert.problem(error))?;
-        let builder = match self.verifier(contents, client_cert)? {
+        let builder = match verifier {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
@@ -345,14 +377,14 @@ impl Files {
     fn verifier(
         &self,
         contents: &Contents,
-        client_cert: ClientCertificate,
+        client_cert: ClientAuth,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, FileError> {
-        if client_cert == ClientCertificate::None {
+        if client_cert == ClientAuth::None {
             return Ok(None);
         }
         let roots = Arc::new(self.roots(contents)?);
         let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
-        if client_cert == ClientCertificate::Optional {
+        if client_cert == ClientAuth::Optional {
             builder = builder.allow_unauthenticated();
         }
         let file = self.ca.as_ref().unwrap_or(&self.cert);
@@ -424,13 +456,14 @@ impl File {
     }
 }
 
-fn trace(results: &[Reloaded]) {
-    for reloaded in results {
-        let Reloaded {
-            listener,
-            result,
-            expires,
-        } = reloaded;
-        tracing::trace!(listener, ?result, expires, "checked certificate files");
+fn digest(contents: &[&[u8]]) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    for content in contents {
+        hash.update(Sha256::digest(content));
     }
+    hash.finalize().into()
+}
+
+fn unix_s(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }

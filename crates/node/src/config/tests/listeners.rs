@@ -80,6 +80,7 @@ fn a_listener_has_the_certificates_that_its_kind_needs() {
             ("cert", "/c"),
             ("key", "/k"),
             ("client_ca", "/a"),
+            ("crl", "/r"),
             ("client_cert", "required"),
         ] {
             assert_rejected(
@@ -126,6 +127,35 @@ fn an_identity_needs_certificates_of_clients() {
         "2: listener.0.proxy_protocol",
         "\"v1v2\"",
     );
+}
+
+#[test]
+fn a_crl_that_could_have_no_effect_is_rejected() {
+    let mutual = |client_cert: &str| {
+        format!("{TLS}crl = \"/r\"\nclient_ca = \"/a\"\nclient_cert = \"{client_cert}\"\n")
+    };
+    let tls = config(&mutual("optional")).listeners[0].tls.clone();
+    assert_eq!(tls.unwrap().crl, Some(PathBuf::from("/r")));
+    assert_rejected(
+        &format!("{TLS}crl = \"/r\"\n"),
+        "5: listener.0.crl",
+        "no effect without client certificates",
+    );
+    let proxied = "proxy_protocol = \"v1v2\"\n";
+    assert_rejected(
+        &format!("[[listener]]\n{proxied}crl = \"/r\"\n"),
+        "3: listener.0.crl",
+        "configure the CRL in the proxy",
+    );
+    // A client without a certificate would get its name from the PROXY header.
+    let named = "identity_from = \"cert_cn\"\n";
+    assert_rejected(
+        &format!("{}{proxied}{named}", mutual("optional")),
+        "5: listener.0.crl",
+        "configure the CRL in the proxy",
+    );
+    config(&format!("{}{proxied}{named}", mutual("required")));
+    config(&format!("{}{proxied}", mutual("optional")));
 }
 
 #[test]

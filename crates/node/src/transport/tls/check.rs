@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use tokio_rustls::rustls::pki_types::UnixTime;
 
+use super::client_trust::ClientTrust;
+use super::crl::CrlStage;
 use super::{Cause, File, FileError, Role, Source, certificate, sources};
 use crate::config::{ClientCertificate, Loaded};
 use crate::error::StartError;
@@ -18,7 +20,7 @@ const DAY_S: i64 = 86_400;
 pub(crate) struct Checked {
     /// The listener's name; `cluster` is the cluster port.
     pub(crate) listener: String,
-    /// The certificates that could be read.
+    /// The certificates and CRLs that could be read.
     pub(crate) shown: Vec<CertificateSummary>,
     /// Errors that prevent the node from starting, or connections from succeeding.
     pub(crate) problems: Vec<String>,
@@ -26,12 +28,12 @@ pub(crate) struct Checked {
     pub(crate) warnings: Vec<String>,
 }
 
-/// One certificate of a file.
+/// One certificate or CRL of a file.
 #[derive(Debug)]
 pub(crate) struct CertificateSummary {
     /// The config key that specifies its file.
     pub(crate) key: String,
-    /// The name of the subject; empty if it has none.
+    /// The name of the subject, or of the issuer of a CRL; empty if it has none.
     pub(crate) name: String,
     /// The start and end of the validity period, in Unix seconds.
     pub(crate) validity: (i64, i64),
@@ -81,7 +83,10 @@ impl Check<'_> {
             self.check_cas(file, &cas);
         }
         let used = files.read().and_then(|contents| {
-            source.endpoint(&contents)?;
+            let trust = source.endpoint(&contents)?.client_trust();
+            if let (Some(file), Some(trust)) = (&files.crl, trust) {
+                self.check_crls(file, &trust);
+            }
             Ok(contents)
         });
         match (used, source.role) {
@@ -151,6 +156,30 @@ impl Check<'_> {
             } else {
                 self.check_validity(file, number, certificate);
             }
+        }
+    }
+
+    fn check_crls(&mut self, file: &File, trust: &ClientTrust) {
+        let now_s = self.now_s();
+        for crl in trust.validities() {
+            self.checked.shown.push(CertificateSummary {
+                key: file.key.clone(),
+                name: crl.issuer.clone(),
+                validity: (crl.this_update, crl.next_update),
+                days_left: crl.next_update.saturating_sub(now_s).div_euclid(DAY_S),
+            });
+            let issuer = crl.issuer.clone();
+            match crl.stage(now_s) {
+                CrlStage::Current => {}
+                CrlStage::ExpiresSoon => {
+                    let at = crl.next_update_text();
+                    self.warn(file.problem(Cause::CrlExpiresSoon { issuer, at }));
+                }
+                CrlStage::Expired => self.problem(file.problem(Cause::CrlExpired { issuer })),
+            }
+        }
+        for warning in trust.warnings() {
+            self.warn(file.problem(warning.clone()));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Errors in the certificate, key and CA files of a node.
+//! Errors in the certificate, key, CA and CRL files of a node.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::server::VerifierBuilderError;
 
+use super::client_trust::TrustWarning;
+use super::crl::CrlError;
 use crate::base::pem::PemError;
 use crate::base::public_key::PublicKeyError;
 use crate::error::StartError;
@@ -34,6 +36,16 @@ pub(super) enum Cause {
     Verifier(#[from] VerifierBuilderError),
     #[error(transparent)]
     PublicKey(#[from] PublicKeyError),
+    #[error(transparent)]
+    Crl(#[from] CrlError),
+    #[error(transparent)]
+    Trust(#[from] TrustWarning),
+    #[error(
+        "the CRL of {issuer:?} has expired, so new connections that depend on it are rejected: generate a new CRL"
+    )]
+    CrlExpired { issuer: String },
+    #[error("the CRL of {issuer:?} expires at {at}: generate a new CRL before then")]
+    CrlExpiresSoon { issuer: String, at: String },
     #[error("the private key does not match the certificate in {}", .cert.display())]
     KeyMismatch { cert: PathBuf },
     #[error(

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use parking_lot::RwLock;
 use raft_store::PeerTls;
 
 use super::{ADMIN, CLUSTER, Contents, Endpoint, File, FileError, Files, ListenerCertificate};
@@ -32,13 +31,14 @@ pub(super) fn sources(config: &Config) -> Vec<Source> {
     for (index, listener) in config.listeners.iter().enumerate() {
         let Some(tls) = &listener.tls else { continue };
         let key = |key: &str| format!("listener.{index}.{key}");
-        let ca = tls.client_ca.as_ref();
+        let (ca, crl) = (tls.client_ca.as_ref(), tls.crl.as_ref());
         sources.push(Source {
             name: listener.name.clone(),
             files: Files {
                 cert: File::new(key("cert"), &tls.cert),
                 key: File::new(key("key"), &tls.key),
                 ca: ca.map(|path| File::new(key("client_ca"), path)),
+                crl: crl.map(|path| File::new(key("crl"), path)),
             },
             role: Role::Listener(tls.client_cert),
         });
@@ -50,6 +50,7 @@ pub(super) fn sources(config: &Config) -> Vec<Source> {
                 cert: File::new("admin.cert".to_owned(), &tls.cert),
                 key: File::new("admin.key".to_owned(), &tls.key),
                 ca: None,
+                crl: None,
             },
             role: Role::Listener(ClientCertificate::None),
         });
@@ -62,6 +63,7 @@ pub(super) fn sources(config: &Config) -> Vec<Source> {
                 cert: File::new(key("cert"), &tls.cert),
                 key: File::new(key("key"), &tls.key),
                 ca: Some(File::new(key("ca"), &tls.ca)),
+                crl: None,
             },
             role: Role::Cluster,
         });
@@ -74,15 +76,13 @@ impl Source {
     pub(super) fn endpoint(&self, contents: &Contents) -> Result<Endpoint, FileError> {
         match self.role {
             Role::Listener(client_cert) => {
-                let server = self.files.server_config(contents, client_cert)?;
-                Ok(Endpoint::Listener(Arc::new(ListenerCertificate {
-                    client_cert,
-                    current: RwLock::new(server),
-                })))
+                let loaded =
+                    ListenerCertificate::load(&self.name, client_cert, &self.files, contents)?;
+                Ok(Endpoint::Listener(Arc::new(loaded)))
             }
             Role::Cluster => {
-                let required = ClientCertificate::Required;
-                let server = self.files.server_config(contents, required)?;
+                let verifier = self.files.verifier(contents, ClientCertificate::Required)?;
+                let server = self.files.server_config(contents, verifier)?;
                 let client = self.files.client_config(contents)?;
                 Ok(Endpoint::Cluster(PeerTls::new(server, client)))
             }

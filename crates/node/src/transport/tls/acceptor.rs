@@ -1,0 +1,130 @@
+//! The TLS handshake of one listener, with the files that are currently in effect.
+
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::server::TlsStream;
+
+use super::client_trust::ClientTrust;
+use super::verifier::{self, CrlVerifier};
+use super::{ClientAuth, Contents, FileError, Files};
+use crate::transport::{ClientCertificate, certificate};
+
+/// The certificate that a listener presents to new connections, and the clients that it trusts.
+#[derive(Debug)]
+pub(crate) struct ListenerCertificate {
+    listener: Arc<str>,
+    client_auth: ClientAuth,
+    current: RwLock<Current>,
+}
+
+/// The values that a reload replaces together.
+#[derive(Debug)]
+struct Current {
+    server: Arc<ServerConfig>,
+    /// `None` if the listener requests no client certificates.
+    trust: Option<Arc<ClientTrust>>,
+}
+
+impl ListenerCertificate {
+    /// Builds the TLS configuration of a listener from the contents of its files.
+    pub(super) fn load(
+        listener: &str,
+        client_auth: ClientAuth,
+        files: &Files,
+        contents: &Contents,
+    ) -> Result<Self, FileError> {
+        let listener: Arc<str> = listener.into();
+        let current = Current::load(&listener, client_auth, files, contents)?;
+        Ok(Self {
+            listener,
+            client_auth,
+            current: RwLock::new(current),
+        })
+    }
+
+    /// Applies new contents if they are valid. Earlier TLS sessions can then no longer be resumed.
+    pub(super) fn replace(&self, files: &Files, contents: &Contents) -> Result<(), FileError> {
+        let current = Current::load(&self.listener, self.client_auth, files, contents)?;
+        *self.current.write() = current;
+        Ok(())
+    }
+
+    /// Returns the configuration for a handshake that starts now.
+    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.current.read().server)
+    }
+
+    /// Returns the CAs and CRLs in use, if the listener requests client certificates.
+    pub(super) fn client_trust(&self) -> Option<Arc<ClientTrust>> {
+        self.current.read().trust.clone()
+    }
+
+    /// Performs the handshake. Call [`verify_client`](Self::verify_client) afterward.
+    ///
+    /// # Errors
+    /// The handshake failed.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let acceptor = TlsAcceptor::from(self.current());
+        verifier::explained(acceptor.accept(stream)).await
+    }
+
+    /// Verifies the client's certificates after a handshake, and returns their identifiers. The
+    /// handshake is not sufficient: it verifies nothing if it resumes a session, and it uses the
+    /// files that were in effect when it started.
+    ///
+    /// # Errors
+    /// The certificates are not accepted now.
+    pub(crate) fn verify_client(
+        &self,
+        presented: &[CertificateDer<'_>],
+    ) -> io::Result<Option<ClientCertificate>> {
+        let (Some(trust), [leaf, intermediates @ ..]) = (self.client_trust(), presented) else {
+            return Ok(None);
+        };
+        Ok(Some(trust.verify(leaf, intermediates, UnixTime::now())?))
+    }
+}
+
+impl Current {
+    fn load(
+        listener: &Arc<str>,
+        client_auth: ClientAuth,
+        files: &Files,
+        contents: &Contents,
+    ) -> Result<Self, FileError> {
+        let mut verifier = files.verifier(contents, client_auth)?;
+        let trust = load_trust(listener, files, contents)?.map(Arc::new);
+        if let Some(trust) = trust.clone().filter(|trust| trust.has_crls())
+            && let Some(inner) = verifier.take()
+        {
+            verifier = Some(Arc::new(CrlVerifier { inner, trust }));
+        }
+        let server = files.server_config(contents, verifier)?;
+        Ok(Self { server, trust })
+    }
+}
+
+fn load_trust(
+    listener: &Arc<str>,
+    files: &Files,
+    contents: &Contents,
+) -> Result<Option<ClientTrust>, FileError> {
+    let Some(ca_file) = &files.ca else {
+        return Ok(None);
+    };
+    let trust = ClientTrust::new(Arc::clone(listener), files.roots(contents)?);
+    let Some(crl_file) = &files.crl else {
+        return Ok(Some(trust));
+    };
+    let cas = ca_file.certificates(&contents.ca)?;
+    let cas: io::Result<Vec<_>> = cas.iter().map(certificate::parse).collect();
+    let cas = cas.map_err(|error| ca_file.problem(error))?;
+    let trust = trust.with_crls(&cas, &contents.crl);
+    trust.map(Some).map_err(|error| crl_file.problem(error))
+}

@@ -1,0 +1,306 @@
+//! The CAs and CRLs of a listener, which decide whether a client certificate is accepted.
+//!
+//! Invariants:
+//! - With CRLs, a chain is accepted only if each of its certificates below the CA is covered by an
+//!   unexpired CRL that its issuer has signed.
+//! - A CRL whose issuer is not in `client_ca` cannot be verified until a client presents that
+//!   issuer. Until then it can revoke certificates, but cannot admit any.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::iter::once;
+use std::sync::Arc;
+
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
+use tokio_rustls::rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use webpki::{Cert, EndEntityCert, KeyUsage, spki_for_anchor};
+
+use super::crl::{self, Crl, CrlError, CrlStage, CrlValidity, Defect, Position};
+use super::unix_s;
+use crate::transport::certificate::{Certificate, der_contents, describe};
+use crate::transport::client_certificate::{ClientCertificate, Fingerprint};
+use crate::transport::trust::provider;
+
+/// The contents of `client_ca` and `crl` at one point in time.
+#[derive(Debug)]
+pub(super) struct ClientTrust {
+    listener: Arc<str>,
+    roots: RootCertStore,
+    algorithms: WebPkiSupportedAlgorithms,
+    /// The CAs in `roots` that are not revoked.
+    cas: HashSet<Fingerprint>,
+    /// Empty if the listener has no `crl`.
+    crls: Vec<Crl>,
+    /// The validity of each CRL that no later CRL in the file supersedes.
+    validities: Vec<CrlValidity>,
+    warnings: Vec<TrustWarning>,
+}
+
+/// A condition in valid files that may cause unintended rejections.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TrustWarning {
+    #[error(
+        "the CA {0:?} in client_ca has no CRL, so the certificates that it has issued are rejected unless they are in client_ca: add its CRL"
+    )]
+    CaWithoutCrl(String),
+    #[error("the CA {0:?} in client_ca is revoked, so its clients are rejected")]
+    CaRevoked(String),
+    #[error(
+        "the issuer {0:?} is not in client_ca, so its CRL applies only if clients present it as an intermediate CA"
+    )]
+    UnknownIssuer(String),
+}
+
+/// A certificate of a client's chain that is not accepted.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason} ({certificate})")]
+pub(super) struct Rejection {
+    pub(super) reason: Reason,
+    /// The names and serial number of the certificate.
+    certificate: String,
+}
+
+/// Why a certificate is not accepted.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Reason {
+    #[error("invalid client certificate: {0}")]
+    Invalid(webpki::Error),
+    #[error("the certificate is revoked")]
+    Revoked,
+    #[error("the CA of the certificate is revoked")]
+    CaRevoked,
+    #[error("no CRL covers the certificate: add the CRL of its issuer to the listener's crl file")]
+    NoCrl,
+    #[error("the CRL for the certificate is not signed by the key of its issuer")]
+    CrlSignature,
+    #[error("the CRL for the certificate expired at {0}: generate a new CRL")]
+    CrlExpired(String),
+}
+
+impl ClientTrust {
+    /// Trusts `roots`, without revocation checks.
+    pub(super) fn new(listener: Arc<str>, roots: RootCertStore) -> Self {
+        Self {
+            listener,
+            cas: roots.roots.iter().map(anchor_fingerprint).collect(),
+            roots,
+            algorithms: provider().signature_verification_algorithms,
+            crls: Vec::new(),
+            validities: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Adds the CRLs in a file. `cas` are the certificates of the roots.
+    ///
+    /// # Errors
+    /// A CRL is invalid, or none belongs to any of `cas`.
+    pub(super) fn with_crls(mut self, cas: &[Certificate], file: &[u8]) -> Result<Self, CrlError> {
+        let crls = crl::parse_file(file)?;
+        let mut latest = BTreeMap::new();
+        for (number, crl) in (1_usize..).zip(&crls) {
+            let signer = signer(crl, cas).map_err(|defect| CrlError::Invalid { number, defect })?;
+            if signer.is_none() {
+                let issuer = crl.validity.issuer.clone();
+                self.warnings.push(TrustWarning::UnknownIssuer(issuer));
+            }
+            let known = latest.entry((&crl.issuer, signer, &crl.scope));
+            let known = known.or_insert(&crl.validity);
+            if known.next_update < crl.validity.next_update {
+                *known = &crl.validity;
+            }
+        }
+        if latest.keys().all(|(_, signer, _)| signer.is_none()) {
+            return Err(CrlError::NoTrustedIssuer);
+        }
+        self.validities = latest.into_values().cloned().collect();
+        self.crls = crls;
+        self.exclude_revoked_cas(cas);
+        Ok(self)
+    }
+
+    /// Returns whether certificates are checked against CRLs.
+    pub(super) fn has_crls(&self) -> bool {
+        !self.crls.is_empty()
+    }
+
+    /// Returns the validity of the latest CRL of each issuer and scope.
+    pub(super) fn validities(&self) -> &[CrlValidity] {
+        &self.validities
+    }
+
+    /// Returns the conditions in the files that an operator should know about.
+    pub(super) fn warnings(&self) -> &[TrustWarning] {
+        &self.warnings
+    }
+
+    /// Returns whether a chain that was accepted earlier is now revoked, or its CA removed.
+    pub(super) fn is_revoked(&self, certificate: &ClientCertificate) -> bool {
+        !self.cas.contains(&certificate.ca)
+            || certificate.chain.iter().any(|link| self.is_listed(*link))
+    }
+
+    /// Verifies the certificates that a client presents. It may include any number of unrelated
+    /// ones, so only the path that `webpki` has verified counts.
+    ///
+    /// # Errors
+    /// The chain is invalid or revoked, or its revocation status is unknown.
+    pub(super) fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertificate, Rejection> {
+        let invalid = |error| Rejection::new(leaf, Reason::Invalid(error));
+        let parsed = EndEntityCert::try_from(leaf).map_err(invalid)?;
+        let (algorithms, roots) = (self.algorithms.all, self.roots.roots.as_slice());
+        let usage = KeyUsage::client_auth();
+        let path = parsed
+            .verify_for_usage(algorithms, roots, intermediates, now, usage, None, None)
+            .map_err(invalid)?;
+        let first: &Cert<'_> = path.end_entity();
+        let chain: Vec<_> = once(first)
+            .chain(path.intermediate_certificates())
+            .collect();
+        let certificate = ClientCertificate {
+            listener: Arc::clone(&self.listener),
+            ca: anchor_fingerprint(path.anchor()),
+            chain: chain.iter().map(|link| fingerprint(link)).collect(),
+        };
+        if !self.cas.contains(&certificate.ca) {
+            return Err(Rejection::new(leaf, Reason::CaRevoked));
+        }
+        if self.has_crls() {
+            self.check_chain(&chain, path.anchor(), unix_s(now))?;
+        }
+        Ok(certificate)
+    }
+
+    /// Checks the revocation status of each certificate in a verified chain.
+    fn check_chain(
+        &self,
+        chain: &[&Cert<'_>],
+        anchor: &TrustAnchor<'_>,
+        now_s: i64,
+    ) -> Result<(), Rejection> {
+        // Start at the top: the CRL of a revoked intermediate CA means nothing.
+        let mut issuer_key = spki_for_anchor(anchor);
+        for (index, link) in chain.iter().enumerate().rev() {
+            let position = if index == 0 {
+                Position::Leaf
+            } else {
+                Position::Intermediate
+            };
+            self.check_link(link, position, &issuer_key, now_s)
+                .map_err(|reason| Rejection::new(&link.der(), reason))?;
+            issuer_key = link.subject_public_key_info();
+        }
+        Ok(())
+    }
+
+    fn check_link(
+        &self,
+        link: &Cert<'_>,
+        position: Position,
+        issuer_key: &[u8],
+        now_s: i64,
+    ) -> Result<(), Reason> {
+        if self.is_listed(fingerprint(link)) {
+            return Err(Reason::Revoked);
+        }
+        let der = link.der();
+        let covers = |crl: &&Crl| crl.issuer == link.issuer() && crl.scope.covers(&der, position);
+        let mut covering = self.crls.iter().filter(covers).peekable();
+        if covering.peek().is_none() {
+            return Err(Reason::NoCrl);
+        }
+        let signed = covering.filter(|crl| crl.is_signed_by(issuer_key));
+        let latest = signed.max_by_key(|crl| crl.validity.next_update);
+        let validity = &latest.ok_or(Reason::CrlSignature)?.validity;
+        if validity.stage(now_s) == CrlStage::Expired {
+            return Err(Reason::CrlExpired(validity.next_update_text()));
+        }
+        Ok(())
+    }
+
+    fn is_listed(&self, certificate: Fingerprint) -> bool {
+        self.crls.iter().any(|crl| crl.lists(certificate))
+    }
+
+    /// Stops trusting the revoked intermediate CAs in `client_ca`, and those below them. A chain
+    /// ends at such a CA, so checking the chain would not detect its revocation.
+    fn exclude_revoked_cas(&mut self, cas: &[Certificate]) {
+        let is_root = |ca: &Certificate| ca.issuer == ca.subject;
+        let is_listed = |ca: &Certificate| {
+            let listed = Fingerprint::of_certificate(der_contents(&ca.issuer), &ca.serial);
+            !is_root(ca) && self.is_listed(listed)
+        };
+        let (mut revoked, mut trusted): (Vec<&Certificate>, Vec<&Certificate>) =
+            cas.iter().partition(|ca| is_listed(ca));
+        let has_issuer = |among: &[&Certificate], ca: &Certificate| {
+            among.iter().any(|other| other.subject == ca.issuer)
+        };
+        while let Some(orphan) = trusted
+            .iter()
+            .position(|ca| has_issuer(&revoked, ca) && !has_issuer(&trusted, ca))
+        {
+            revoked.push(trusted.remove(orphan));
+        }
+        let name = |ca: &Certificate| ca.common_name.clone().unwrap_or_default();
+        for ca in revoked {
+            self.warnings.push(TrustWarning::CaRevoked(name(ca)));
+        }
+        self.cas.clear();
+        for ca in trusted {
+            let (subject, key) = (der_contents(&ca.subject), der_contents(&ca.public_key));
+            self.cas.insert(Fingerprint::of_ca(subject, key));
+            if !self.crls.iter().any(|crl| has_signed(ca, crl)) {
+                self.warnings.push(TrustWarning::CaWithoutCrl(name(ca)));
+            }
+        }
+    }
+}
+
+impl Rejection {
+    fn new(certificate: &[u8], reason: Reason) -> Self {
+        Self {
+            reason,
+            certificate: describe(certificate),
+        }
+    }
+}
+
+impl From<Rejection> for io::Error {
+    fn from(rejection: Rejection) -> Self {
+        Self::new(io::ErrorKind::InvalidData, rejection)
+    }
+}
+
+/// Returns the index of the CA that has signed a CRL, or `None` if no CA has its issuer's name.
+fn signer(crl: &Crl, cas: &[Certificate]) -> Result<Option<usize>, Defect> {
+    let signer = cas.iter().position(|ca| has_signed(ca, crl));
+    if signer.is_none() && cas.iter().any(|ca| has_issuer_name(ca, crl)) {
+        return Err(Defect::Signature(crl.validity.issuer.clone()));
+    }
+    Ok(signer)
+}
+
+fn has_signed(ca: &Certificate, crl: &Crl) -> bool {
+    has_issuer_name(ca, crl) && crl.is_signed_by(&ca.public_key)
+}
+
+fn has_issuer_name(ca: &Certificate, crl: &Crl) -> bool {
+    crl.issuer == der_contents(&ca.subject)
+}
+
+fn fingerprint(certificate: &Cert<'_>) -> Fingerprint {
+    Fingerprint::of_certificate(certificate.issuer(), certificate.serial())
+}
+
+fn anchor_fingerprint(anchor: &TrustAnchor<'_>) -> Fingerprint {
+    Fingerprint::of_ca(&anchor.subject, &anchor.subject_public_key_info)
+}
+
+#[cfg(test)]
+mod tests;
