@@ -16,8 +16,9 @@ use super::request::{NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::alerts::{Alert, AlertName, Alerts, Severity};
 use crate::api::cluster::BrokenLink;
-use crate::api::nodes::{Certificate, ClientLosses, Disk, Node};
+use crate::api::nodes::{Certificate, ClientLosses, Crl, Disk, Node};
 use crate::cluster::health::MEMBERSHIP;
+use crate::transport::crl_warning_s;
 
 /// Free space below the disk size divided by this number raises a warning.
 const DISK_FREE_DIVISOR: u64 = 20;
@@ -28,6 +29,8 @@ const DISK_LIMIT_FACTOR: u64 = 2;
 const CERTIFICATE_WARNING_S: i64 = 14 * DAY_S;
 /// A certificate that expires within this time is critical.
 const CERTIFICATE_CRITICAL_S: i64 = 2 * DAY_S;
+/// A CRL is critical once its warning period divided by this number is left: 2 of 14 days.
+const CRL_CRITICAL_DIVISOR: i64 = 7;
 const DAY_S: i64 = 86_400;
 /// The checks that fail while a node refuses work for lack of a resource.
 const RESOURCE_CHECKS: [&str; 2] = ["memory", "disk"];
@@ -159,8 +162,11 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
         alerts.push(critical(AlertName::QuorumCritical, Some(node), detail));
     }
     alerts.extend(report.disk.as_ref().and_then(|disk| disk_alert(node, disk)));
-    let certificates = report.certificates.iter();
-    alerts.extend(certificates.filter_map(|certificate| certificate_alert(node, certificate)));
+    for certificate in &report.certificates {
+        alerts.extend(certificate_alert(node, certificate));
+        let crls = certificate.crls.iter().flatten();
+        alerts.extend(crls.filter_map(|crl| crl_alert(node, &certificate.listener, crl)));
+    }
     alerts.extend(lag_alerts(node, report));
     let losses = report.losses.iter().flatten();
     alerts.extend(losses.map(|client| loss_alert(node, client)));
@@ -247,6 +253,28 @@ fn certificate_alert(node: u16, certificate: &Certificate) -> Option<Alert> {
         Some(node),
         detail,
     ))
+}
+
+fn crl_alert(node: u16, listener: &str, crl: &Crl) -> Option<Alert> {
+    let (left_s, warning_s) = (crl.expires_in_s, crl_warning_s(crl.lifetime_s));
+    let severity = if left_s <= warning_s / CRL_CRITICAL_DIVISOR {
+        Severity::Critical
+    } else if left_s < warning_s {
+        Severity::Warning
+    } else {
+        return None;
+    };
+    let (verb, are) = if left_s > 0 {
+        ("expires", "will then be")
+    } else {
+        ("expired", "are")
+    };
+    let detail = format!(
+        "The CRL of {:?} for listener {listener} on node {node} {verb} at {}. New connections that \
+         depend on it {are} rejected",
+        crl.issuer, crl.next_update
+    );
+    Some(alert(AlertName::CrlExpires, severity, Some(node), detail))
 }
 
 fn lag_alerts(leader: u16, report: &Node) -> Vec<Alert> {
@@ -381,6 +409,28 @@ mod tests {
                 [format!("certificate_expires {severity}")],
                 "{left}"
             );
+        }
+    }
+
+    #[test]
+    fn a_crl_raises_an_alert_in_the_last_quarter_of_its_lifetime() {
+        for (lifetime_s, left_s, expected) in [
+            (180 * DAY_S, 14 * DAY_S, ""),
+            (180 * DAY_S, 14 * DAY_S - 1, "crl_expires warning"),
+            (180 * DAY_S, 2 * DAY_S, "crl_expires critical"),
+            (DAY_S, DAY_S / 4, ""),
+            (DAY_S, DAY_S / 5, "crl_expires warning"),
+            (DAY_S, 0, "crl_expires critical"),
+        ] {
+            let crl = json!({
+                "issuer": "CN=ca", "next_update": "-", "expires_in_s": left_s,
+                "lifetime_s": lifetime_s,
+            });
+            let certificate = json!({
+                "listener": "tls", "not_after": "-", "expires_in_s": 99 * DAY_S, "crls": [crl],
+            });
+            let raised = alerts(json!({ "certificates": [certificate] }));
+            assert_eq!(raised.concat(), expected, "{left_s} of {lifetime_s}");
         }
     }
 

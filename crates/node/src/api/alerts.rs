@@ -31,6 +31,7 @@ pub(crate) struct Alert {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AlertName {
     CertificateExpires,
+    CrlExpires,
     DiskLow,
     FollowerLags,
     HistoryConflict,
@@ -52,6 +53,7 @@ impl fmt::Display for AlertName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::CertificateExpires => "certificate_expires",
+            Self::CrlExpires => "crl_expires",
             Self::DiskLow => "disk_low",
             Self::FollowerLags => "follower_lags",
             Self::HistoryConflict => "history_conflict",

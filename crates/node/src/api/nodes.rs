@@ -187,6 +187,23 @@ pub(crate) struct Certificate {
     pub(crate) not_after: String,
     /// Negative once the certificate has expired.
     pub(crate) expires_in_s: i64,
+    /// Absent if the listener has no CRL, and in earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) crls: Option<Vec<Crl>>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// A revocation list that a listener checks client certificates against.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Crl {
+    pub(crate) issuer: String,
+    pub(crate) next_update: String,
+    /// Zero or negative once the CRL has expired.
+    pub(crate) expires_in_s: i64,
+    /// The length of the whole validity period.
+    pub(crate) lifetime_s: i64,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }

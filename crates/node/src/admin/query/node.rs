@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 use raft_store::ShardStatus;
 
 use crate::api::UnknownFields;
-use crate::api::nodes::{Certificate, Disk, DrainStage, Memory, Node, ReplicaHash, ReplicaStatus};
+use crate::api::nodes::{
+    Certificate, Crl, Disk, DrainStage, Memory, Node, ReplicaHash, ReplicaStatus,
+};
 use crate::api::probes::Check;
 use crate::base::clock;
 use crate::base::memory;
@@ -106,10 +108,23 @@ fn certificates(broker: &Broker) -> Vec<Certificate> {
                 listener: listener.to_owned(),
                 not_after: rfc_3339(SystemTime::UNIX_EPOCH + since_epoch),
                 expires_in_s: expires.saturating_sub(now),
+                crls: crls(broker, listener, now),
                 other: UnknownFields::new(),
             }
         })
         .collect()
+}
+
+fn crls(broker: &Broker, listener: &str, now_s: i64) -> Option<Vec<Crl>> {
+    let crls = broker.tls.crls(listener).into_iter().map(|crl| Crl {
+        next_update: crl.next_update_text(),
+        expires_in_s: crl.next_update.saturating_sub(now_s),
+        lifetime_s: crl.lifetime_s(),
+        issuer: crl.issuer,
+        other: UnknownFields::new(),
+    });
+    let crls: Vec<Crl> = crls.collect();
+    (!crls.is_empty()).then_some(crls)
 }
 
 fn replica_status(status: &ShardStatus) -> ReplicaStatus {
