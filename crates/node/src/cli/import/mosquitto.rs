@@ -240,6 +240,7 @@ impl Converter {
             "certfile" => drop(self.listener().insert("cert", quoted(value))),
             "keyfile" => drop(self.listener().insert("key", quoted(value))),
             "cafile" => drop(self.listener().insert("client_ca", quoted(value))),
+            "crlfile" => drop(self.listener().insert("crl", quoted(value))),
             "require_certificate" if value == "true" => {
                 self.listener().insert("client_cert", quoted("required"));
             }
@@ -298,7 +299,7 @@ impl Converter {
             };
             // Mosquitto requests a client certificate only if it is required.
             if !has_tls || !keys.contains_key("client_cert") {
-                for key in ["client_ca", "client_cert", "identity_from"] {
+                for key in ["client_ca", "crl", "client_cert", "identity_from"] {
                     keys.remove(key);
                 }
             }
@@ -413,6 +414,17 @@ mod tests {
             "{toml}"
         );
         assert!(matches!(loaded.config.listeners[2].bind, Bind::Path(_)));
+    }
+
+    #[test]
+    fn a_crl_is_converted_where_client_certificates_are_required() {
+        let tls = "certfile /c\nkeyfile /k\ncafile /ca\ncrlfile /crl\n";
+        let (loaded, _, notes) = converted(&format!(
+            "listener 8883\n{tls}require_certificate true\nlistener 8884\n{tls}"
+        ));
+        assert!(notes.is_empty(), "{notes:?}");
+        let crl = |index: usize| loaded.config.listeners[index].tls.clone().unwrap().crl;
+        assert_eq!((crl(0), crl(1)), (Some(PathBuf::from("/crl")), None));
     }
 
     #[test]

@@ -119,9 +119,7 @@ impl Warning {
             "bind_address" | "bind_interface" => Self::BindAddress,
             "plugin" | "auth_plugin" | "global_plugin" => Self::Plugin,
             "psk_file" | "psk_hint" | "use_psk" => Self::PreSharedKey,
-            "capath" | "crlfile" | "use_subject_as_username" | "use_username_as_clientid" => {
-                Self::Unsupported
-            }
+            "capath" | "use_subject_as_username" | "use_username_as_clientid" => Self::Unsupported,
             "tls_version"
             | "ciphers"
             | "ciphers_tls1.3"
