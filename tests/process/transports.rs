@@ -4,6 +4,7 @@
 mod access;
 mod clients;
 mod proxy;
+mod revocation;
 pub(crate) mod tls;
 pub(crate) mod unix;
 pub(crate) mod websocket;
