@@ -66,6 +66,7 @@ use crate::error::StartError;
 use crate::identity_of;
 use crate::listener::{Listener, listen};
 use crate::metrics::{count, history};
+use crate::reload;
 use crate::trace::{Collector, Exporter};
 use crate::transport::TlsStore;
 
@@ -297,7 +298,7 @@ impl Server {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));
         }
-        self.tasks.spawn(Arc::clone(&broker.tls).watch());
+        self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
     }
 
     fn spawn_outboxes(&mut self) {

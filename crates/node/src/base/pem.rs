@@ -12,6 +12,7 @@ use crate::base::text_file::{self, EncodingError};
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 const PRIVATE_KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
+const CRL_LABELS: [&str; 2] = ["X509 CRL", "CRL"];
 
 /// The text between a `BEGIN` line and its `END` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,9 @@ pub(crate) enum PemError {
     /// The file contains no certificate.
     #[error("no PEM certificate found: {0}")]
     NoCertificate(Found),
+    /// The file contains no certificate revocation list.
+    #[error("no PEM or DER CRL found: {0}")]
+    NoCrl(Found),
     /// The file contains no private key.
     #[error("no PEM private key found: {0}")]
     NoPrivateKey(Found),
@@ -74,14 +78,19 @@ pub(crate) fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
     let mut end = 0;
     for (start, _) in text.match_indices(BEGIN) {
         let (before, rest) = text.split_at(start);
-        let line_prefix = before.rsplit('\n').next().unwrap_or_default();
-        // Skip a marker inside a block, or in a comment that mentions one.
-        if start < end || !line_prefix.trim().is_empty() {
+        // Skip a marker inside a block.
+        let Some(gap) = before.get(end..) else {
+            continue;
+        };
+        // Skip a marker in a comment. A block may directly follow another one, as `cat` leaves them
+        // if a file has no final newline.
+        let line_prefix = gap.rsplit('\n').next().unwrap_or_default();
+        if !text_file::trim(line_prefix).is_empty() {
             continue;
         }
         let line = 1 + before.matches('\n').count();
-        let (label, body) = label_and_body(rest).ok_or(PemError::MissingEnd { line })?;
-        end = start + BEGIN.len() + label.len() + DASHES.len() + body.len();
+        let (label, body, after) = split_block(rest).ok_or(PemError::MissingEnd { line })?;
+        end = text.len() - after.len();
         blocks.push(Block { label, line, body });
     }
     Ok(blocks)
@@ -100,6 +109,26 @@ pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>
         return Err(PemError::NoCertificate(Found::new(content, &blocks)));
     }
     Ok(certificates)
+}
+
+/// Returns the DER encoding of each CRL block in a file, or the whole content of a DER file.
+///
+/// # Errors
+/// The file contains no CRL, or a malformed block.
+pub(crate) fn crls(content: &[u8]) -> Result<Vec<Vec<u8>>, PemError> {
+    if is_der(content) {
+        return Ok(vec![content.to_vec()]);
+    }
+    let text = text_file::decode_lossy(content)?;
+    let blocks = blocks(&text)?;
+    let crls = blocks
+        .iter()
+        .filter(|block| CRL_LABELS.contains(&block.label));
+    let crls: Vec<_> = crls.map(Block::der).collect::<Result<_, _>>()?;
+    if crls.is_empty() {
+        return Err(PemError::NoCrl(Found::new(content, &blocks)));
+    }
+    Ok(crls)
 }
 
 /// Returns the first unencrypted private key in a file.
@@ -167,18 +196,23 @@ impl Found {
         }
         match content {
             [] => Self::Empty,
-            // An ASN.1 sequence. 0x30 alone could be the digit 0 of a text.
-            [0x30, 0x80..=0xFF, ..] => Self::Der,
+            _ if is_der(content) => Self::Der,
             _ => Self::NoBlock,
         }
     }
 }
 
-/// Splits the block at the start of `text`. Returns `None` if the block does not end.
-fn label_and_body(text: &str) -> Option<(&str, &str)> {
+/// Returns whether `content` starts with an ASN.1 sequence. 0x30 alone could be the digit 0.
+fn is_der(content: &[u8]) -> bool {
+    matches!(content, [0x30, 0x80..=0xFF, ..])
+}
+
+/// Splits the block at the start of `text` into its label, its body and the text after it. Returns
+/// `None` if the block does not end.
+fn split_block(text: &str) -> Option<(&str, &str, &str)> {
     let (label, rest) = text.strip_prefix(BEGIN)?.split_once(DASHES)?;
-    let (body, _) = rest.split_once(&format!("-----END {label}{DASHES}"))?;
-    (!label.contains('\n')).then_some((label, body))
+    let (body, after) = rest.split_once(&format!("-----END {label}{DASHES}"))?;
+    (!label.contains('\n')).then_some((label, body, after))
 }
 
 #[cfg(test)]
@@ -207,6 +241,16 @@ mod tests {
         let two = blocks(&two).unwrap();
         assert_eq!((two.len(), two[1].line), (2, 5));
         assert!(blocks("a secret").unwrap().is_empty());
+    }
+
+    #[test]
+    fn files_without_a_final_newline_can_be_concatenated() {
+        for separator in ["", " ", "\u{feff}"] {
+            let text = [BLOCK, BLOCK, BLOCK].join(separator);
+            assert_eq!(blocks(&text).unwrap().len(), 3, "{text}");
+        }
+        let comment = format!("{BLOCK} # -----BEGIN X Y-----");
+        assert_eq!(blocks(&comment).unwrap().len(), 1);
     }
 
     #[test]

@@ -243,6 +243,7 @@ impl Converter {
             "certfile" => drop(self.listener().insert("cert", quoted(value))),
             "keyfile" => drop(self.listener().insert("key", quoted(value))),
             "cafile" => drop(self.listener().insert("client_ca", quoted(value))),
+            "crlfile" => drop(self.listener().insert("crl", quoted(value))),
             "require_certificate" if value == "true" => {
                 self.listener().insert("client_cert", quoted("required"));
             }
@@ -301,7 +302,7 @@ impl Converter {
             };
             // Mosquitto requests a client certificate only if it is required.
             if !has_tls || !keys.contains_key("client_cert") {
-                for key in ["client_ca", "client_cert", "identity_from"] {
+                for key in ["client_ca", "crl", "client_cert", "identity_from"] {
                     keys.remove(key);
                 }
             }
@@ -429,6 +430,17 @@ mod tests {
         let toml = converted_acl("user a\ntopic all/#\nuser b\nuser a\ntopic deny all/secret\n");
         assert!(toml.find("all/secret").unwrap() < toml.find("all/#").unwrap());
         assert!(converted_acl("pattern #\npattern deny of-%u/#\n").contains("of-%u/#"));
+    }
+
+    #[test]
+    fn a_crl_is_converted_where_client_certificates_are_required() {
+        let tls = "certfile /c\nkeyfile /k\ncafile /ca\ncrlfile /crl\n";
+        let (loaded, _, notes) = converted(&format!(
+            "listener 8883\n{tls}require_certificate true\nlistener 8884\n{tls}"
+        ));
+        assert!(notes.is_empty(), "{notes:?}");
+        let crl = |index: usize| loaded.config.listeners[index].tls.clone().unwrap().crl;
+        assert_eq!((crl(0), crl(1)), (Some(PathBuf::from("/crl")), None));
     }
 
     #[test]
