@@ -1718,6 +1718,10 @@ paths:
                 properties:
                   added:
                     type: integer
+                  warnings:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/UserWarning'
                 required: [added]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -1767,6 +1771,10 @@ paths:
                 properties:
                   name:
                     type: string
+                  warnings:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/UserWarning'
                 required: [name]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -1811,6 +1819,10 @@ paths:
                 properties:
                   removed:
                     type: string
+                  warnings:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/UserWarning'
                 required: [removed]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -1852,6 +1864,9 @@ paths:
                     type: array
                     items:
                       $ref: '#/components/schemas/Rule'
+                  denies_by_default:
+                    type: boolean
+                    description: Whether this node denies everything if there are no rules (`auth.acl_default`).
                 required: [rules, version, configured]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -1889,6 +1904,43 @@ paths:
                   rules:
                     type: integer
                 required: [rules]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/NotJson'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/rules/preview:
+    post:
+      operationId: previewRules
+      tags: [access]
+      summary: Preview new ACL rules
+      description: |-
+        Reports what the same request to `PUT /rules` would do to the current connections and persistent sessions, and changes nothing. It takes at most 20 s.
+        Requires the `admin` role.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/NewRules'
+      responses:
+        '200':
+          description: The effect of the rules.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RulesPreview'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2223,6 +2275,7 @@ components:
                 description: A password hash in the format of the password file.
                 type: string
               groups:
+                description: If omitted, an existing user keeps its groups.
                 type: array
                 items:
                   type: string
@@ -2232,9 +2285,70 @@ components:
           description: Overwrite the password and groups of existing users. Otherwise an existing user fails the request.
           type: boolean
       required: [users]
-    UserChange:
-      description: Omitted fields are left unchanged. Unknown fields are ignored.
+    RulesPreview:
       type: object
+      properties:
+        allows_everything:
+          type: boolean
+          description: Whether the change removes the last ACL rule of a node that then allows everything.
+        clients:
+          type: integer
+          description: The number of clients examined, connected or offline.
+        clients_restricted:
+          type: integer
+          description: The clients that may publish or receive less than before.
+        clients_widened:
+          type: integer
+          description: The clients that may publish or receive more than before.
+        clients_disconnected:
+          type: integer
+          description: The clients that are disconnected, because the topic of their will is denied.
+        subscriptions:
+          type: integer
+          description: The subscriptions that lose some or all of their topics, including shared ones.
+        shared_subscriptions:
+          type: integer
+          description: The shared subscriptions that are suspended.
+        queued_messages:
+          type: integer
+          description: The queued and in-flight messages that may no longer be delivered.
+        grace_s:
+          type: integer
+          description: How long those messages are kept for an undo (`auth.acl_grace`).
+        examples:
+          type: array
+          items:
+            type: string
+          description: The client IDs of up to 10 restricted clients.
+        is_estimate:
+          type: boolean
+          description: Whether time ran out, a node did not respond, or an offline session belongs to a token or `auth.http` user.
+        unreachable_nodes:
+          type: array
+          items:
+            type: integer
+          description: The nodes that did not respond. Their clients are judged by their stored sessions only.
+      required: [allows_everything, clients, clients_restricted, clients_widened, clients_disconnected, subscriptions, shared_subscriptions, queued_messages, grace_s, examples, is_estimate, unreachable_nodes]
+    UserWarning:
+      description: A reason why a change to a user has less effect than expected.
+      type: object
+      properties:
+        source:
+          type: string
+          description: The config key that offers another way to log in, or `unknown` if the nodes did not respond.
+        nodes:
+          type: array
+          items:
+            type: integer
+          description: The nodes that it applies to.
+        message:
+          type: string
+          description: A human-readable explanation, with the fix.
+      required: [source, nodes, message]
+    UserChange:
+      description: Omitted fields are left unchanged.
+      type: object
+      additionalProperties: false
       properties:
         password:
           type: string
@@ -2789,6 +2903,23 @@ components:
         expires_in_s:
           type: integer
           description: Negative if the certificate has expired.
+        crls:
+          type: array
+          description: The CRLs for client certificates. Absent if the listener has none.
+          items:
+            type: object
+            properties:
+              issuer:
+                type: string
+              next_update:
+                type: string
+              expires_in_s:
+                type: integer
+                description: Zero or negative if the CRL has expired.
+              lifetime_s:
+                type: integer
+                description: The length of the whole validity period.
+            required: [issuer, next_update, expires_in_s, lifetime_s]
       required: [listener, not_after, expires_in_s]
     Session:
       type: object
@@ -2996,6 +3127,7 @@ components:
           type: string
           enum:
             - certificate_expires
+            - crl_expires
             - disk_low
             - follower_lags
             - history_conflict
@@ -3010,6 +3142,7 @@ components:
             - shard_without_leader
           description: |-
             - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.
+            - `crl_expires`: a warning in the last quarter of a CRL's lifetime, at most 14 days ahead, and critical for the last seventh of that period.
             - `history_conflict`: the node's data directory holds a different history.
             - `messages_lost`: `detail` names the client.
             - `node_idle`: the node does not participate in the cluster.

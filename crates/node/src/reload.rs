@@ -201,7 +201,13 @@ pub(crate) async fn watch_tls(broker: Arc<Broker>) {
         tick.tick().await;
         let broker = Arc::clone(&broker);
         // The store logs the results.
-        let poll = move || drop(broker.tls.reload(&|reload| apply_trust(&broker, reload)));
+        let poll = move || {
+            let results = broker.tls.reload(&|reload| apply_trust(&broker, reload));
+            for changed in results.iter().filter(|one| matches!(one.result, Ok(true))) {
+                let what = format!("tls.{}", changed.listener);
+                audit::files_reloaded(Trigger::File, &what, &changed.result);
+            }
+        };
         if let Err(error) = tokio::task::spawn_blocking(poll).await {
             tracing::error!(%error, "failed to check certificate files");
         }

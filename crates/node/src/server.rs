@@ -294,6 +294,8 @@ impl Server {
         self.tasks.spawn(history::run());
         self.tasks
             .spawn(settings::create_first_user(Arc::clone(broker)));
+        self.tasks
+            .spawn(settings::warn_without_rules(Arc::clone(broker)));
         for bridge in &broker.config.bridges {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));

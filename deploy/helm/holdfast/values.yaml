@@ -28,6 +28,8 @@ config:
   auth:
     # If false, all clients are rejected until you add a user or configure an authentication method.
     anonymous: false
+    # Recommended for production: deny everything while there are no ACL rules.
+    # acl_default: deny
   shutdown:
     # How long a node reports not ready before it closes its listeners, so that load balancers remove it.
     grace: 5s

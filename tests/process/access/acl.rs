@@ -4,6 +4,7 @@
 use codec::{
     Message, MessageProperties, Packet, ProtocolVersion, Qos, ReasonCode, TopicName, Will,
 };
+use testkit::client::is_unsuback;
 use testkit::{Client, Cluster, ConnectOptions, Outgoing, VERSIONS};
 
 use crate::harness::access::{
@@ -386,11 +387,14 @@ async fn a_reload_takes_effect_on_connected_clients() {
         }
         put_in_force(&mut cluster, &files, READS).await;
         for client in &mut clients {
-            client.ping_barrier().await;
+            // The shared subscription is resumed; `undo.rs` tests that.
+            let id = client.send_unsubscribe("$share/g/b/#").await;
+            client
+                .recv_until("UNSUBACK", |packet| is_unsuback(packet, id))
+                .await;
         }
         root.publish_qos1(1, "b/2", "x").await;
         for client in &mut clients {
-            // Once: the shared subscription has ended, it would be lost for others otherwise.
             assert_eq!(client.take_message().await.topic, "b/2");
             assert_eq!(delivered(client).await, Vec::<String>::new());
         }

@@ -90,7 +90,11 @@ async fn a_message_at_qos_2_that_is_denied_since_ends_with_pubrel() {
             ("a/secret/1", Qos::ExactlyOnce)
         );
         client.abandon();
-        put_in_force(&mut cluster, &files, ALL_BUT_SECRET).await;
+        cluster.set_auth(format!(
+            "acl_grace = \"1s\"\n{}",
+            auth(&files, ALL_BUT_SECRET)
+        ));
+        reload(&mut cluster, 1, RELOADED).await;
         let mut client = connected(&cluster, 1, &options).await;
         assert!(client.session_present());
         client.expect_pubrel(first.id).await;

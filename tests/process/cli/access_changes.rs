@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::cli::commands::{Ran, ask, ask_json, run};
-use crate::harness::access::{Files, RELOADED, cluster, connected, reload, transient};
+use crate::harness::access::{Files, RELOADED, change, cluster, connected, reload, transient};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 use crate::upgrade::rolling_upgrade::PREVIOUS;
 
@@ -111,13 +111,12 @@ async fn users(cluster: &Cluster) -> Value {
 }
 
 async fn store_rules(cluster: &Cluster, rules: &Value) {
-    let (route, body) = (
-        ("PUT", "/api/v1/rules"),
-        json!({ "rules": rules }).to_string(),
-    );
-    let headers = [("content-type", "application/json")];
-    let response = http::request(cluster.admin(1), route, &headers, &body).await;
-    assert_eq!(response.status, 200, "{}", response.body);
+    change(
+        cluster.admin(1),
+        ("PUT", "/rules"),
+        &json!({ "rules": rules }),
+    )
+    .await;
 }
 
 /// Runs `users import --replace` with these names and passwords.

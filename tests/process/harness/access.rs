@@ -1,14 +1,16 @@
 //! Helpers for access control tests: credential files, logins and reloads.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use codec::{Packet, ProtocolVersion, ReasonCode};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use testkit::cluster::READY_WITHIN;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, http, wait_until};
 
 use crate::harness::scene::options;
 
@@ -164,4 +166,59 @@ pub(crate) async fn counted(
                 .all(|(label, value)| sample.labels.get(*label).is_some_and(|is| is == value))
     };
     samples.iter().filter(has).map(|sample| sample.value).sum()
+}
+
+/// The hash of the password `pencil`, which is cheap to verify.
+pub(crate) const PENCIL_HASH: &str = "$6$3N299DruGz1WC+UW$KpAGep2e9vD9Wpzz7xfh6VjuWo8bze62pQu2Gu0j8oNwtZzAwCSAUd+YDXV8GphEzNzR5ND8gSVg/5dpF3qemg==";
+
+/// Sends a request to a route below `/api/v1`, and returns the status and the body.
+pub(crate) async fn call(
+    admin: SocketAddr,
+    (method, route): (&str, &str),
+    body: &Value,
+) -> (u16, Value) {
+    let (path, headers) = (
+        format!("/api/v1{route}"),
+        [("content-type", "application/json")],
+    );
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    let response = http::request(admin, (method, &path), &headers, &body).await;
+    (
+        response.status,
+        serde_json::from_str(&response.body).unwrap(),
+    )
+}
+
+/// Like [`call`], for a request that must succeed.
+pub(crate) async fn change(admin: SocketAddr, route: (&str, &str), body: &Value) -> Value {
+    let (status, response) = call(admin, route, body).await;
+    assert_eq!(status, 200, "{route:?}: {response}");
+    response
+}
+
+/// Stores users whose password is `pencil`.
+pub(crate) async fn add_users(admin: SocketAddr, names: impl IntoIterator<Item = impl AsRef<str>>) {
+    let users = names
+        .into_iter()
+        .map(|name| json!({ "name": name.as_ref(), "hash": PENCIL_HASH }));
+    change(
+        admin,
+        ("POST", "/users"),
+        &json!({ "users": users.collect::<Vec<_>>() }),
+    )
+    .await;
+}
+
+/// Replaces the cluster's ACL rules.
+pub(crate) async fn store_rules(admin: SocketAddr, rules: &[Value]) {
+    change(admin, ("PUT", "/rules"), &json!({ "rules": rules })).await;
+}
+
+/// Returns an ACL rule for both actions. `permission` is `allow` or `deny`.
+pub(crate) fn rule(who: &str, permission: &str, topic: &str) -> Value {
+    json!({ "who": who, permission: ["publish", "subscribe"], "topics": [topic] })
 }

@@ -20,7 +20,8 @@ use crate::config::{self, Printed};
 use crate::server::{collector, peer_security};
 use crate::transport::TlsStore;
 
-/// The file that `config init` writes. Every value that is not commented out is the default.
+/// The file that `config init` writes. Every value that is not commented out is the default, except
+/// `auth.acl_default`.
 const EXAMPLE: &str = include_str!("example.toml");
 
 /// Arguments of `holdfast config`.
@@ -166,7 +167,11 @@ fn init(file: &Path, format: OutputFormat) -> Result<(), CliError> {
         }
     })?;
     let written = file.display().to_string();
-    let text = format!("wrote {written}; start a node with: holdfast run --config {written}");
+    let text = format!(
+        "wrote {written}; start a node with: holdfast run --config {written}\n\
+         clients are denied until an ACL rule allows them; to allow local clients: \
+         holdfast rules add --who anonymous --allow publish,subscribe '#'"
+    );
     print_result(format, &Written { written }, &text);
     Ok(())
 }
@@ -174,10 +179,10 @@ fn init(file: &Path, format: OutputFormat) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Loaded, Sources};
+    use crate::config::{AclDefault, Config, Loaded, Sources};
 
     #[test]
-    fn the_example_is_the_built_in_default() {
+    fn the_example_has_the_defaults_but_denies_without_rules() {
         let scratch = tempfile::tempdir().unwrap();
         let file = scratch.path().join("holdfast.toml");
         init(&file, OutputFormat::Json).unwrap();
@@ -186,7 +191,9 @@ mod tests {
             environment: Vec::new(),
             overrides: Vec::new(),
         });
-        assert_eq!(loaded.unwrap().config, Config::default());
+        let mut expected = Config::default();
+        expected.auth.acl_default = AclDefault::Deny;
+        assert_eq!(loaded.unwrap().config, expected);
         std::fs::write(&file, "mine").unwrap();
         assert!(init(&file, OutputFormat::Json).is_err());
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "mine");

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::api::{ApiArguments, Document};
-use super::output::{OutputFormat, print_json, print_line, print_result, table};
+use super::output::{OutputFormat, print_json, print_line, print_result, printable, table};
 use super::run::SourceArguments;
 use super::{CliError, Failure, example};
 use crate::api::Empty;
@@ -146,7 +146,7 @@ fn print_table(report: &Report<'_>) {
         .iter()
         .flat_map(|listener| listener.warnings)
     {
-        print_line(&format!("warning: {warning}"));
+        print_line(&format!("warning: {}", printable(warning)));
     }
     if report.ok {
         print_line("ok");

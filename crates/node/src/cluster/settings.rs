@@ -201,6 +201,18 @@ fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
     changes.collect()
 }
 
+/// Warns once the node serves, if its clients can do nothing at all.
+pub(crate) async fn warn_without_rules(broker: Arc<Broker>) {
+    broker.wait_until_serving().await;
+    let acl = &broker.access().acl;
+    if acl.rules.is_empty() && !acl.allows_everything() {
+        tracing::warn!(
+            "no ACL rules exist and auth.acl_default is \"deny\": clients cannot publish or \
+             subscribe until you add one with `holdfast rules add` or [[acl]]"
+        );
+    }
+}
+
 /// Creates `auth.first_user` if the cluster has no users, once in the life of the cluster.
 pub(crate) async fn create_first_user(broker: Arc<Broker>) {
     let Some(FirstUser { name, password }) = &broker.config.auth.first_user else {

@@ -34,7 +34,7 @@ pub(crate) mod losses;
 mod otlp;
 
 pub(crate) use access::{
-    AclAction, LoginResult, access_reload_failed, acl_check, login, restored, withheld,
+    AclAction, LoginResult, access_reload_failed, acl_check, crl_expiry, login, restored, withheld,
 };
 pub(crate) use durations::acknowledged;
 pub(crate) use integrity::{backed_up, compared, initialize_rare_counters};

@@ -74,6 +74,9 @@ pub(crate) const BRIDGE_MESSAGES_TOTAL: &str = "holdfast_bridge_messages_total";
 /// Unix timestamp at which a listener's certificate expires. Label `listener`.
 pub(crate) const TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS: &str =
     "holdfast_tls_certificate_expiry_timestamp_seconds";
+/// Unix timestamp at which the first CRL of a listener expires. Label `listener`.
+pub(crate) const TLS_CRL_EXPIRY_TIMESTAMP_SECONDS: &str =
+    "holdfast_tls_crl_expiry_timestamp_seconds";
 /// Reloads of changed certificate files. Label `result`: `reloaded`, `failed`.
 pub(crate) const TLS_RELOADS_TOTAL: &str = "holdfast_tls_reloads_total";
 /// Batches proposed (raft-store). Label `result`.

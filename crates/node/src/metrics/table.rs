@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 93] = [
+pub(crate) const TABLE: [Metric; 94] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -91,6 +91,10 @@ pub(crate) const TABLE: [Metric; 93] = [
     gauge(
         TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS,
         "Expiry time of the certificate in use, as a Unix timestamp in seconds. The listener named cluster is the cluster port.",
+    ),
+    gauge(
+        TLS_CRL_EXPIRY_TIMESTAMP_SECONDS,
+        "Earliest expiry time of the listener's CRLs, as a Unix timestamp in seconds. After it, new connections that depend on that CRL are rejected.",
     ),
     gauge(
         BRIDGE_UP,

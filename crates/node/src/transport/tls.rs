@@ -91,6 +91,7 @@ struct Entry {
 #[derive(Debug)]
 enum Endpoint {
     Listener(Arc<ListenerCertificate>),
+    Admin(Arc<ListenerCertificate>),
     Cluster(PeerTls),
 }
 
@@ -141,20 +142,23 @@ impl TlsStore {
     pub(crate) fn listener(&self, name: &str) -> Option<Arc<ListenerCertificate>> {
         self.entries.iter().find_map(|entry| match &entry.endpoint {
             Endpoint::Listener(certificate) if entry.name == name => Some(Arc::clone(certificate)),
-            Endpoint::Listener(_) | Endpoint::Cluster(_) => None,
+            Endpoint::Listener(_) | Endpoint::Admin(_) | Endpoint::Cluster(_) => None,
         })
     }
 
     /// Returns the certificate of the admin port, if it has one.
     pub(crate) fn admin(&self) -> Option<Arc<ListenerCertificate>> {
-        self.listener(ADMIN)
+        self.entries.iter().find_map(|entry| match &entry.endpoint {
+            Endpoint::Admin(certificate) => Some(Arc::clone(certificate)),
+            Endpoint::Listener(_) | Endpoint::Cluster(_) => None,
+        })
     }
 
     /// Returns the certificate of the cluster port, if it has one.
     pub(crate) fn cluster(&self) -> Option<PeerTls> {
         self.entries.iter().find_map(|entry| match &entry.endpoint {
             Endpoint::Cluster(tls) => Some(tls.clone()),
-            Endpoint::Listener(_) => None,
+            Endpoint::Listener(_) | Endpoint::Admin(_) => None,
         })
     }
 
@@ -197,7 +201,7 @@ impl Endpoint {
     fn client_trust(&self) -> Option<Arc<ClientTrust>> {
         match self {
             Self::Listener(certificate) => certificate.client_trust(),
-            Self::Cluster(_) => None,
+            Self::Admin(_) | Self::Cluster(_) => None,
         }
     }
 }
@@ -292,7 +296,9 @@ impl Entry {
 
     fn replace(&self, contents: &Contents) -> Result<(), FileError> {
         match &self.endpoint {
-            Endpoint::Listener(certificate) => certificate.replace(&self.files, contents)?,
+            Endpoint::Listener(certificate) | Endpoint::Admin(certificate) => {
+                certificate.replace(&self.files, contents)?
+            }
             Endpoint::Cluster(tls) => {
                 let verifier = self.files.verifier(contents, ClientAuth::Required)?;
                 let server = self.files.server_config(contents, verifier)?;

@@ -17,6 +17,7 @@ config:
     election_timeout: ["500ms", "1s"]
   auth:
     anonymous: false
+    acl_default: deny
     password_file: /etc/holdfast/passwords/passwd
   admin:
     metrics_auth: true

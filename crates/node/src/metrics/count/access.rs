@@ -2,11 +2,11 @@
 
 use std::sync::OnceLock;
 
-use metrics::{Counter, counter};
+use metrics::{Counter, counter, gauge};
 
 use crate::metrics::{
     ACCESS_RELOAD_FAILURES_TOTAL, ACL_CHECKS_TOTAL, ACL_RESTORED_MESSAGES_TOTAL,
-    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL,
+    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL, TLS_CRL_EXPIRY_TIMESTAMP_SECONDS,
 };
 
 /// The result of an authentication attempt.
@@ -76,4 +76,10 @@ pub(crate) fn restored() {
 /// Counts a failed reload of a credential, ban, token, secret or CRL file.
 pub(crate) fn access_reload_failed() {
     counter!(ACCESS_RELOAD_FAILURES_TOTAL).increment(1);
+}
+
+/// Records when the first CRL of a listener expires, as a Unix timestamp in seconds.
+#[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
+pub(crate) fn crl_expiry(listener: &str, seconds: i64) {
+    gauge!(TLS_CRL_EXPIRY_TIMESTAMP_SECONDS, "listener" => listener.to_owned()).set(seconds as f64);
 }

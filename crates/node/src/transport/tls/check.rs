@@ -94,7 +94,7 @@ impl Check<'_> {
                 let verified = self.verify_as_peer(source, &contents);
                 self.record(verified);
             }
-            (Ok(_), Role::Cluster | Role::Listener(_)) => {}
+            (Ok(_), Role::Cluster | Role::Admin | Role::Listener(_)) => {}
             (Err(problem), _) => self.problem(problem),
         }
         self.checked

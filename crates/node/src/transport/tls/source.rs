@@ -21,6 +21,8 @@ pub(super) struct Source {
 pub(super) enum Role {
     /// A port for clients, with its policy for client certificates.
     Listener(ClientCertificate),
+    /// The admin port.
+    Admin,
     /// The cluster port, where both sides present a certificate.
     Cluster,
 }
@@ -52,7 +54,7 @@ pub(super) fn sources(config: &Config) -> Vec<Source> {
                 ca: None,
                 crl: None,
             },
-            role: Role::Listener(ClientCertificate::None),
+            role: Role::Admin,
         });
     }
     if let Some(tls) = &config.cluster.tls {
@@ -74,12 +76,12 @@ pub(super) fn sources(config: &Config) -> Vec<Source> {
 impl Source {
     /// Builds the TLS configuration from the contents of the files.
     pub(super) fn endpoint(&self, contents: &Contents) -> Result<Endpoint, FileError> {
+        let load = |client_cert| {
+            ListenerCertificate::load(&self.name, client_cert, &self.files, contents).map(Arc::new)
+        };
         match self.role {
-            Role::Listener(client_cert) => {
-                let loaded =
-                    ListenerCertificate::load(&self.name, client_cert, &self.files, contents)?;
-                Ok(Endpoint::Listener(Arc::new(loaded)))
-            }
+            Role::Listener(client_cert) => load(client_cert).map(Endpoint::Listener),
+            Role::Admin => load(ClientCertificate::None).map(Endpoint::Admin),
             Role::Cluster => {
                 let verifier = self.files.verifier(contents, ClientCertificate::Required)?;
                 let server = self.files.server_config(contents, verifier)?;
