@@ -221,7 +221,7 @@ fn visitor_role(random: &mut Random) -> Role {
         return Role::Transient;
     }
     Role::Mortal {
-        topic: *random.choose(&TOPICS),
+        topic: random.choose::<&str>(&TOPICS),
         delay_s: *random.choose(&[0, 1, 2, 3]),
     }
 }

@@ -212,7 +212,7 @@ impl Connection {
         if one_in(&mut self.random, 8) {
             return LOBBY;
         }
-        *self.random.choose(&TOPICS)
+        self.random.choose::<&str>(&TOPICS)
     }
 
     async fn publish(&mut self, topic: &str) {

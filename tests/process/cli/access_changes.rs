@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos, ReasonCode};
 use serde_json::{Value, json};
-use testkit::{Cluster, ClusterOptions, ConnectOptions, http, wait_until};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
 use tokio::process::Command;
 use tokio::time::timeout;
 

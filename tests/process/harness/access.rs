@@ -159,7 +159,7 @@ pub(crate) async fn counted(
     labels: &[(&str, &str)],
 ) -> f64 {
     let samples = cluster.metrics(node).await;
-    let has = |sample: &&testkit::http::Sample| {
+    let has = |sample: &&http::Sample| {
         sample.name == name
             && labels
                 .iter()

@@ -220,7 +220,8 @@ impl WillCheck<'_> {
             // The groups and rules of such a user are unknown.
             return Ok(());
         }
-        if !is_known && !(user.is_some() && self.has_certificate_users) {
+        let may_have_certificate = user.is_some() && self.has_certificate_users;
+        if !is_known && !may_have_certificate {
             return Err(WillDenied::Revoked);
         }
         let groups = policy.users.groups(name);

@@ -235,6 +235,7 @@ mod tests {
     #[test]
     fn every_way_to_end_has_one_result_line() {
         async fn panics() -> Result<Response, Elapsed> {
+            tokio::task::yield_now().await;
             panic!("a bug in a handler")
         }
         let lines = logged(async {

@@ -18,11 +18,11 @@ use super::problem::Problem;
 use super::publish::PUBLISHER;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
-use super::sessions::propose;
 use super::subscriptions::topic_name;
 use crate::admin::query::Cluster;
 use crate::api::messages::{self, Cleared, Retained, RetainedMessage, RetainedPage};
 use crate::cluster::broker::Broker;
+use crate::cluster::proposal::propose;
 
 /// The maximum number of shard reads per request. A read may find no matching message.
 const READS_MAX: usize = 256;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use codec::ClientId;
-use raft_store::{SessionView, ShardId};
+use raft_store::ShardId;
 use serde::{Deserialize, Serialize};
 use session::{DeliveryPhase, DeliveryRecord};
 

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use raft_store::NodeId;
+
 use super::query::Cluster;
 use crate::api::users::UserWarning;
 use crate::base::proto::query::LoginSourcesReply;
@@ -49,7 +51,7 @@ pub(super) async fn collect(
     change: Change,
 ) -> Vec<UserWarning> {
     let any = users.first().cloned().unwrap_or_default();
-    let mut found: BTreeMap<Source, (String, Vec<_>)> = BTreeMap::new();
+    let mut found: BTreeMap<Source, (String, Vec<NodeId>)> = BTreeMap::new();
     for (node, reply) in cluster.login_sources(users).await {
         let sources = match reply {
             Some(reply) => sources(reply, &any),
@@ -67,7 +69,7 @@ pub(super) async fn collect(
             }
         }
     }
-    let warning = |(source, (user, nodes)): (Source, (String, Vec<_>))| UserWarning {
+    let warning = |(source, (user, nodes)): (Source, (String, Vec<NodeId>))| UserWarning {
         source: source.key().to_owned(),
         message: source.message(change, &user),
         nodes: nodes.iter().map(|node| node.0).collect(),

@@ -10,7 +10,6 @@ use crate::access::Principal;
 use crate::access::acl::Rights;
 use crate::access::refused::Refused;
 use crate::access::reserved;
-use crate::access::will_author::WillAuthor;
 use crate::cluster::broker::Broker;
 use crate::connection::login::{self, LoginMethod};
 use crate::delivery::backlog::LiveLimits;
@@ -56,11 +55,6 @@ impl Admitted {
     /// Returns the client's permissions for its client identifier, which may be an assigned one.
     pub(super) fn rights(&self, client_id: &ClientId) -> Rights {
         self.principal.rights(&self.policy, client_id.as_str())
-    }
-
-    /// Returns what is stored with the client's will.
-    pub(super) fn will_author(&self, origin: &Origin, will: &Will) -> WillAuthor {
-        WillAuthor::new(&self.principal, origin, &self.policy, will)
     }
 }
 

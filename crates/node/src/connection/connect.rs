@@ -176,13 +176,7 @@ async fn open(
     let shard = broker.shard_of(&negotiated.client_id);
     let is_discarded = connect.clean_start && broker.knows(&negotiated.client_id);
     let (sender, mut receiver) = oneshot::channel();
-    let owner = admitted.principal.user.clone();
-    let author = connect
-        .will
-        .as_ref()
-        .map(|will| admitted.will_author(&origin, will));
-    let command = negotiated.connect_command(connect, holder, owner, author.as_ref());
-    let command = Command::Connect(Box::new(command));
+    let command = negotiated.connect_command(connect, holder, &admitted, &origin);
     local.propose(shard, &command, CommandWaiter::Task(sender));
     let response = response(&broker, &local, &mut receiver).await;
     let opened = match Opened::of(response.as_ref()) {

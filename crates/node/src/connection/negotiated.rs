@@ -7,7 +7,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 
 use codec::{ClientId, Connack, Connect, Packet, ProtocolVersion, Utf8, Will};
-use raft_store::{Holder, Incarnation};
+use raft_store::{Command, Holder, Incarnation};
 use session::{Input, Session, SessionLimits};
 
 use crate::access::refused::Refused;
@@ -15,10 +15,11 @@ use crate::access::sys_topics;
 use crate::access::will_author::WillAuthor;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
-use crate::connection::admission::keep_alive;
+use crate::connection::admission::{Admitted, keep_alive};
 use crate::connection::enhanced_auth::{Identity, Proof};
 use crate::connection::reason_string::{self, Recipient};
 use crate::metrics::causes::RejectCause;
+use crate::transport::Origin;
 
 /// The parameters requested in CONNECT, limited by this node's configuration.
 pub(super) struct Negotiated {
@@ -143,10 +144,11 @@ impl Negotiated {
         &self,
         connect: &Connect,
         holder: Holder,
-        owner: Option<Utf8>,
-        author: Option<&WillAuthor>,
-    ) -> raft_store::Connect {
-        raft_store::Connect {
+        admitted: &Admitted,
+        origin: &Origin,
+    ) -> Command {
+        let author = |will| WillAuthor::new(&admitted.principal, origin, &admitted.policy, will);
+        Command::Connect(Box::new(raft_store::Connect {
             client_id: self.client_id.clone(),
             holder,
             clean_start: connect.clean_start,
@@ -157,9 +159,9 @@ impl Negotiated {
                 message: will.message.detached(),
                 delay_interval_s: will.delay_interval_s,
             }),
-            will_author: author.map(WillAuthor::encode),
-            owner,
-        }
+            will_author: connect.will.as_ref().map(|will| author(will).encode()),
+            owner: admitted.principal.user.clone(),
+        }))
     }
 
     /// Creates a session that ends with its connection.

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use codec::ClientId;
 use session::Session;
 
-use super::{Machine, SessionRecord};
+use super::handover::TakenFrom;
+use super::retained_read::RetainedRead;
+use super::{Machine, NodeRecord, SessionRecord};
 use crate::model::encoding::{encode_key, encode_record};
 use crate::model::state::{StateKey, StateRecord};
 

@@ -93,23 +93,23 @@ mod tests {
 
     const GRACE: Duration = Duration::from_secs(600);
 
-    #[tokio::test(start_paused = true)]
-    async fn only_what_was_allowed_within_the_grace_period_is_withheld() {
+    #[test]
+    fn only_what_was_allowed_within_the_grace_period_is_withheld() {
         let until = |history: &AclHistory, topic| {
             let rights = history.rights(subject(None, "c"), GRACE);
             rights.withheld_until(&TopicName::try_from(topic).unwrap())
         };
         let mut history = AclHistory::new();
-        assert_eq!(until(&history, "b"), Some(Instant::now() + GRACE));
-        tokio::time::advance(GRACE).await;
+        assert_eq!(until(&history, "b"), Some(history.unknown_before + GRACE));
+        history.unknown_before -= GRACE;
         assert!(!history.has_changed_within(GRACE));
 
         let replaced = Acl::of(vec![rule(Permission::Allow, Who::All, "s", &["a"])]);
         history.record(&Arc::new(replaced), GRACE);
         assert!(history.has_changed_within(GRACE));
-        assert_eq!(until(&history, "a"), Some(Instant::now() + GRACE));
+        assert_eq!(until(&history, "a"), Some(history.earlier[0].0 + GRACE));
         assert_eq!(until(&history, "b"), None);
-        tokio::time::advance(GRACE).await;
+        history.earlier[0].0 -= GRACE;
         assert_eq!(until(&history, "a"), None);
     }
 }
