@@ -2425,6 +2425,7 @@ components:
             type: object
             properties:
               at:
+                description: The time of the step, with milliseconds.
                 type: string
                 format: date-time
               at_us:

@@ -1,11 +1,9 @@
 //! `holdfast rules`: manages the ACL rules stored in the cluster.
 
 mod change;
-pub(super) mod confirm;
 mod difference;
 mod merge;
 mod preview;
-pub(super) mod shell;
 
 use std::collections::BTreeSet;
 

@@ -5,9 +5,9 @@
 
 use clap::Args;
 
-use super::confirm::{ConfirmArguments, confirm, warn};
+use crate::cli::confirm::{ConfirmArguments, confirm, warn};
 use super::difference::Difference;
-use super::shell::print_undo;
+use crate::cli::shell::print_undo;
 use super::{PATH, preview, row};
 use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
 use crate::cli::CliError;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::shell::Invocation;
+use crate::cli::shell::Invocation;
 use crate::api::rules::Rule;
 
 /// An edit that removes some rules and inserts one run of rules.

@@ -5,12 +5,12 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
 
-use crate::cli::output::print_diagnostic;
-use crate::cli::{CliError, Failure};
+use super::output::print_diagnostic;
+use super::{CliError, Failure};
 
 /// The option that disables the confirmation prompt.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct ConfirmArguments {
+pub(super) struct ConfirmArguments {
     /// Do not prompt for confirmation on a terminal.
     #[arg(long)]
     yes: bool,
@@ -18,7 +18,7 @@ pub(in crate::cli) struct ConfirmArguments {
 
 impl ConfirmArguments {
     /// Returns whether the command may prompt: an operator can see the prompt and respond to it.
-    pub(in crate::cli) fn is_interactive(&self) -> bool {
+    pub(super) fn is_interactive(&self) -> bool {
         !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 }
@@ -27,7 +27,7 @@ impl ConfirmArguments {
 ///
 /// # Errors
 /// The line is anything but `y` or `yes`, or cannot be read.
-pub(in crate::cli) fn confirm(question: &str) -> Result<(), CliError> {
+pub(super) fn confirm(question: &str) -> Result<(), CliError> {
     let mut line = String::new();
     write!(io::stderr(), "{question} [y/N] ")
         .and_then(|()| io::stdin().read_line(&mut line))
@@ -39,6 +39,6 @@ pub(in crate::cli) fn confirm(question: &str) -> Result<(), CliError> {
 }
 
 /// Prints a warning to standard error.
-pub(in crate::cli) fn warn(warning: &str) {
+pub(super) fn warn(warning: &str) {
     print_diagnostic(&format!("warning: {warning}"));
 }

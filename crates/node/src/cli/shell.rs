@@ -1,16 +1,16 @@
 //! Command lines that an operator can paste into a shell to undo a change.
 
 use super::confirm::warn;
-use crate::cli::api::ApiArguments;
-use crate::cli::output::{OutputFormat, print_line, print_to_stderr, printable};
+use super::api::ApiArguments;
+use super::output::{OutputFormat, print_line, print_to_stderr, printable};
 
 /// One run of `holdfast`, without the options that select the node.
 #[derive(Debug)]
-pub(in crate::cli) struct Invocation {
+pub(super) struct Invocation {
     /// The command and its options.
-    pub(in crate::cli) words: Vec<String>,
+    pub(super) words: Vec<String>,
     /// The positional arguments.
-    pub(in crate::cli) operands: Vec<String>,
+    pub(super) operands: Vec<String>,
 }
 
 impl Invocation {
@@ -30,7 +30,7 @@ impl Invocation {
 
 /// Prints the line that runs `undo` against the same node; with `--json`, to standard error. `None`
 /// means that no command can undo the change.
-pub(in crate::cli) fn print_undo(
+pub(super) fn print_undo(
     undo: Option<&[Invocation]>,
     api: &ApiArguments,
     format: OutputFormat,
