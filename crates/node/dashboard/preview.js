@@ -56,7 +56,7 @@ function Effects({ preview }) {
     `The counts omit the connected clients of ${plural(unreachable.length, "unreachable node")}: ` +
     `${unreachable.join(", ")}.`;
   const clients = examples.map((id) => html`<code>${id}</code> `);
-  const lost = "An undo does not restore messages published while they are denied.";
+  const lost = "An undo may not restore messages that are published while they are denied.";
   return html`<${Table} label="Effect of the change" head=${["Effect", "Count"]} rows=${rows} />
     ${clients.length > 0 && html`<p>Restricted clients include: ${clients}</p>`}
     ${preview.queued_messages > 0 && html`<p>${kept}</p>`}

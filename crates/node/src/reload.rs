@@ -30,6 +30,8 @@ pub(crate) type Reread = Box<dyn Fn() -> Result<Loaded, StartError> + Send + Syn
 
 /// The sections and individual keys that can change without a restart.
 const RELOADABLE: [&str; 4] = ["auth", "acl", "limits", "log.level"];
+/// The keys in those sections that are read only at startup.
+const STARTUP_ONLY: [&str; 2] = ["auth.first_user", "auth.first_password"];
 /// How often certificates and CRLs are checked for changes.
 const TLS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -259,10 +261,11 @@ fn find<'a>(entries: &'a [Entry], sought: &Entry) -> Option<&'a Entry> {
 
 fn is_reloadable(entry: &Entry) -> bool {
     let key = entry.full_key();
-    RELOADABLE.iter().any(|reloadable| {
-        let rest = key.strip_prefix(reloadable);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    })
+    !STARTUP_ONLY.contains(&key.as_str())
+        && RELOADABLE.iter().any(|reloadable| {
+            let rest = key.strip_prefix(reloadable);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        })
 }
 
 #[cfg(test)]

@@ -137,7 +137,10 @@ impl Replica {
         assert_eq!(one.retained_bytes(), other.retained_bytes());
         let due = |machine: &Machine| {
             let sessions = machine.due(Timestamp::MAX, usize::MAX);
-            (sessions, machine.due_wills(Timestamp::MAX, usize::MAX))
+            // The origin of a will is not stored before cluster version 6.
+            let wills = machine.due_wills(Timestamp::MAX, usize::MAX).into_iter();
+            let wills = wills.map(|will| (will.epoch, will.client_id, will.message));
+            (sessions, wills.collect::<Vec<_>>())
         };
         assert_eq!(due(one), due(other));
     }

@@ -139,6 +139,28 @@ async fn only_a_fully_understood_response_admits() {
 }
 
 #[tokio::test]
+async fn only_the_listed_fields_are_ignored() {
+    let name = "only_the_listed_fields_are_ignored";
+    let setup = Setup::start(name, "ignore_fields = [\"user_id\"]").await;
+    let responses = [
+        (200, r#"{"result":"allow","user_id":5}"#, ADMITTED),
+        (
+            200,
+            r#"{"result":"allow","user_id":5,"tenant":"a"}"#,
+            UNSUPPORTED,
+        ),
+        (
+            200,
+            r#"{"result":"deny","result":"allow","user_id":5}"#,
+            DENIED,
+        ),
+        (200, r#"{"user_id":5}"#, UNAVAILABLE),
+        (200, r#"{"ok":true,"result":null}"#, UNAVAILABLE),
+    ];
+    setup.expect(&responses).await;
+}
+
+#[tokio::test]
 async fn only_denials_count_as_failed_logins() {
     let setup = Setup::start("only_denials_count_as_failed_logins", "").await;
     // The throttle allows a burst of ten failures.

@@ -3,13 +3,15 @@
 use codec::{ProtocolVersion, Qos, ReasonCode};
 use serde_json::{Value, json};
 use testkit::cluster::READY_WITHIN;
-use testkit::{Client, Cluster, ConnectOptions, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, wait_until};
 
 use crate::access::acl::{delivered, with_will};
 use crate::harness::access::{
     add_users, call, change, cluster, connected, counted, expect_ended, refused, rule, store_rules,
     transient,
 };
+use crate::harness::scene::options;
+use crate::upgrade::rolling_upgrade::PREVIOUS;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
@@ -41,6 +43,28 @@ async fn replace_password(cluster: &Cluster, user: &str) {
     change(cluster.admin(1), ("PUT", &format!("/users/{user}")), &body).await;
 }
 
+/// Ends a session, which makes its will due.
+async fn end_session(cluster: &Cluster, client_id: &str) {
+    let route = format!("/sessions/{client_id}");
+    wait_until("the session has ended", READY_WITHIN, async || {
+        let (status, _) = call(cluster.admin(1), ("DELETE", &route), &Value::Null).await;
+        status == 200
+    })
+    .await;
+}
+
+async fn wait_discarded(cluster: &Cluster, wills: f64) {
+    wait_until("the wills are discarded", READY_WITHIN, async || {
+        let mut discarded = 0.0;
+        for node in cluster.running() {
+            let metric = "holdfast_messages_dropped_total";
+            discarded += counted(cluster, node, metric, &[("reason", "acl")]).await;
+        }
+        discarded == wills
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_pending_will_is_authorized_when_it_is_due() {
     let name = "a_pending_will_is_authorized_when_it_is_due";
@@ -68,31 +92,47 @@ async fn a_pending_will_is_authorized_when_it_is_due() {
         rule("all", "allow", "#"),
     ];
     store_rules(cluster.admin(1), &rules).await;
-    // The end of a session makes its will due.
     for user in users {
-        let route = format!("/sessions/{user}");
-        let is_ended = async || {
-            call(cluster.admin(1), ("DELETE", &route), &Value::Null)
-                .await
-                .0
-                == 200
-        };
-        wait_until("the session has ended", READY_WITHIN, is_ended).await;
+        end_session(&cluster, user).await;
     }
     assert_eq!(watcher.expect_publish().await.topic, "will/kept");
-    wait_until("the other wills are discarded", READY_WITHIN, async || {
-        let dropped = |node| {
-            counted(
-                &cluster,
-                node,
-                "holdfast_messages_dropped_total",
-                &[("reason", "acl")],
-            )
-        };
-        dropped(1).await + dropped(2).await == 4.0
-    })
-    .await;
+    wait_discarded(&cluster, 4.0).await;
     assert_eq!(delivered(&mut watcher).await, Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_will_of_the_previous_release_is_authorized_when_its_session_ends() {
+    let name = "a_will_of_the_previous_release_is_authorized_when_its_session_ends";
+    let Some(binary) = PREVIOUS.binary(name) else {
+        return;
+    };
+    let auth = "anonymous = false\n".to_owned();
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            binary,
+            auth,
+            ..options()
+        },
+    )
+    .await;
+    add_users(cluster.admin(1), ["removed", "kept", "watcher"]).await;
+    let _clients = [
+        with_delayed_will(&cluster, "removed", 3_600).await,
+        with_delayed_will(&cluster, "kept", 3_600).await,
+    ];
+    cluster.kill_all();
+    for node in cluster.ids() {
+        cluster.use_binary(node, &options().binary);
+    }
+    cluster.restart_all().await;
+
+    let mut watcher = watcher(&cluster).await;
+    remove(&cluster, "removed").await;
+    end_session(&cluster, "removed").await;
+    wait_discarded(&cluster, 1.0).await;
+    end_session(&cluster, "kept").await;
+    assert_eq!(watcher.expect_publish().await.topic, "will/kept");
 }
 
 #[tokio::test]
@@ -129,6 +169,31 @@ async fn the_first_user_can_log_in_immediately_and_does_not_return_once_removed(
     }
     let listed = change(cluster.admin(1), ("GET", "/users"), &Value::Null).await;
     assert_eq!(listed["users"], json!([]));
+}
+
+#[tokio::test]
+async fn a_first_user_in_a_reloaded_configuration_needs_a_restart() {
+    let name = "a_first_user_in_a_reloaded_configuration_needs_a_restart";
+    let cluster = cluster(name, 1, "anonymous = true\n".to_owned()).await;
+    let keys = "[auth]\nfirst_user = \"root\"\nfirst_password = \"r\"";
+    cluster.reconfigure(1, |text| text.replace("[auth]", keys));
+    let reloaded = change(cluster.admin(1), ("POST", "/config/reload"), &json!({})).await;
+    assert_eq!(
+        reloaded["needs_restart"],
+        json!(["auth.first_user", "auth.first_password"])
+    );
+    connected(&cluster, 1, &transient("c", V5, ("root", "r"))).await;
+}
+
+#[tokio::test]
+async fn a_user_that_the_audit_log_could_not_show_is_rejected() {
+    let name = "a_user_that_the_audit_log_could_not_show_is_rejected";
+    let cluster = cluster(name, 1, String::new()).await;
+    let body = json!({ "users": [["ann", "pencil", null, ["admins"]]] });
+    assert_eq!(
+        call(cluster.admin(1), ("POST", "/users"), &body).await.0,
+        400
+    );
 }
 
 #[tokio::test]

@@ -1,15 +1,19 @@
 //! A wrong ACL rule can be previewed, and undoing it restores subscriptions and backlogs.
 
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
-use codec::{ProtocolVersion, Qos, ReasonCode};
+use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use serde_json::{Value, json};
+use testkit::client::Outgoing;
 use testkit::cluster::READY_WITHIN;
-use testkit::{Client, Cluster, ConnectOptions, NodeId, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, wait_until};
 
 use crate::access::acl::{delivered, suback, with_will};
 use crate::cli::commands::ask;
 use crate::harness::access::{change, cluster, connected, counted, rule, store_rules};
+use crate::harness::scene;
+use crate::upgrade::rolling_upgrade::PREVIOUS;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const WITHHELD: &str = "holdfast_acl_withheld_messages_total";
@@ -134,6 +138,79 @@ async fn allowed_messages_pass_a_withheld_backlog_within_the_receive_maximum() {
 }
 
 #[tokio::test]
+async fn a_reconnect_restores_a_backlog_within_the_window_and_without_expired_messages() {
+    let name = "a_reconnect_restores_a_backlog_within_the_window_and_without_expired_messages";
+    let cluster = cluster(name, 1, "anonymous = true\n".to_owned()).await;
+    let options = ConnectOptions::persistent("device", ProtocolVersion::V311);
+    leave_session(&cluster, &options, "a/#").await;
+    let mut source = publisher(&cluster).await;
+    publish(&mut source, "a/secret", 0..300).await;
+    store_rules(cluster.admin(1), &all_but_secret()).await;
+    let expiring = Outgoing {
+        id: 1,
+        dup: false,
+        qos: Qos::AtLeastOnce,
+        topic: "a/secret",
+        payload: "expired",
+    };
+    let mut expiring = expiring.packet();
+    expiring.properties.message_expiry_interval = Some(3);
+    source.send(&Packet::Publish(expiring)).await;
+    source.expect_puback(1).await;
+    let expires = Instant::now() + Duration::from_secs(4);
+    let device = connected(&cluster, 1, &options).await;
+    wait_withheld(&cluster, 1, 300.0).await;
+    device.disconnect().await;
+    wait_until("the message has expired", READY_WITHIN, async || {
+        Instant::now() > expires
+    })
+    .await;
+
+    store_rules(cluster.admin(1), &[]).await;
+    publish(&mut source, "a/secret", 300..301).await;
+    let mut device = connected(&cluster, 1, &options).await;
+    let first = device.expect_publish().await;
+    let window = device.ping_barrier().await;
+    let window: Vec<_> = [first]
+        .into_iter()
+        .chain(window.iter().filter_map(testkit::client::delivery))
+        .collect();
+    assert_eq!(window.len(), usize::from(scene::options().inflight_max));
+    for message in window {
+        device.puback(message.id).await;
+    }
+    expect(&mut device, "a/secret", scene::options().inflight_max..301).await;
+}
+
+#[tokio::test]
+async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
+    let name = "an_upgrade_without_a_change_of_rules_delays_no_allowed_message";
+    let Some(binary) = PREVIOUS.binary(name) else {
+        return;
+    };
+    let auth = "anonymous = true\n".to_owned();
+    let single = ClusterOptions {
+        binary,
+        nodes: 1,
+        auth,
+        ..scene::options()
+    };
+    let mut cluster = Cluster::start(name, single).await;
+    store_rules(cluster.admin(1), &all_but_secret()).await;
+    let options = ConnectOptions::persistent("device", V5).receive_maximum(2);
+    leave_session(&cluster, &options, "a/#").await;
+    let mut source = publisher(&cluster).await;
+    publish(&mut source, "a/secret", 0..10).await;
+    publish(&mut source, "a/open", 0..10).await;
+
+    cluster.terminate_and_wait(1).await;
+    cluster.use_binary(1, &scene::options().binary);
+    cluster.restart_all().await;
+    let mut device = connected(&cluster, 1, &options).await;
+    expect(&mut device, "a/open", 0..10).await;
+}
+
+#[tokio::test]
 async fn the_backlog_of_a_connected_client_is_dropped_after_the_grace_period() {
     let name = "the_backlog_of_a_connected_client_is_dropped_after_the_grace_period";
     let cluster = cluster(name, 1, "anonymous = true\nacl_grace = \"3s\"\n".to_owned()).await;
@@ -197,6 +274,10 @@ async fn a_shared_subscription_is_suspended_and_resumed_across_a_failover() {
     store_rules(cluster.admin(1), &denied).await;
     wait_subscription(&cluster, SUSPENDED, true).await;
     worker.send_unsubscribe(SHARED).await;
+    let Ok(Packet::Unsuback(unsuback)) = worker.recv().await else {
+        panic!("expected UNSUBACK");
+    };
+    assert_eq!(unsuback.reason_codes, [ReasonCode::Success]);
     wait_subscription(&cluster, SUSPENDED, false).await;
     wait_subscription(&cluster, SHARED, false).await;
 }
@@ -237,6 +318,19 @@ async fn a_preview_counts_the_clients_of_all_nodes_and_changes_nothing() {
     assert_eq!(preview(Vec::new()).await, [0; 5]);
     publish(&mut source, "b", 0..1).await;
     expect(&mut device, "b", 0..1).await;
+
+    // `b/#` also matches `b`. A deny rule suspends a shared subscription even if it is shadowed.
+    let allow = |topic| rule("all", "allow", topic);
+    let kept = [allow("a/x"), allow("a/#"), allow("status"), allow("b/+/#")];
+    store_rules(cluster.admin(1), &[&kept[..], &[allow("b/#")]].concat()).await;
+    assert_eq!(preview(kept.to_vec()).await, [4, 0, 1, 0, 0]);
+    let shadowed = [
+        &kept[..1],
+        &[rule("all", "deny", "a/x")],
+        &kept[1..],
+        &[allow("b/#")],
+    ];
+    assert_eq!(preview(shadowed.concat()).await, [1, 0, 1, 1, 0]);
 }
 
 #[tokio::test]

@@ -117,7 +117,8 @@ impl LoginService {
         let dialect = self.config.dialect;
         let request = dialect::request(dialect, login)?;
         let requested_at = Instant::now();
-        let response = self.send(request).await?;
+        let mut response = self.send(request).await?;
+        response.remove_fields(&self.config.ignore_fields);
         let decision = match dialect::interpret(dialect, &response, login) {
             Ok(admission) => Ok(admission),
             Err(Rejection::Denied(denial)) => Err(denial),

@@ -27,7 +27,7 @@ use crate::transport::Origin;
 #[derive(Clone, Debug)]
 pub(crate) struct AccessPolicy {
     anonymous: AnonymousAccess,
-    /// The name in `auth.first_user`.
+    /// The name in `auth.first_user` at startup.
     first_user: Option<String>,
     pub(crate) users: Users,
     pub(crate) tokens: Option<Arc<Tokens>>,
@@ -94,7 +94,16 @@ impl AccessPolicy {
     pub(crate) fn with_configuration(&self, mut loaded: Self) -> Self {
         loaded.users.settings = Arc::clone(&self.users.settings);
         loaded.history = self.history.clone();
+        loaded.first_user.clone_from(&self.first_user);
         loaded.succeed(self)
+    }
+
+    /// Returns this policy without the ACLs that it has replaced.
+    pub(crate) fn without_history(&self) -> Self {
+        Self {
+            history: AclHistory::new(),
+            ..self.clone()
+        }
     }
 
     /// Combines the ACL rules, and records `previous` in the history if they have changed.

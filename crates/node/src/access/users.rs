@@ -66,7 +66,7 @@ impl ClusterUser {
         next.is_some_and(|(name, _)| name.as_str().starts_with(PREFIX))
     }
 
-    /// Returns whether a user that exists in both versions of the settings has other groups.
+    /// Returns whether an existing user has other groups, or a user with groups was removed.
     pub(crate) fn have_other_groups(before: &Settings, after: &Settings) -> bool {
         let groups = |setting: &Setting| {
             let user = serde_json::from_slice::<Self>(&setting.value);
@@ -76,11 +76,15 @@ impl ClusterUser {
         let mut changed = after.iter().filter(|(name, setting)| {
             Some(setting.version) > newest && name.as_str().starts_with(PREFIX)
         });
-        changed.any(|(name, new)| {
+        let is_regrouped = changed.any(|(name, new)| {
             before
                 .get(name)
                 .is_some_and(|old| groups(old) != groups(new))
-        })
+        });
+        let has_lost_groups = |(name, old): (&Utf8, &Setting)| {
+            !after.contains_key(name) && groups(old).is_some_and(|groups| !groups.is_empty())
+        };
+        is_regrouped || (after.len() < before.len() && before.iter().any(has_lost_groups))
     }
 
     /// Returns the value of the user's setting.

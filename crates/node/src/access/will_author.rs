@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::acl::{Acl, Rights, Subject};
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
+use crate::config::Who;
 use crate::transport::{ClientCertificate, Origin, TlsStore};
 
 /// The identity of the client that set a will. It is stored as JSON, so fields are only added.
@@ -42,9 +43,11 @@ enum Method {
         credential: Option<u64>,
     },
     Scram,
-    /// `is_granted` is set if the service's rules for the client allow the will.
+    /// `is_granted` is set if the service's rules for the client allow the will. With `has_rules`,
+    /// it is otherwise denied unless one of the broker's rules allows it.
     Service {
         is_granted: bool,
+        has_rules: bool,
     },
     Token {
         credential: Option<u64>,
@@ -63,6 +66,8 @@ pub(crate) enum WillDenied {
     Acl,
     #[error("cannot parse the stored identity of the client")]
     Unparsable,
+    #[error("the identity of the client was not stored")]
+    UnknownAuthor,
 }
 
 /// Authorizes wills under the current policy.
@@ -102,6 +107,7 @@ impl WillAuthor {
                 let own = Rights::new(&Acl::deny_all(), principal.subject(""));
                 Method::Service {
                     is_granted: own.may_publish_will(will),
+                    has_rules: !principal.rules.is_empty(),
                 }
             }
             Evidence::Token { key, .. } => Method::Token {
@@ -140,8 +146,8 @@ impl WillCheck<'_> {
             WillOrigin::Owner(owner) => {
                 self.by_owner(owner.as_ref().map(Utf8::as_str), client_id, message)
             }
-            // The will is due as soon as its connection ends, and the connection has checked it.
-            WillOrigin::Unknown => Ok(()),
+            WillOrigin::Unknown if self.identifies_users() => Err(WillDenied::UnknownAuthor),
+            WillOrigin::Unknown => self.by_owner(None, client_id, message),
         }
     }
 
@@ -164,7 +170,15 @@ impl WillCheck<'_> {
             return Err(WillDenied::Revoked);
         }
         let groups = match &author.method {
-            Method::Bridge | Method::Service { is_granted: true } => return Ok(()),
+            Method::Bridge
+            | Method::Service {
+                is_granted: true, ..
+            } => return Ok(()),
+            Method::Service {
+                has_rules: true, ..
+            } if self.policy.acl.allows_everything() => {
+                return Err(WillDenied::Acl);
+            }
             Method::Password { .. } => self.policy.users.groups(user.unwrap_or_default()),
             Method::Token { groups, .. } => groups.clone(),
             Method::Anonymous { .. }
@@ -181,6 +195,10 @@ impl WillCheck<'_> {
             },
             message,
         )
+    }
+
+    fn identifies_users(self) -> bool {
+        self.policy.checks_passwords() || self.policy.scram.is_some() || self.has_certificate_users
     }
 
     fn may_log_in(self, author: &WillAuthor) -> bool {
@@ -217,8 +235,7 @@ impl WillCheck<'_> {
             Some(_) => policy.users.contains(name) || policy.has_scram_user(name),
         };
         if !is_known && user.is_some() && policy.has_external_users() {
-            // The groups and rules of such a user are unknown.
-            return Ok(());
+            return self.by_external_user(name, client_id, message);
         }
         let may_have_certificate = user.is_some() && self.has_certificate_users;
         if !is_known && !may_have_certificate {
@@ -234,6 +251,36 @@ impl WillCheck<'_> {
             },
             message,
         )
+    }
+
+    /// Authorizes the will of a user whose groups and rules are unknown, if any could allow it.
+    fn by_external_user(
+        self,
+        user: &str,
+        client_id: &str,
+        message: &Message,
+    ) -> Result<(), WillDenied> {
+        if self.policy.service.is_some() {
+            // The rules of the service precede all others.
+            return Ok(());
+        }
+        let named = self.policy.acl.rules.iter().filter_map(|rule| {
+            let Who::Group(group) = &rule.who else {
+                return None;
+            };
+            Some(std::slice::from_ref(group))
+        });
+        let allows = |groups| {
+            let subject = Subject {
+                user: Some(user),
+                client_id,
+                groups,
+                rules: &[],
+            };
+            self.by_rules(subject, message).is_ok()
+        };
+        let mut candidates = [&[][..]].into_iter().chain(named);
+        candidates.any(allows).then_some(()).ok_or(WillDenied::Acl)
     }
 
     fn by_rules(self, subject: Subject<'_>, message: &Message) -> Result<(), WillDenied> {

@@ -1,6 +1,8 @@
 //! Extractors for the path, query and body of a request. Parsing is strict: an unknown parameter is
 //! an error, and is never ignored.
 
+use std::collections::BTreeMap;
+
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
@@ -10,7 +12,8 @@ use bytes::{Bytes, BytesMut};
 use codec::ClientId;
 use futures::StreamExt as _;
 use raft_store::NodeId;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::audit::Attempt;
 use super::problem::Problem;
@@ -107,10 +110,21 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     }
     let parsed = serde_json::from_slice(&bytes)
         .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))?;
+    serde_json::from_slice::<ObjectLists>(&bytes)
+        .map_err(|_array| Problem::bad_request("each user and each rule must be a JSON object"))?;
     if let Some(attempt) = parts.extensions.get::<Attempt>() {
         attempt.start_with(&bytes);
     }
     Ok(parsed)
+}
+
+/// The lists whose elements must be objects. The audit log cannot show an element that is an array.
+#[derive(Deserialize)]
+struct ObjectLists {
+    #[serde(rename = "users")]
+    _users: Option<Vec<BTreeMap<String, IgnoredAny>>>,
+    #[serde(rename = "rules")]
+    _rules: Option<Vec<BTreeMap<String, IgnoredAny>>>,
 }
 
 /// Requires `application/json`, because browsers send some other types across origins without a

@@ -153,7 +153,20 @@ impl Scan<'_> {
         let will = details.and_then(|details| details.will);
         self.preview.clients_disconnected +=
             u64::from(will.is_some_and(|will| !after.may_publish_will(&will)));
-        if !change.restricts() {
+        let stored = || {
+            let stored = shard.with_machine(|machine| machine.subscriptions_of(&view.client_id));
+            let stored = stored.unwrap_or_default().into_iter();
+            stored
+                .map(|(filter, it)| (filter, it.options.qos))
+                .collect()
+        };
+        let subscriptions = subscriptions.unwrap_or_else(stored);
+        let is_suspended = |(filter, qos): &(TopicFilter, codec::Qos)| {
+            filter.is_shared()
+                && after.grant(filter, *qos) == Grant::Denied
+                && before.grant(filter, *qos) != Grant::Denied
+        };
+        if !change.restricts() && !subscriptions.iter().any(is_suspended) {
             return;
         }
         self.preview.clients_restricted += 1;
@@ -162,20 +175,11 @@ impl Scan<'_> {
                 .examples
                 .push(view.client_id.as_str().to_owned());
         }
-        let stored = || {
-            let stored = shard.with_machine(|machine| machine.subscriptions_of(&view.client_id));
-            let stored = stored.unwrap_or_default().into_iter();
-            stored
-                .map(|(filter, it)| (filter, it.options.qos))
-                .collect()
-        };
-        for (filter, qos) in subscriptions.unwrap_or_else(stored) {
-            let is_suspended = filter.is_shared()
-                && after.grant(&filter, qos) == Grant::Denied
-                && before.grant(&filter, qos) != Grant::Denied;
+        for subscription @ (filter, _) in &subscriptions {
+            let is_suspended = is_suspended(subscription);
             self.preview.shared_subscriptions += u64::from(is_suspended);
             self.preview.subscriptions +=
-                u64::from(is_suspended || change.restricts_subscription(&filter));
+                u64::from(is_suspended || change.restricts_subscription(filter));
         }
         self.preview.queued_messages += self.denied_messages(shard, view, change);
     }

@@ -153,9 +153,9 @@ pub(super) async fn change(
             "nothing to change: specify password, hash or groups",
         ));
     }
-    let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(&name))?;
+    let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(broker, &name))?;
     let change = |settings: &Settings| {
-        let mut user = find(settings, &name.0)?.ok_or_else(|| unknown_user(&name))?;
+        let mut user = find(settings, &name.0)?.ok_or_else(|| unknown_user(broker, &name))?;
         if let Some(hash) = &hash {
             user.hash.clone_from(hash);
         }
@@ -181,11 +181,12 @@ pub(super) async fn remove(
     let cluster = state.cluster()?;
     let broker = &cluster.broker;
     let remove = |settings: &Settings| {
-        let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(&name))?;
-        if !settings.contains_key(&setting) {
-            return Err(unknown_user(&name));
+        let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(broker, &name))?;
+        if settings.contains_key(&setting) {
+            Ok(Wanted::from([(setting, None)]))
+        } else {
+            Err(unknown_user(broker, &name))
         }
-        Ok(Wanted::from([(setting, None)]))
     };
     broker.change_settings(remove).await?;
     let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Removed).await;
@@ -195,9 +196,12 @@ pub(super) async fn remove(
     })
 }
 
-fn unknown_user(name: &Name) -> ChangeError {
-    ChangeError::UnknownUser {
-        name: name.0.clone(),
+fn unknown_user(broker: &Broker, name: &Name) -> ChangeError {
+    let name = name.0.clone();
+    if broker.access().users.is_in_file(&name) {
+        ChangeError::UserOnlyInFile { name }
+    } else {
+        ChangeError::UnknownUser { name }
     }
 }
 

@@ -4,12 +4,15 @@
 //! position, so this module first locates each block and normalizes it. A block may be indented,
 //! be joined into one line, or have headers. Text around the blocks is ignored.
 
+use std::collections::BTreeSet;
+
 use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::base::text_file::{self, EncodingError};
 
 const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
 const DASHES: &str = "-----";
 const PRIVATE_KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 const CRL_LABELS: [&str; 2] = ["X509 CRL", "CRL"];
@@ -33,6 +36,17 @@ pub(crate) enum PemError {
     /// A block has no matching `END` line.
     #[error("line {line}: the PEM block has no matching -----END line")]
     MissingEnd { line: usize },
+    /// An `END` line belongs to no block, so the block before it would be skipped.
+    #[error("line {line}: the PEM block has no valid -----BEGIN line")]
+    MissingBegin { line: usize },
+    /// A PEM file also has content that may be a CRL in another format.
+    #[error(
+        "the file has binary data besides PEM: convert each CRL with `openssl crl -inform DER`"
+    )]
+    MixedCrls,
+    /// A CRL file has a block that is neither a CRL nor a certificate.
+    #[error("line {line}: unexpected {label} block: expected X509 CRL")]
+    NotCrl { line: usize, label: String },
     /// The body of a block cannot be decoded.
     #[error("line {line}: invalid base64 after -----BEGIN {label}-----")]
     Base64 { line: usize, label: String },
@@ -96,13 +110,27 @@ pub(crate) fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
     Ok(blocks)
 }
 
+/// Returns the blocks in `text`, and fails if one of them is damaged so that it would be skipped.
+fn all_blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
+    let blocks = blocks(text)?;
+    let ends = blocks
+        .iter()
+        .map(|block| block.line + block.body.matches('\n').count());
+    let ends: BTreeSet<usize> = ends.collect();
+    let mut lines = (1..).zip(text.split('\n'));
+    match lines.find(|(line, text)| text.trim_start().starts_with(END) && !ends.contains(line)) {
+        Some((line, _)) => Err(PemError::MissingBegin { line }),
+        None => Ok(blocks),
+    }
+}
+
 /// Returns all certificates in a file.
 ///
 /// # Errors
 /// The file contains no certificate, or a malformed block.
 pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let text = text_file::decode_lossy(content)?;
-    let blocks = blocks(&text)?;
+    let blocks = all_blocks(&text)?;
     let certificates = blocks.iter().filter(|block| block.label == "CERTIFICATE");
     let certificates: Vec<_> = certificates.map(Block::decode).collect::<Result<_, _>>()?;
     if certificates.is_empty() {
@@ -120,13 +148,21 @@ pub(crate) fn crls(content: &[u8]) -> Result<Vec<Vec<u8>>, PemError> {
         return Ok(vec![content.to_vec()]);
     }
     let text = text_file::decode_lossy(content)?;
-    let blocks = blocks(&text)?;
-    let crls = blocks
-        .iter()
-        .filter(|block| CRL_LABELS.contains(&block.label));
-    let crls: Vec<_> = crls.map(Block::der).collect::<Result<_, _>>()?;
+    let blocks = all_blocks(&text)?;
+    let is_crl = |block: &&Block<'_>| CRL_LABELS.contains(&block.label);
+    let crls = blocks.iter().filter(is_crl).map(Block::der);
+    let crls: Vec<_> = crls.collect::<Result<_, _>>()?;
     if crls.is_empty() {
         return Err(PemError::NoCrl(Found::new(content, &blocks)));
+    }
+    // Skipping a CRL would admit the certificates that it lists.
+    if text.contains(|c: char| c.is_ascii_control() && !c.is_ascii_whitespace()) {
+        return Err(PemError::MixedCrls);
+    }
+    let is_unexpected = |block: &&Block<'_>| !is_crl(block) && block.label != "CERTIFICATE";
+    if let Some(&Block { label, line, .. }) = blocks.iter().find(is_unexpected) {
+        let label = label.to_owned();
+        return Err(PemError::NotCrl { line, label });
     }
     Ok(crls)
 }
@@ -264,6 +300,30 @@ mod tests {
             error.starts_with("line 3: ") && !error.contains('?'),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_block_that_would_be_skipped_is_reported() {
+        let crl = BLOCK.replace("X Y", "X509 CRL");
+        let with = |rest: &[u8]| crls(&[crl.as_bytes(), b"\n", rest].concat());
+        assert_eq!(with(crl.as_bytes()).unwrap().len(), 2);
+        let missing = Err(PemError::MissingBegin { line: 8 });
+        assert_eq!(with(&crl.as_bytes()[1..]), missing);
+        assert_eq!(with(format!("# new{crl}").as_bytes()), missing);
+        assert_eq!(with(b"\x30\x82\x01\x0A"), Err(PemError::MixedCrls));
+        assert!(matches!(
+            with(BLOCK.as_bytes()),
+            Err(PemError::NotCrl { line: 5, .. })
+        ));
+
+        let certificate = BLOCK.replace("X Y", "CERTIFICATE");
+        let damaged = format!("{certificate}\n{}", certificate.replacen('-', "", 1));
+        assert_eq!(
+            certificates(damaged.as_bytes()),
+            Err(PemError::MissingBegin { line: 8 })
+        );
+        let disabled = format!("{certificate}\n#{}", certificate.replace('\n', "\n#"));
+        assert_eq!(certificates(disabled.as_bytes()).unwrap().len(), 1);
     }
 
     #[test]

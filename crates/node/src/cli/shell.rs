@@ -1,7 +1,7 @@
 //! Command lines that an operator can paste into a shell to undo a change.
 
-use super::confirm::warn;
 use super::api::ApiArguments;
+use super::confirm::warn;
 use super::output::{OutputFormat, print_line, print_to_stderr, printable};
 
 /// One run of `holdfast`, without the options that select the node.
@@ -30,11 +30,7 @@ impl Invocation {
 
 /// Prints the line that runs `undo` against the same node; with `--json`, to standard error. `None`
 /// means that no command can undo the change.
-pub(super) fn print_undo(
-    undo: Option<&[Invocation]>,
-    api: &ApiArguments,
-    format: OutputFormat,
-) {
+pub(super) fn print_undo(undo: Option<&[Invocation]>, api: &ApiArguments, format: OutputFormat) {
     let options = api.to_words();
     let lines: Option<Vec<String>> =
         undo.and_then(|undo| undo.iter().map(|one| one.line(&options)).collect());

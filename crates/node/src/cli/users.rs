@@ -8,10 +8,10 @@ use raft_store::NodeId;
 use serde::Serialize;
 
 use super::api::{Api, ApiArguments, Document, escaped, query};
+use super::confirm::{ConfirmArguments, confirm, warn};
 use super::hash_password::password;
 use super::list::{List, ListArguments, Page, Remainder};
 use super::output::{OutputFormat, counted, print_result, printable, words};
-use super::confirm::{ConfirmArguments, confirm, warn};
 use super::shell::{Invocation, print_undo};
 use super::{CliError, Failure, example, rules};
 use crate::access::hash_password;

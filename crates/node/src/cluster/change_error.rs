@@ -52,6 +52,11 @@ pub(crate) enum ChangeError {
     /// The user to change does not exist.
     #[error("user {name:?} does not exist")]
     UnknownUser { name: String },
+    /// The user is not a cluster user, but can log in.
+    #[error(
+        "user {name:?} does not exist in the cluster, but is in auth.password_file and can log in: edit that file on every node"
+    )]
+    UserOnlyInFile { name: String },
     /// The user to add already exists.
     #[error("user {name:?} already exists: change its password, or remove it first")]
     UserExists { name: String },
@@ -128,7 +133,9 @@ impl ChangeError {
     /// Returns the category of this error.
     pub(crate) fn kind(&self) -> ChangeErrorKind {
         match self {
-            Self::UnknownNode { .. } | Self::UnknownUser { .. } => ChangeErrorKind::NotFound,
+            Self::UnknownNode { .. } | Self::UnknownUser { .. } | Self::UserOnlyInFile { .. } => {
+                ChangeErrorKind::NotFound
+            }
             Self::MemberRunning { .. }
             | Self::TooManyMembers { .. }
             | Self::PeerNotListed { .. }

@@ -120,6 +120,12 @@ impl Dispatch {
         });
     }
 
+    /// Discards the outdated ACLs that this node has passed through before it first served.
+    pub(crate) fn start_acl_history(&self) {
+        self.access
+            .send_modify(|access| *access = Arc::new(access.without_history()));
+    }
+
     /// Subscribes to changes of the member table.
     pub(crate) fn watch_members(&self) -> watch::Receiver<Arc<MemberTable>> {
         self.members.subscribe()

@@ -24,6 +24,7 @@ const REMOVED: &str = "this node was removed from the cluster: stop it; it can b
 
 /// Runs successive incarnations of this node until it stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
+    let mut has_served = false;
     loop {
         let incarnation = begin(&broker).await;
         let id = IncarnationId {
@@ -50,6 +51,9 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         let serve = async {
             catch_up(&broker, &local).await;
+            if !std::mem::replace(&mut has_served, true) {
+                broker.dispatch.start_acl_history();
+            }
             std::future::pending().await
         };
         tokio::select! {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::error::ValueError;
 use super::listener::file;
 use super::reader::Section;
 use crate::base::secret_url::SecretUrl;
@@ -15,6 +16,8 @@ pub(crate) struct HttpAuthConfig {
     pub(crate) url: SecretUrl,
     /// `dialect`, default `""`: the format of requests and responses.
     pub(crate) dialect: HttpDialect,
+    /// `ignore_fields`, default `[]`: top-level fields of a JSON response that have no effect.
+    pub(crate) ignore_fields: Vec<String>,
     /// `timeout`, default 2s: how long to wait before the service is considered unavailable.
     pub(crate) timeout: Duration,
     /// `cache`, default 60s: how long a response is reused for identical logins.
@@ -52,6 +55,18 @@ pub(crate) enum ResponseMode {
     Text,
 }
 
+/// The response fields that decide on a login or restrict it, and so cannot be ignored.
+const INTERPRETED: [&str; 9] = [
+    "result",
+    "Ok",
+    "ok",
+    "Error",
+    "error",
+    "acl",
+    "expire_at",
+    "client_attrs",
+    "modifiers",
+];
 const URL: &str = "auth.http.url";
 const DIALECT: &str = "auth.http.dialect";
 const RESPONSE_MODE: &str = "auth.http.response_mode";
@@ -61,6 +76,7 @@ pub(super) fn read(auth: &mut Section<'_>) -> Option<HttpAuthConfig> {
     let mut http = auth.sub("http");
     let url = http.http_url("url");
     let (dialect, mode) = dialect(&mut http);
+    let ignore_fields = http.list("ignore_fields", (Vec::new(), &[]), ignored_field);
     let second = Duration::from_secs(1);
     let timeout = http.duration(
         "timeout",
@@ -85,10 +101,21 @@ pub(super) fn read(auth: &mut Section<'_>) -> Option<HttpAuthConfig> {
     Some(HttpAuthConfig {
         url: url?,
         dialect,
+        ignore_fields,
         timeout,
         cache,
         ca,
     })
+}
+
+fn ignored_field(name: &str) -> Result<String, ValueError> {
+    if INTERPRETED.contains(&name) {
+        return Err(ValueError::entry(
+            name,
+            "a field that the broker does not interpret",
+        ));
+    }
+    Ok(name.to_owned())
 }
 
 fn dialect(http: &mut Section<'_>) -> (HttpDialect, ResponseMode) {

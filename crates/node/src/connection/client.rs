@@ -33,8 +33,6 @@ pub(super) struct Client {
     pub(super) keep_alive_s: u16,
     /// Effective Session Expiry Interval in seconds.
     pub(super) session_expiry_interval_s: u32,
-    /// The client's Receive Maximum.
-    pub(super) receive_maximum: u16,
     /// The client's Maximum Packet Size in bytes.
     pub(super) packet_bytes_max: usize,
     /// The client's Topic Alias Maximum.

@@ -196,7 +196,6 @@ async fn open(
         origin,
         keep_alive_s: negotiated.keep_alive_s,
         session_expiry_interval_s: negotiated.session_expiry_interval_s,
-        receive_maximum: negotiated.receive_maximum,
         packet_bytes_max: negotiated.packet_bytes_max,
         topic_alias_maximum: connect.topic_alias_maximum.unwrap_or(0),
         principal: admitted.principal,

@@ -46,6 +46,8 @@ impl Connection {
             });
             hosted.resumed_position = positions.max().unwrap_or(0);
             hosted.sent_position = hosted.sent_position.max(hosted.resumed_position);
+            let inflight_max = self.broker.limits().inflight_max;
+            hosted.has_resumed_unsent = resend.len() > usize::from(inflight_max);
             hosted.resend = resend.into();
             hosted.awaiting_pubrel.extend(awaiting_pubrel);
             hosted.subscriptions = subscriptions.len();
@@ -88,18 +90,13 @@ impl Connection {
         }
     }
 
-    /// Resends in-flight packets as far as the client's Receive Maximum allows [MQTT-4.4.0-1].
+    /// Resends in-flight packets as far as the window allows [MQTT-4.4.0-1].
     pub(super) fn resend_in_flight(&mut self) {
         loop {
             let SessionStore::Hosted(hosted) = &mut self.session_store else {
                 return;
             };
-            let quota = if hosted.is_paced {
-                hosted.window
-            } else {
-                self.client.receive_maximum
-            };
-            let full = hosted.resent.len() >= usize::from(quota);
+            let full = hosted.resent.len() >= usize::from(hosted.window);
             // A PUBREL takes no quota [MQTT-4.9.0-3].
             let waits = |resend: &Resend| full && matches!(resend, Resend::Publish { .. });
             match hosted.resend.pop_front_if(|resend| !waits(resend)) {
@@ -109,9 +106,9 @@ impl Connection {
                     delivery,
                 }) => {
                     hosted.resent.insert(packet_id);
-                    if position <= hosted.resumed_position
-                        || !self.drop_if_expired(packet_id, &delivery)
-                    {
+                    let was_sent =
+                        position <= hosted.resumed_position && !hosted.has_resumed_unsent;
+                    if was_sent || !self.drop_if_expired(position, packet_id, &delivery) {
                         self.send_hosted(position, packet_id, &delivery);
                     }
                 }
@@ -178,7 +175,7 @@ impl Connection {
         if !self.may_receive(topic) {
             if !self.withhold(position, packet_id, delivery, topic) {
                 self.client.message_dropped(topic, LossCause::Acl);
-                self.complete_denied(position, packet_id, delivery.qos);
+                self.complete_dropped(position, packet_id, delivery.qos);
             }
             return;
         }
@@ -203,8 +200,8 @@ impl Connection {
         }
     }
 
-    /// Completes a message of a hosted session that the ACL rules deny.
-    pub(super) fn complete_denied(&mut self, position: u64, packet_id: PacketId, qos: Qos) {
+    /// Completes a message of a hosted session that is denied or has expired.
+    pub(super) fn complete_dropped(&mut self, position: u64, packet_id: PacketId, qos: Qos) {
         // The client may have received this QoS 2 message on an earlier connection. It then holds
         // the packet ID until PUBREL, so continue with PUBREL. A client that never received the
         // message responds with 0x92.

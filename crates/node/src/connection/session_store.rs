@@ -36,10 +36,13 @@ pub(super) struct HostedSession {
     pub(super) withheld: Option<Box<Withheld>>,
     /// The highest position that an earlier connection may have sent.
     pub(super) resumed_position: u64,
+    /// Whether more messages were resumed than a connection can have sent, because an earlier one
+    /// withheld them.
+    pub(super) has_resumed_unsent: bool,
     /// In flight in the shard and not yet sent on this connection, in order.
     pub(super) resend: VecDeque<Resend>,
-    /// Sent from `resend` and not yet acknowledged. Never exceeds the client's Receive
-    /// Maximum while `resend` is not empty [MQTT-3.3.4-9].
+    /// Sent from `resend` and not yet acknowledged. Never exceeds `window` while `resend` is not
+    /// empty [MQTT-3.3.4-9].
     pub(super) resent: BTreeSet<PacketId>,
     /// Highest position of a PUBLISH that was sent on this connection.
     pub(super) sent_position: u64,

@@ -363,18 +363,38 @@ impl Connection {
 
     pub(super) fn on_unsubscribe(&mut self, unsubscribe: Unsubscribe) -> Result<(), End> {
         let Unsubscribe {
-            packet_id, filters, ..
+            packet_id,
+            mut filters,
+            ..
         } = unsubscribe;
-        let shared = filters.iter().filter(|filter| filter.is_shared());
-        let suspended: Vec<_> = shared.filter_map(suspended::suspend).collect();
         // Without limited rights, a subscription is suspended only while it is being resumed.
-        if !suspended.is_empty()
-            && (self.client.rights.are_limited() || !self.subscriptions.is_empty())
-        {
-            self.unsubscribe(suspended, None);
+        if self.client.rights.are_limited() || !self.subscriptions.is_empty() {
+            self.unsubscribe_other_forms(&mut filters);
         }
         self.unsubscribe(filters, Some(packet_id));
         Ok(())
+    }
+
+    /// A shared subscription may be stored under its filter, suspended, or both while it changes.
+    /// Leaves the form that determines the reason code in `filters`, and removes the other.
+    fn unsubscribe_other_forms(&mut self, filters: &mut [TopicFilter]) {
+        if !filters.iter().any(TopicFilter::is_shared) {
+            return;
+        }
+        let existing = self
+            .local
+            .registry
+            .subscriptions(self.client.holder.connection);
+        let mut others = Vec::new();
+        for filter in filters.iter_mut().filter(|filter| filter.is_shared()) {
+            if let Some(mut other) = suspended::suspend(filter) {
+                if existing.contains_key(&other) && !self.subscriptions.is_ending(&other) {
+                    mem::swap(filter, &mut other);
+                }
+                others.push(other);
+            }
+        }
+        self.unsubscribe(others, None);
     }
 
     /// Adds and then removes subscriptions on the broker's initiative, without a SUBACK or UNSUBACK.

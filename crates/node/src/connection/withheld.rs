@@ -9,11 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codec::{PacketId, Qos, TopicName};
-use raft_store::{Acknowledgement, Command, model::command};
+use raft_store::{Acknowledgement, Command, Machine, ShardId, model::command};
 use session::{Body, Delivery, DropCause, Resend};
 use tokio::time::Instant;
 
-use crate::access::acl::EarlierRights;
+use crate::access::acl::{EarlierRights, Withholding};
+use crate::cluster::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::session_store::{HostedSession, SessionStore};
 use crate::metrics::causes::LossCause;
@@ -122,8 +123,18 @@ impl Connection {
             let subject = client.principal.subject(client.client_id.as_str());
             client.policy.history.rights(subject, client.policy.grace)
         });
-        let Some(until) = earlier.withheld_until(topic) else {
-            return false;
+        let can_be_passed = || {
+            withheld.messages.len() < EXTRA_WINDOW_MAX && sets_windows(&self.broker, client.shard)
+        };
+        let until = match earlier.withholding(topic) {
+            Some(Withholding::Allowed { until }) => until,
+            // Without a known change, such as after a restart, allowed messages must not wait.
+            Some(Withholding::Unknown { until })
+                if !client.rights.may_receive_some() || can_be_passed() =>
+            {
+                until
+            }
+            Some(Withholding::Unknown { .. }) | None => return false,
         };
         let message = WithheldMessage {
             position,
@@ -202,7 +213,7 @@ impl Connection {
         self.resend_in_flight();
         while let Some((packet_id, message)) = self.take_overdue() {
             self.client.message_dropped(&message.topic, LossCause::Acl);
-            self.complete_denied(message.position, packet_id, message.delivery.qos);
+            self.complete_dropped(message.position, packet_id, message.delivery.qos);
         }
         self.adjust_window();
     }
@@ -234,10 +245,7 @@ impl Connection {
         } else {
             0
         };
-        let shard = self.broker.shards.shard(self.client.shard);
-        let is_supported =
-            || shard.is_some_and(|shard| shard.with_machine(|machine| machine.sets_windows()));
-        if wanted == withheld.extra_window || !is_supported() {
+        if wanted == withheld.extra_window || !sets_windows(&self.broker, self.client.shard) {
             return;
         }
         withheld.extra_window = wanted;
@@ -250,21 +258,28 @@ impl Connection {
         self.command(self.client.shard, tag, &command);
     }
 
-    /// Drops a message that has expired while this connection kept it waiting, and returns whether
-    /// it has [MQTT-3.3.2-5].
-    pub(super) fn drop_if_expired(&mut self, packet_id: PacketId, delivery: &Delivery) -> bool {
+    /// Drops a message that has expired while it was withheld or paced, and returns whether it has
+    /// [MQTT-3.3.2-5].
+    pub(super) fn drop_if_expired(
+        &mut self,
+        position: u64,
+        packet_id: PacketId,
+        delivery: &Delivery,
+    ) -> bool {
         let is_expired =
             delivery.body.expires_at().is_some() && delivery.body.is_expired(self.shard_time());
         if is_expired {
             count::dropped_by_session(DropCause::Expired);
-            self.complete_unsent(
-                Some(packet_id),
-                delivery.qos,
-                codec::ReasonCode::UnspecifiedError,
-            );
+            self.complete_dropped(position, packet_id, delivery.qos);
         }
         is_expired
     }
+}
+
+/// Returns whether the cluster version allows widening a window.
+fn sets_windows(broker: &Broker, shard: ShardId) -> bool {
+    let shard = broker.shards.shard(shard);
+    shard.is_some_and(|shard| shard.with_machine(Machine::sets_windows))
 }
 
 /// Returns a copy that does not keep the message in memory.

@@ -18,7 +18,7 @@ use crate::base::secret_url::SecretUrl;
 use crate::base::version::VERSION;
 
 /// The maximum size of a response body. A larger one is ignored.
-const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The statuses that OTLP defines as temporary. Other statuses must not be retried.
 const RETRYABLE: [StatusCode; 4] = [
     StatusCode::TOO_MANY_REQUESTS,
@@ -43,6 +43,8 @@ pub(super) enum ExportError {
     Thread(#[from] io::Error),
     #[error(transparent)]
     Request(#[from] ureq::Error),
+    #[error("the response is an HTML page: check otlp.endpoint")]
+    Html,
     #[error("the collector responded with status {status}")]
     Status {
         status: StatusCode,
@@ -54,7 +56,7 @@ impl ExportError {
     /// Returns the minimum delay before a retry, or `None` if the failure is permanent.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Encode(_) => None,
+            Self::Encode(_) | Self::Html => None,
             Self::Thread(_) | Self::Request(_) => Some(Duration::ZERO),
             Self::Status {
                 status,
@@ -99,6 +101,11 @@ impl Collector {
         let body = body.read_to_vec().unwrap_or_default();
         let status = response.status();
         if status.is_success() {
+            if response.body().mime_type() == Some("text/html")
+                && body.trim_ascii_start().starts_with(b"<")
+            {
+                return Err(ExportError::Html);
+            }
             return Ok(partial_success(encoding, &body).unwrap_or_default());
         }
         let header = response.headers().get(RETRY_AFTER);

@@ -3,6 +3,7 @@
 //! Every queued span is counted once, with its [`SpanOutcome`]. The queue and the requests in
 //! progress are bounded, and a connection never waits for either.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -36,6 +37,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// A batch is dropped if it still fails this long after its first attempt.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time after which the span of an unacknowledged packet is dropped, and the interval at which
+/// such packets are looked for.
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that a stopping node has to export its queued spans.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum interval between two warnings of one kind.
@@ -152,12 +156,21 @@ impl Sink {
     }
 }
 
+async fn abandon_unacknowledged() -> Infallible {
+    loop {
+        sleep(ACKNOWLEDGEMENT_TIMEOUT).await;
+        recorder().abandon_older(ACKNOWLEDGEMENT_TIMEOUT);
+    }
+}
+
 impl Pipeline {
     async fn run(self, mut queue: mpsc::Receiver<Span>, give_up: CancellationToken) {
-        let finished = give_up
-            .run_until_cancelled(self.export_all(&mut queue))
-            .await;
-        if finished.is_none() {
+        let is_finished = tokio::select! {
+            () = self.export_all(&mut queue) => true,
+            () = give_up.cancelled() => false,
+            never = abandon_unacknowledged() => match never {},
+        };
+        if !is_finished {
             let in_progress = self.in_progress.load(Ordering::Relaxed);
             let spans = queue.len().saturating_add(in_progress);
             (self.count)(SpanOutcome::Shutdown, spans);

@@ -105,8 +105,19 @@ impl Recorder {
 
     /// Starts or stops the export of spans.
     pub(super) fn set_sink(&mut self, sink: Option<Sink>) {
+        self.abandon_older(Duration::ZERO);
         self.sink = sink;
         self.update_flags();
+    }
+
+    /// Counts the spans of the packets that have been in flight for at least `age`, and stops
+    /// waiting for them. Their clients have usually disconnected.
+    pub(super) fn abandon_older(&mut self, age: Duration) {
+        let Some(sink) = &self.sink else { return };
+        let packets = self.in_flight.iter_mut().map(|(_, packet)| packet);
+        let old = packets.filter(|packet| packet.since.elapsed().unwrap_or_default() >= age);
+        let abandoned = old.filter_map(|packet| packet.placement.take()).count();
+        (sink.count)(SpanOutcome::Unacknowledged, abandoned);
     }
 
     /// Returns the steps that match `trace`, and the steps of the messages with these fingerprints.

@@ -131,6 +131,43 @@ pub(super) fn names_of(point: &DistributionPointName<'_>) -> Vec<String> {
     }
 }
 
+/// A distinguished name in a form for comparison (RFC 5280, section 7.1). It ignores string types,
+/// ASCII case and extra spaces, because some tools encode the issuer of a CRL anew.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CanonicalName(Vec<u8>);
+
+impl CanonicalName {
+    /// Converts a name in DER, without its outer tag and length.
+    pub(super) fn new(name: &[u8]) -> Self {
+        let mut canonical = Vec::new();
+        for attribute in der_values(name).flat_map(der_values) {
+            let mut parts = der_values(attribute);
+            let (oid, value) = (
+                parts.next().unwrap_or_default(),
+                parts.next().unwrap_or_default(),
+            );
+            let words = value
+                .split(|byte| *byte == b' ')
+                .filter(|word| !word.is_empty());
+            let value = words.collect::<Vec<_>>().join(&b' ').to_ascii_lowercase();
+            for part in [oid, &value] {
+                canonical.extend(u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
+                canonical.extend(part);
+            }
+        }
+        Self(canonical)
+    }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Returns the contents of consecutive DER values.
+fn der_values(der: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(split_der(der), |(_, rest)| split_der(rest)).map(|(contents, _)| contents)
+}
+
 /// Returns the contents of the first DER value, and the bytes after that value.
 pub(super) fn split_der(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let parsed: ParseResult<'_, Any<'_>> = Any::from_der(der);

@@ -11,6 +11,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
+use super::certificate::CanonicalName;
+
 const FINGERPRINT_BYTES: usize = 16;
 
 /// The certificate chain that a client was admitted with.
@@ -24,19 +26,19 @@ pub(crate) struct ClientCertificate {
     pub(super) chain: Box<[Fingerprint]>,
 }
 
-/// A truncated SHA-256 hash that identifies a certificate or a CA. Names and keys are given in DER,
+/// A truncated SHA-256 hash that identifies a certificate or a CA. Subjects and keys are given in DER,
 /// without their outer tag and length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Fingerprint([u8; FINGERPRINT_BYTES]);
 
 impl Fingerprint {
     /// Identifies a certificate as a CRL does (RFC 5280, section 4.1.2.2).
-    pub(super) fn of_certificate(issuer: &[u8], mut serial: &[u8]) -> Self {
+    pub(super) fn of_certificate(issuer: &CanonicalName, mut serial: &[u8]) -> Self {
         // Some CAs omit the zero byte that keeps a serial number positive.
         while let [0, rest @ ..] = serial {
             serial = rest;
         }
-        Self::of_pair(issuer, serial)
+        Self::of_pair(issuer.as_bytes(), serial)
     }
 
     /// Identifies a CA. Renewing its certificate does not change the result.
@@ -79,12 +81,14 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_stable() {
+        // CN=CA
+        let issuer = CanonicalName::new(b"\x31\x0B\x30\x09\x06\x03\x55\x04\x03\x0C\x02CA");
         let certificate = ClientCertificate {
             listener: "tls".into(),
             ca: Fingerprint::of_ca(b"ca", b"key"),
-            chain: Box::new([Fingerprint::of_certificate(b"ca", &[0, 0x80])]),
+            chain: Box::new([Fingerprint::of_certificate(&issuer, &[0, 0x80])]),
         };
-        let json = r#"{"listener":"tls","ca":"t7F-DrJo1X2_cGqBZzrAzw","chain":["b8iPevlhkCPdveFFpkX0jA"]}"#;
+        let json = r#"{"listener":"tls","ca":"t7F-DrJo1X2_cGqBZzrAzw","chain":["asuyKOizq5gbFHsB8ISbIg"]}"#;
         assert_eq!(serde_json::to_string(&certificate).unwrap(), json);
         let parse = |json: &str| serde_json::from_str::<ClientCertificate>(json).ok();
         assert_eq!(parse(json), Some(certificate));

@@ -16,7 +16,7 @@ use super::members::LaterReplica;
 use super::outbox::Item;
 use super::retained_read::RetainedRead;
 use super::routes::Change;
-use super::wills::KeptWill;
+use super::wills::{KeptWill, WillOrigin};
 use super::{Machine, NodeRecord, SessionRecord};
 use crate::model::encoding::{BODIES_FROM, EncodingError, decode_key, decode_record};
 use crate::model::ids::ShardId;
@@ -84,6 +84,7 @@ impl Machine {
             machine.restore(key, record, &mut incoming)?;
         }
         machine.restore_sessions(incoming)?;
+        machine.restore_will_owners();
         machine.boot_effects = machine.all_routes(Change::Added);
         machine.boot_effects.extend(machine.members_effect());
         machine.boot_effects.extend(machine.settings_effect());
@@ -267,6 +268,7 @@ impl Machine {
                     client_id,
                     will,
                     author,
+                    seen: WillOrigin::Unknown,
                     due,
                 },
             ),

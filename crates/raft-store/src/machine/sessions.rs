@@ -47,7 +47,8 @@ impl Machine {
             .is_some_and(|previous| previous.is_restored);
         let resumed = self.keep_or_discard(&client_id, previous, clean_start, effects);
         if let Some(will) = connect.will {
-            self.keep_will(&client_id, epoch, will, connect.will_author.as_deref());
+            let identity = (connect.will_author.as_deref(), connect.owner.as_ref());
+            self.keep_will(&client_id, epoch, will, identity);
         }
         let session_present = resumed.is_some();
         let hosted = session_present || connect.session_expiry_interval_s > 0;

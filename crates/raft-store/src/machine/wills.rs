@@ -51,6 +51,9 @@ pub(super) struct KeptWill {
     pub(super) will: Will,
     /// What a node needs to authorize the will.
     pub(super) author: Option<Bytes>,
+    /// What this replica has seen of the client if `author` is missing. Not stored, so replicas may
+    /// differ.
+    pub(super) seen: WillOrigin,
     /// When the will is due; `None` until its connection is recorded as closed.
     pub(super) due: Option<Timestamp>,
 }
@@ -114,9 +117,9 @@ pub struct DueWill {
 pub enum WillOrigin {
     /// [`Connect::will_author`](crate::Connect::will_author).
     Author(Bytes),
-    /// The will predates cluster version 6, and its session has this owner.
+    /// The will predates cluster version 6, and this user has set it.
     Owner(Option<Utf8>),
-    /// The will predates cluster version 6, and its session has ended.
+    /// The will predates cluster version 6, and its session had ended when the replica was loaded.
     Unknown,
 }
 
@@ -225,21 +228,23 @@ impl Machine {
                     epoch: *epoch,
                     client_id: kept.client_id.clone(),
                     message: kept.will.message.clone(),
-                    origin: self.will_origin(*epoch, kept),
+                    origin: kept
+                        .author
+                        .clone()
+                        .map_or_else(|| kept.seen.clone(), WillOrigin::Author),
                 })
             })
             .collect()
     }
 
-    fn will_origin(&self, epoch: Epoch, kept: &KeptWill) -> WillOrigin {
-        if let Some(author) = &kept.author {
-            return WillOrigin::Author(author.clone());
+    /// Attributes the loaded wills that have no author to the owners of their sessions.
+    pub(super) fn restore_will_owners(&mut self) {
+        for (epoch, kept) in &mut self.wills.kept {
+            let record = self.sessions.get(&kept.client_id);
+            if let Some(record) = record.filter(|record| record.epoch == *epoch) {
+                kept.seen = WillOrigin::Owner(record.owner.clone());
+            }
         }
-        let record = self.sessions.get(&kept.client_id);
-        let record = record.filter(|record| record.epoch == epoch);
-        record.map_or(WillOrigin::Unknown, |record| {
-            WillOrigin::Owner(record.owner.clone())
-        })
     }
 
     /// Stores the will of a CONNECT.
@@ -248,16 +253,21 @@ impl Machine {
         client_id: &ClientId,
         epoch: Epoch,
         will: Will,
-        author: Option<&[u8]>,
+        (author, owner): (Option<&[u8]>, Option<&Utf8>),
     ) {
-        let author = author.filter(|_| self.keeps_will_authors());
+        let author = author.map(Bytes::copy_from_slice);
+        let seen = author.clone().map_or_else(
+            || WillOrigin::Owner(owner.map(Utf8::detached)),
+            WillOrigin::Author,
+        );
         let kept = KeptWill {
             client_id: client_id.clone(),
             will: Will {
                 message: will.message.detached(),
                 delay_interval_s: will.delay_interval_s,
             },
-            author: author.map(Bytes::copy_from_slice),
+            author: author.filter(|_| self.keeps_will_authors()),
+            seen,
             due: None,
         };
         self.wills.published.forget_old(self.time);

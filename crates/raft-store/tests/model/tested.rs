@@ -279,10 +279,13 @@ impl Tested {
             loaded.due(never, usize::MAX),
             self.machine.due(never, usize::MAX)
         );
-        prop_assert_eq!(
-            loaded.due_wills(never, usize::MAX),
-            self.machine.due_wills(never, usize::MAX)
-        );
+        // The origin of a will is not stored before cluster version 6.
+        let wills = |machine: &Machine| -> Vec<_> {
+            let due = machine.due_wills(never, usize::MAX).into_iter();
+            due.map(|will| (will.epoch, will.client_id, will.message))
+                .collect()
+        };
+        prop_assert_eq!(wills(loaded), wills(&self.machine));
         prop_assert_eq!(loaded.outbox_bytes(), self.machine.outbox_bytes());
         prop_assert_eq!(loaded.outbox_targets(), self.machine.outbox_targets());
         prop_assert_eq!(loaded.session_count(), self.machine.session_count());

@@ -24,8 +24,8 @@ impl RightsChange<'_> {
     /// Returns whether the client loses the right to publish to or receive any topic.
     pub(crate) fn restricts(self) -> bool {
         self.regions().any(|region| {
-            sample(&region)
-                .is_some_and(|topic| self.stops_publishing(&topic) || self.stops_receiving(&topic))
+            samples(&region)
+                .any(|topic| self.stops_publishing(&topic) || self.stops_receiving(&topic))
         })
     }
 
@@ -43,7 +43,7 @@ impl RightsChange<'_> {
             .regions()
             .filter_map(|region| intersection(&region, filter));
         let mut parts = [filter.to_owned()].into_iter().chain(parts);
-        parts.any(|part| sample(&part).is_some_and(|topic| self.stops_receiving(&topic)))
+        parts.any(|part| samples(&part).any(|topic| self.stops_receiving(&topic)))
     }
 
     /// Returns whether the client loses the right to receive a topic.
@@ -111,11 +111,14 @@ fn intersection(one: &str, other: &str) -> Option<String> {
     Some(levels.join("/"))
 }
 
-/// Returns a topic that matches `filter`, and as few narrower filters as possible.
-fn sample(filter: &str) -> Option<TopicName> {
-    let deep = [ANY_LEVEL; ANY_DEPTH].join("/");
-    let topic = filter.replace('+', ANY_LEVEL).replace('#', &deep);
-    TopicName::try_from(topic.as_str()).ok()
+/// Returns topics that match `filter`, and as few narrower filters as possible. `#` also matches its
+/// parent level.
+fn samples(filter: &str) -> impl Iterator<Item = TopicName> {
+    let filter = filter.replace('+', ANY_LEVEL);
+    let deep = filter.replace('#', &[ANY_LEVEL; ANY_DEPTH].join("/"));
+    let parent = filter.strip_suffix("/#").map(str::to_owned);
+    let topics = [deep].into_iter().chain(parent);
+    topics.filter_map(|topic| TopicName::try_from(topic.as_str()).ok())
 }
 
 #[cfg(test)]

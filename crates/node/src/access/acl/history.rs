@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Acl, Rights, Subject};
 
-/// The maximum number of earlier ACLs. The oldest is discarded first.
+/// The maximum number of earlier ACLs. Older ones become unknown.
 const EARLIER_MAX: usize = 64;
 
 /// The recent changes of the ACL on this node.
@@ -18,8 +18,8 @@ const EARLIER_MAX: usize = 64;
 pub(crate) struct AclHistory {
     /// Replaced ACLs with the time of their replacement, oldest first.
     earlier: VecDeque<(Instant, Arc<Acl>)>,
-    /// The last change before which any client may have had any right: the start of the process, or
-    /// a change of groups.
+    /// The last change before which any client may have had any right: the start of the process, a
+    /// change of groups, or one that no longer fits into `earlier`.
     unknown_before: Instant,
 }
 
@@ -28,6 +28,17 @@ pub(crate) struct AclHistory {
 pub(crate) struct EarlierRights {
     /// Each entry applies until its deadline. Sorted by deadline, latest first.
     rights: Vec<(Instant, Rights)>,
+    /// The end of the grace period of the last change that the history does not describe.
+    unknown_until: Instant,
+}
+
+/// Why a denied message is withheld, and until when.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Withholding {
+    /// A recent ACL allowed the message.
+    Allowed { until: Instant },
+    /// The client's recent rights are unknown. Usually they have not changed.
+    Unknown { until: Instant },
 }
 
 impl AclHistory {
@@ -42,8 +53,10 @@ impl AclHistory {
     /// Records that `replaced` is no longer in effect, and discards entries older than `grace`.
     pub(crate) fn record(&mut self, replaced: &Arc<Acl>, grace: Duration) {
         self.earlier.retain(|(at, _)| at.elapsed() < grace);
-        if self.earlier.len() >= EARLIER_MAX {
-            self.earlier.pop_front();
+        if self.earlier.len() >= EARLIER_MAX
+            && let Some((at, _)) = self.earlier.pop_front()
+        {
+            self.unknown_before = self.unknown_before.max(at);
         }
         self.earlier
             .push_back((Instant::now(), Arc::clone(replaced)));
@@ -68,20 +81,25 @@ impl AclHistory {
         let earlier = self.earlier.iter().filter(|(at, _)| at.elapsed() < grace);
         let earlier = earlier.map(|(at, acl)| (*at + grace, Rights::new(acl, subject)));
         let mut rights: Vec<_> = earlier.collect();
-        rights.push((self.unknown_before + grace, Rights::ALL));
         rights.sort_by_key(|(until, _)| std::cmp::Reverse(*until));
         rights.dedup_by(|(_, older), (_, newer)| older == newer);
-        EarlierRights { rights }
+        EarlierRights {
+            rights,
+            unknown_until: self.unknown_before + grace,
+        }
     }
 }
 
 impl EarlierRights {
-    /// Returns until when a message on `topic` is withheld, or `None` if it is to be dropped.
-    pub(crate) fn withheld_until(&self, topic: &TopicName) -> Option<Instant> {
+    /// Returns why a denied message on `topic` is withheld, or `None` if it is to be dropped.
+    pub(crate) fn withholding(&self, topic: &TopicName) -> Option<Withholding> {
         let now = Instant::now();
         let mut current = self.rights.iter().take_while(|(until, _)| *until > now);
-        let (until, _) = current.find(|(_, rights)| rights.may_receive(topic))?;
-        Some(*until)
+        if let Some(&(until, _)) = current.find(|(_, rights)| rights.may_receive(topic)) {
+            return Some(Withholding::Allowed { until });
+        }
+        let until = self.unknown_until;
+        (until > now).then_some(Withholding::Unknown { until })
     }
 }
 
@@ -93,23 +111,55 @@ mod tests {
 
     const GRACE: Duration = Duration::from_secs(600);
 
+    fn withholding(history: &AclHistory, topic: &str) -> Option<Withholding> {
+        let rights = history.rights(subject(None, "c"), GRACE);
+        rights.withholding(&TopicName::try_from(topic).unwrap())
+    }
+
+    fn allowing(topic: &str) -> Arc<Acl> {
+        Arc::new(Acl::of(vec![rule(
+            Permission::Allow,
+            Who::All,
+            "s",
+            &[topic],
+        )]))
+    }
+
     #[test]
     fn only_what_was_allowed_within_the_grace_period_is_withheld() {
-        let until = |history: &AclHistory, topic| {
-            let rights = history.rights(subject(None, "c"), GRACE);
-            rights.withheld_until(&TopicName::try_from(topic).unwrap())
-        };
         let mut history = AclHistory::new();
-        assert_eq!(until(&history, "b"), Some(history.unknown_before + GRACE));
+        let until = history.unknown_before + GRACE;
+        assert_eq!(
+            withholding(&history, "b"),
+            Some(Withholding::Unknown { until })
+        );
         history.unknown_before -= GRACE;
         assert!(!history.has_changed_within(GRACE));
 
-        let replaced = Acl::of(vec![rule(Permission::Allow, Who::All, "s", &["a"])]);
-        history.record(&Arc::new(replaced), GRACE);
+        history.record(&allowing("a"), GRACE);
         assert!(history.has_changed_within(GRACE));
-        assert_eq!(until(&history, "a"), Some(history.earlier[0].0 + GRACE));
-        assert_eq!(until(&history, "b"), None);
+        let until = history.earlier[0].0 + GRACE;
+        assert_eq!(
+            withholding(&history, "a"),
+            Some(Withholding::Allowed { until })
+        );
+        assert_eq!(withholding(&history, "b"), None);
         history.earlier[0].0 -= GRACE;
-        assert_eq!(until(&history, "a"), None);
+        assert_eq!(withholding(&history, "a"), None);
+    }
+
+    #[test]
+    fn many_changes_do_not_shorten_the_grace_period_of_the_first() {
+        let mut history = AclHistory::new();
+        history.unknown_before -= GRACE;
+        history.record(&allowing("a"), GRACE);
+        let until = history.earlier[0].0 + GRACE;
+        for _ in 0..EARLIER_MAX {
+            history.record(&allowing("b"), GRACE);
+        }
+        assert_eq!(
+            withholding(&history, "a"),
+            Some(Withholding::Unknown { until })
+        );
     }
 }

@@ -74,7 +74,7 @@ pub(crate) enum Denial {
 /// The part of an allowing response that the broker cannot apply.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unsupported {
-    #[error("unsupported field {name:?} in {place}")]
+    #[error("unsupported field {name:?} in {place}; see auth.http.ignore_fields")]
     Field { place: &'static str, name: String },
     #[error("invalid {field}: expected {expected}")]
     Value {

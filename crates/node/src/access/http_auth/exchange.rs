@@ -1,6 +1,7 @@
 //! One HTTP exchange with the service, independent of the dialect. The types that contain a
 //! password do not implement `Debug`.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use codec::{Connect, Utf8};
@@ -9,10 +10,13 @@ use serde::Serialize;
 use ureq::Agent;
 
 use super::decision::{Denial, Rejection, Unavailable};
+use super::fields::Fields;
 use crate::base::secret_url::SecretUrl;
 
 /// The size limit of a response body.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
+/// How often a request is repeated if the service closes an idle connection just as it is reused.
+const RETRIES_MAX: usize = 2;
 
 /// The login that the service is to decide on.
 #[derive(Clone, Copy)]
@@ -100,11 +104,20 @@ impl Request {
     /// # Errors
     /// The request fails or times out, or the response is truncated or too large.
     pub(super) fn send(self, agent: &Agent, url: &SecretUrl) -> Result<Response, Unavailable> {
-        let mut request = agent.post(url.expose());
-        for (name, value) in self.headers {
-            request = request.header(name, value);
+        let attempt = || {
+            let mut request = agent.post(url.expose());
+            for (name, value) in &self.headers {
+                request = request.header(*name, *value);
+            }
+            request.send(self.body.as_str())
+        };
+        let mut response = attempt();
+        for _ in 0..RETRIES_MAX {
+            if response.as_ref().is_err_and(is_closed) {
+                response = attempt();
+            }
         }
-        let (head, mut body) = request.send(self.body)?.into_parts();
+        let (head, mut body) = response?.into_parts();
         let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
         Ok(Response {
             status: head.status.as_u16(),
@@ -114,7 +127,26 @@ impl Request {
     }
 }
 
+/// Returns whether the service closed the connection without a response.
+fn is_closed(error: &ureq::Error) -> bool {
+    let closed = [
+        ErrorKind::UnexpectedEof,
+        ErrorKind::ConnectionReset,
+        ErrorKind::BrokenPipe,
+    ];
+    matches!(error, ureq::Error::Io(error) if closed.contains(&error.kind()))
+}
+
 impl Response {
+    /// Removes top-level fields from a body that is a JSON object. Any other body is unchanged.
+    pub(super) fn remove_fields(&mut self, names: &[String]) {
+        if !names.is_empty()
+            && let Ok(fields) = Fields::parse(&self.body)
+        {
+            self.body = fields.without(names);
+        }
+    }
+
     /// Returns the first value of a header.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()

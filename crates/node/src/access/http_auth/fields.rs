@@ -76,6 +76,12 @@ impl Fields {
         }
     }
 
+    /// Returns the object in JSON, without these fields.
+    pub(super) fn without(mut self, names: &[String]) -> Vec<u8> {
+        self.0.retain(|name, _| !names.contains(name));
+        Value::Object(self.0).to_string().into_bytes()
+    }
+
     /// Checks that every field has been read. `place` names the object in the error.
     ///
     /// # Errors

@@ -46,8 +46,10 @@ pub(super) fn interpret(response: &Response, login: Login<'_>) -> Result<Admissi
 }
 
 fn interpret_object(mut fields: Fields, login: Login<'_>) -> Result<Admission, Rejection> {
+    let has_result = fields.has("result");
     let result = fields.take("result");
     let verdict = match result.as_ref().map(Value::as_str) {
+        None if has_result => return Err(Unavailable::Unrecognized.into()),
         None => None,
         Some(Some("allow" | "ok")) => Some(Ok(())),
         Some(Some("ignore" | "next")) => Some(Err(Denial::Deferred)),

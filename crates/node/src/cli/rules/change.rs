@@ -5,14 +5,14 @@
 
 use clap::Args;
 
-use crate::cli::confirm::{ConfirmArguments, confirm, warn};
 use super::difference::Difference;
-use crate::cli::shell::print_undo;
 use super::{PATH, preview, row};
 use crate::api::rules::{NewRules, Rule, Rules, RulesReplaced};
 use crate::cli::CliError;
 use crate::cli::api::{Api, ApiArguments, Document};
+use crate::cli::confirm::{ConfirmArguments, confirm, warn};
 use crate::cli::output::{OutputFormat, counted, print_result, print_to_stderr, table};
+use crate::cli::shell::print_undo;
 
 /// The options of the commands that change the ACL rules.
 #[derive(Debug, Args)]

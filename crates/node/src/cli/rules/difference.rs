@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use crate::cli::shell::Invocation;
 use crate::api::rules::Rule;
+use crate::cli::shell::Invocation;
 
 /// An edit that removes some rules and inserts one run of rules.
 #[derive(Debug)]

@@ -75,7 +75,9 @@ pub(super) fn describe(preview: &RulesPreview) -> String {
         lines.push(describe_grace(Duration::from_secs(preview.grace_s)));
     }
     if restricts(preview) {
-        lines.push("an undo does not restore messages published while they are denied".to_owned());
+        lines.push(
+            "an undo may not restore messages that are published while they are denied".to_owned(),
+        );
     }
     if preview.is_estimate {
         lines.push("warning: the counts are estimates".to_owned());

@@ -12,7 +12,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::client_trust::ClientTrust;
 use super::verifier::{self, CrlVerifier};
-use super::{ClientAuth, Contents, FileError, Files};
+use super::{ClientAuth, Contents, FileError, Files, unix_s};
 use crate::transport::{ClientCertificate, certificate};
 
 /// The certificate that a listener presents to new connections, and the clients that it trusts.
@@ -51,6 +51,12 @@ impl ListenerCertificate {
     /// Applies new contents if they are valid. Earlier TLS sessions can then no longer be resumed.
     pub(super) fn replace(&self, files: &Files, contents: &Contents) -> Result<(), FileError> {
         let current = Current::load(&self.listener, self.client_auth, files, contents)?;
+        if let (Some(file), Some(new), Some(old)) =
+            (&files.crl, &current.trust, self.client_trust())
+        {
+            let checked = new.check_replaces(&old, unix_s(UnixTime::now()));
+            checked.map_err(|error| file.problem(error))?;
+        }
         *self.current.write() = current;
         Ok(())
     }

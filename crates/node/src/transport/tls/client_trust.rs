@@ -18,7 +18,7 @@ use webpki::{Cert, EndEntityCert, KeyUsage, spki_for_anchor};
 
 use super::crl::{self, Crl, CrlError, CrlStage, CrlValidity, Defect, Position};
 use super::unix_s;
-use crate::transport::certificate::{Certificate, der_contents, describe};
+use crate::transport::certificate::{CanonicalName, Certificate, der_contents, describe};
 use crate::transport::client_certificate::{ClientCertificate, Fingerprint};
 use crate::transport::trust::provider;
 
@@ -120,6 +120,28 @@ impl ClientTrust {
         Ok(self)
     }
 
+    /// Checks that these CRLs may replace those of `previous`. One from the future can always be
+    /// replaced, so that a wrong clock cannot block later revocations.
+    ///
+    /// # Errors
+    /// An older CRL would undo a revocation.
+    pub(super) fn check_replaces(&self, previous: &Self, now_s: i64) -> Result<(), CrlError> {
+        let is_rolled_back = |old: &&Crl| {
+            let successors = self
+                .crls
+                .iter()
+                .filter(|new| (&new.issuer, &new.scope) == (&old.issuer, &old.scope));
+            let newest = successors.map(|new| new.validity.this_update).max();
+            let issued = old.validity.this_update;
+            newest.is_some_and(|newest| newest < issued && issued <= now_s)
+                && old.listed().any(|listed| !self.is_listed(listed))
+        };
+        let outdated = previous.crls.iter().find(is_rolled_back);
+        outdated.map_or(Ok(()), |crl| {
+            Err(CrlError::Outdated(crl.validity.issuer.clone()))
+        })
+    }
+
     /// Returns whether certificates are checked against CRLs.
     pub(super) fn has_crls(&self) -> bool {
         !self.crls.is_empty()
@@ -210,7 +232,8 @@ impl ClientTrust {
             return Err(Reason::Revoked);
         }
         let der = link.der();
-        let covers = |crl: &&Crl| crl.issuer == link.issuer() && crl.scope.covers(&der, position);
+        let issuer = CanonicalName::new(link.issuer());
+        let covers = |crl: &&Crl| crl.issuer == issuer && crl.scope.covers(&der, position);
         let mut covering = self.crls.iter().filter(covers).peekable();
         if covering.peek().is_none() {
             return Err(Reason::NoCrl);
@@ -233,7 +256,8 @@ impl ClientTrust {
     fn exclude_revoked_cas(&mut self, cas: &[Certificate]) {
         let is_root = |ca: &Certificate| ca.issuer == ca.subject;
         let is_listed = |ca: &Certificate| {
-            let listed = Fingerprint::of_certificate(der_contents(&ca.issuer), &ca.serial);
+            let issuer = CanonicalName::new(der_contents(&ca.issuer));
+            let listed = Fingerprint::of_certificate(&issuer, &ca.serial);
             !is_root(ca) && self.is_listed(listed)
         };
         let (mut revoked, mut trusted): (Vec<&Certificate>, Vec<&Certificate>) =
@@ -291,11 +315,14 @@ fn has_signed(ca: &Certificate, crl: &Crl) -> bool {
 }
 
 fn has_issuer_name(ca: &Certificate, crl: &Crl) -> bool {
-    crl.issuer == der_contents(&ca.subject)
+    crl.issuer == CanonicalName::new(der_contents(&ca.subject))
 }
 
 fn fingerprint(certificate: &Cert<'_>) -> Fingerprint {
-    Fingerprint::of_certificate(certificate.issuer(), certificate.serial())
+    Fingerprint::of_certificate(
+        &CanonicalName::new(certificate.issuer()),
+        certificate.serial(),
+    )
 }
 
 fn anchor_fingerprint(anchor: &TrustAnchor<'_>) -> Fingerprint {

@@ -17,7 +17,7 @@ use x509_parser::parse_x509_crl;
 
 use crate::base::pem::{self, PemError};
 use crate::base::timestamp::rfc_3339;
-use crate::transport::certificate::{self, der_contents, split_der};
+use crate::transport::certificate::{self, CanonicalName, der_contents, split_der};
 use crate::transport::client_certificate::Fingerprint;
 use crate::transport::trust::provider;
 
@@ -32,8 +32,7 @@ const WARNING_DIVISOR: i64 = 4;
 /// One revocation list.
 #[derive(Debug)]
 pub(super) struct Crl {
-    /// The issuer name in DER, without its outer tag and length.
-    pub(super) issuer: Vec<u8>,
+    pub(super) issuer: CanonicalName,
     pub(super) validity: CrlValidity,
     pub(super) scope: Scope,
     revoked: HashSet<Fingerprint>,
@@ -95,6 +94,10 @@ pub(super) enum CrlError {
         "no CRL is issued by a CA in client_ca, so every certificate would be rejected: add the CRL of such a CA"
     )]
     NoTrustedIssuer,
+    #[error(
+        "the CRL of {0:?} is older than the one in use, and would admit revoked certificates: generate a new CRL"
+    )]
+    Outdated(String),
 }
 
 /// What makes one CRL unusable.
@@ -105,7 +108,7 @@ pub(super) enum Defect {
     #[error("the nextUpdate field is missing: generate the CRL with a validity period")]
     NoNextUpdate,
     #[error(
-        "unsupported signature algorithm: sign the CRL with SHA-256, such as with `openssl ca -gencrl -md sha256`"
+        "unsupported signature algorithm: sign the CRL with SHA-256 and without RSA-PSS, such as with `openssl ca -gencrl -md sha256`"
     )]
     UnsupportedAlgorithm,
     #[error("delta CRLs are not supported: use the complete CRL")]
@@ -160,15 +163,15 @@ impl Crl {
         let (rest, parsed) = parse_x509_crl(der).map_err(|_error| Defect::Malformed)?;
         let next_update = parsed.next_update().ok_or(Defect::NoNextUpdate)?;
         let scope = Scope::of_extensions(parsed.extensions())?;
-        let issuer = der_contents(parsed.issuer().as_raw());
+        let issuer = CanonicalName::new(der_contents(parsed.issuer().as_raw()));
         let mut revoked = HashSet::new();
         for entry in parsed.iter_revoked_certificates() {
             entry.extensions().iter().try_for_each(reject_if_critical)?;
-            revoked.insert(Fingerprint::of_certificate(issuer, entry.raw_serial()));
+            revoked.insert(Fingerprint::of_certificate(&issuer, entry.raw_serial()));
         }
         let signed: &[u8] = parsed.tbs_cert_list.as_ref();
         let crl = Self {
-            issuer: issuer.to_vec(),
+            issuer,
             validity: CrlValidity {
                 issuer: parsed.issuer().to_string(),
                 this_update: parsed.last_update().timestamp(),
@@ -187,6 +190,11 @@ impl Crl {
     /// Returns whether this CRL lists a certificate.
     pub(super) fn lists(&self, certificate: Fingerprint) -> bool {
         self.revoked.contains(&certificate)
+    }
+
+    /// Returns the certificates that this CRL lists.
+    pub(super) fn listed(&self) -> impl Iterator<Item = Fingerprint> {
+        self.revoked.iter().copied()
     }
 
     /// Returns whether a SubjectPublicKeyInfo verifies the signature. The first call for a key

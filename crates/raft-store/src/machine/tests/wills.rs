@@ -296,13 +296,20 @@ fn a_will_keeps_its_author_from_cluster_version_6() {
             connect.session_expiry_interval_s = expiry_s;
         });
         tested.disconnect("c", epoch, Ending::Abnormal);
-        let origin = tested.machine.due_wills(tested.now(), 1).remove(0).origin;
+        let origins = [&tested.machine, &reloaded(&tested.machine)]
+            .map(|machine| machine.due_wills(tested.now(), 1).remove(0).origin);
         take(tested, epoch);
-        origin
+        origins
     };
-    assert_eq!(origin_after_loss(&mut tested, 0), WillOrigin::Unknown);
-    assert_eq!(origin_after_loss(&mut tested, 60), WillOrigin::Owner(None));
+    let author = || WillOrigin::Author("author".into());
+    assert_eq!(
+        origin_after_loss(&mut tested, 0),
+        [author(), WillOrigin::Unknown]
+    );
+    assert_eq!(
+        origin_after_loss(&mut tested, 60),
+        [author(), WillOrigin::Owner(None)]
+    );
     tested.apply(&Command::RaiseVersion { version: 6 });
-    let author = WillOrigin::Author("author".into());
-    assert_eq!(origin_after_loss(&mut tested, 0), author);
+    assert_eq!(origin_after_loss(&mut tested, 0), [author(), author()]);
 }

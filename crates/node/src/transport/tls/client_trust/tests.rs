@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    CertificateParams, CertificateRevocationListParams, CertifiedIssuer, CrlDistributionPoint,
-    CrlIssuingDistributionPoint, CrlScope, DnType, KeyIdMethod, KeyPair, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
+    CrlDistributionPoint, CrlIssuingDistributionPoint, CrlScope, DnType, DnValue, IsCa,
+    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
 };
 use testkit::certificates::{Authority, Subject};
 
@@ -236,4 +237,55 @@ fn a_partitioned_crl_covers_only_its_partition() {
             "{partition:?} {scope:?}"
         );
     }
+}
+
+#[test]
+fn an_older_crl_cannot_undo_a_revocation() {
+    let ca = Authority::new("one");
+    let load = |crl: String| trust(ca.pem(), crl).unwrap();
+    let in_use = load(current(&ca, &[7]));
+    let issued_s = in_use.validities()[0].this_update;
+    let outdated = CrlError::Outdated("CN=one".to_owned());
+    let older = load(expired(&ca, &[]));
+    assert_eq!(older.check_replaces(&in_use, issued_s), Err(outdated));
+    assert_eq!(older.check_replaces(&in_use, issued_s - 1), Ok(()));
+    for crl in [expired(&ca, &[7]), current(&ca, &[])] {
+        assert_eq!(load(crl).check_replaces(&in_use, issued_s), Ok(()));
+    }
+}
+
+#[test]
+fn the_issuer_of_a_crl_may_be_encoded_differently() {
+    let key = KeyPair::generate().unwrap().serialize_pem();
+    let issuer = |name: DnValue| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        CertifiedIssuer::self_signed(params, KeyPair::from_pem(&key).unwrap()).unwrap()
+    };
+    let ca = issuer(DnValue::Utf8String("Device CA".to_owned()));
+    let same = issuer(DnValue::PrintableString("device  ca".try_into().unwrap()));
+    let crl = CertificateRevocationListParams {
+        this_update: date_time_ymd(2029, 1, 1),
+        next_update: date_time_ymd(2031, 1, 1),
+        crl_number: 1_u64.into(),
+        issuing_distribution_point: None,
+        revoked_certs: vec![RevokedCertParams {
+            serial_number: 7_u64.into(),
+            revocation_time: date_time_ymd(2029, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        }],
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    let trust = trust(ca.pem(), crl.signed_by(&same).unwrap().pem().unwrap()).unwrap();
+    let verify = |serial: u64| {
+        let mut params = CertificateParams::default();
+        params.serial_number = Some(serial.into());
+        let certificate = params
+            .signed_by(&KeyPair::generate().unwrap(), &ca)
+            .unwrap();
+        verify(&trust, certificate.pem()).map(drop)
+    };
+    assert_eq!((verify(7), verify(8)), (Err(Reason::Revoked), Ok(())));
 }
