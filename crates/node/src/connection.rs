@@ -9,6 +9,7 @@
 //!   response.
 
 mod ack_delay;
+mod acknowledge;
 mod admission;
 mod capabilities;
 mod client;

@@ -33,9 +33,9 @@ static SCANS: Semaphore = Semaphore::const_new(1);
 /// The sessions that a scan examines.
 #[derive(Debug)]
 pub(super) enum Scope {
-    /// Those with a connection to this node.
+    /// The sessions with a connection to this node.
     Connected,
-    /// Those without a connection to one of these nodes.
+    /// The sessions without a connection to one of these nodes.
     Except(BTreeSet<NodeId>),
 }
 

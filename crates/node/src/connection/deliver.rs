@@ -1,19 +1,16 @@
-//! Sends messages to the client and processes its acknowledgements.
+//! Sends messages to the client.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use codec::{
-    Ack, Packet, PacketId, PacketType, PublishHeader, Qos, ReasonCode, Timestamp, TopicFilter,
-    TopicForm,
+    Ack, Packet, PacketId, PublishHeader, Qos, ReasonCode, Timestamp, TopicFilter, TopicForm,
 };
 use codec::{encode_publish, encoded_publish_len};
-use raft_store::{Acknowledgement, Command, RetainedRest};
+use raft_store::{Acknowledgement, RetainedRest};
 use session::{Body, Delivery, DropCause, Input, Output, Resend, StoredMessage, Subscription};
 
 use crate::base::clock;
 use crate::connection::Connection;
-use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
 use crate::connection::withheld::by_reference;
@@ -23,6 +20,13 @@ use crate::trace;
 
 /// Largest capacity that the empty output buffer of a session keeps for reuse.
 const OUTPUTS_KEPT_MAX: usize = 32;
+
+/// Whether the client may have seen the message before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transmission {
+    First,
+    Repeated,
+}
 
 impl Connection {
     /// Resumes the session: resends in-flight packets with their original ids and order.
@@ -406,97 +410,5 @@ impl Connection {
         self.owed.pubrel_sent(packet_id, reason_code);
         let ack = Ack::new(packet_id, self.for_version(reason_code));
         self.wire.send(&Packet::Pubrel(ack), self.client.version);
-    }
-
-    pub(super) fn on_puback(&mut self, ack: &Ack) -> Result<(), End> {
-        self.owed.received(PacketType::Puback, ack)?;
-        self.tally.delivered(Qos::AtLeastOnce);
-        self.acknowledge(Acknowledgement::Puback(ack.packet_id))
-    }
-
-    pub(super) fn on_pubrec(&mut self, ack: &Ack) -> Result<(), End> {
-        self.owed.received(PacketType::Pubrec, ack)?;
-        self.acknowledge(Acknowledgement::Pubrec(ack.packet_id, ack.reason_code))
-    }
-
-    pub(super) fn on_pubcomp(&mut self, ack: &Ack) -> Result<(), End> {
-        self.owed.received(PacketType::Pubcomp, ack)?;
-        self.tally.delivered(Qos::ExactlyOnce);
-        self.acknowledge(Acknowledgement::Pubcomp(ack.packet_id))
-    }
-
-    /// Queues an acknowledgement for the shard, or applies it to the transient session.
-    fn acknowledge(&mut self, acknowledgement: Acknowledgement) -> Result<(), End> {
-        trace::taken(self.client.client_id.as_str(), acknowledgement);
-        match &mut self.session_store {
-            SessionStore::Hosted(hosted) => {
-                hosted.acknowledgements.push(acknowledgement);
-                if let Some(withheld) = &mut hosted.withheld {
-                    withheld.acknowledged(acknowledgement);
-                }
-                let completed = completed_id(acknowledgement);
-                if completed.is_some_and(|packet_id| hosted.resent.remove(&packet_id)) {
-                    self.resend_in_flight();
-                }
-                Ok(())
-            }
-            SessionStore::Transient(session) => {
-                let mut outputs = std::mem::take(&mut self.outputs);
-                session.apply(self.now, input(acknowledgement), &mut outputs);
-                self.apply_outputs(outputs)
-            }
-        }
-    }
-
-    /// Proposes all queued acknowledgements to the shard as one command.
-    pub(super) fn propose_acknowledgements(&mut self) {
-        let SessionStore::Hosted(hosted) = &mut self.session_store else {
-            return;
-        };
-        if hosted.acknowledgements.is_empty() {
-            return;
-        }
-        let acknowledgements = std::mem::take(&mut hosted.acknowledgements);
-        let owed = self.owed.len();
-        let max_delay = match self.drain_state {
-            DrainState::No => hosted
-                .ack_delay
-                .delay_for(&acknowledgements, owed, self.arrived),
-            DrainState::At(_) | DrainState::Finishing(_) | DrainState::Over => Duration::ZERO,
-        };
-        let command = Command::Acknowledge {
-            client_id: self.client.client_id.clone(),
-            epoch: self.client.epoch,
-            acknowledgements,
-        };
-        let tag = self.tag();
-        self.command_with_delay(max_delay, self.client.shard, tag, &command);
-    }
-}
-
-/// Whether the client may have seen the message before.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Transmission {
-    First,
-    Repeated,
-}
-
-/// Returns the packet ID whose send quota is released. A successful PUBREC releases none
-/// [MQTT-4.9.0-2].
-fn completed_id(acknowledgement: Acknowledgement) -> Option<PacketId> {
-    match acknowledgement {
-        Acknowledgement::Puback(id) | Acknowledgement::Pubcomp(id) => Some(id),
-        Acknowledgement::Pubrec(id, reason_code) => reason_code.is_error().then_some(id),
-    }
-}
-
-fn input(acknowledgement: Acknowledgement) -> Input {
-    match acknowledgement {
-        Acknowledgement::Puback(packet_id) => Input::Puback { packet_id },
-        Acknowledgement::Pubrec(packet_id, reason_code) => Input::Pubrec {
-            packet_id,
-            reason_code,
-        },
-        Acknowledgement::Pubcomp(packet_id) => Input::Pubcomp { packet_id },
     }
 }
