@@ -97,8 +97,8 @@ async fn a_starting_node_authenticates_with_the_changes_that_it_has_missed() {
 }
 
 #[tokio::test]
-async fn an_outdated_node_does_not_confirm_a_change_that_it_seems_to_have() {
-    let name = "an_outdated_node_does_not_confirm_a_change_that_it_seems_to_have";
+async fn an_outdated_node_neither_confirms_nor_rejects_a_change() {
+    let name = "an_outdated_node_neither_confirms_nor_rejects_a_change";
     let mut cluster = start(name).await;
     let strict = [rule("all", "allow", "a")];
     store_rules(cluster.admin(1), &strict).await;
@@ -115,5 +115,10 @@ async fn an_outdated_node_does_not_confirm_a_change_that_it_seems_to_have() {
         &json!({ "rules": strict }),
     )
     .await;
+    assert_eq!(status, 503, "{problem}");
+
+    // A script would take 404 to mean that the user cannot log in.
+    add_users(cluster.admin(1), ["ann"]).await;
+    let (status, problem) = call(cluster.admin(3), ("DELETE", "/users/ann"), &Value::Null).await;
     assert_eq!(status, 503, "{problem}");
 }

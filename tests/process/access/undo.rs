@@ -182,17 +182,16 @@ async fn a_reconnect_restores_a_backlog_within_the_window_and_without_expired_me
     expect(&mut device, "a/secret", scene::options().inflight_max..301).await;
 }
 
-#[tokio::test]
-async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
-    let name = "an_upgrade_without_a_change_of_rules_delays_no_allowed_message";
-    let Some(binary) = PREVIOUS.binary(name) else {
-        return;
-    };
-    let auth = "anonymous = true\n".to_owned();
+/// Upgrades a node that denies `a/secret`, without finalizing. Returns it with the options of a
+/// session that has this backlog.
+async fn upgraded_with_backlog(
+    name: &'static str,
+    backlog: &[(&str, Range<u16>)],
+) -> Option<(Cluster, ConnectOptions)> {
     let single = ClusterOptions {
-        binary,
+        binary: PREVIOUS.binary(name)?,
         nodes: 1,
-        auth,
+        auth: "anonymous = true\n".to_owned(),
         ..scene::options()
     };
     let mut cluster = Cluster::start(name, single).await;
@@ -200,14 +199,41 @@ async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
     let options = ConnectOptions::persistent("device", V5).receive_maximum(2);
     leave_session(&cluster, &options, "a/#").await;
     let mut source = publisher(&cluster).await;
-    publish(&mut source, "a/secret", 0..10).await;
-    publish(&mut source, "a/open", 0..10).await;
-
+    for (topic, numbers) in backlog {
+        publish(&mut source, topic, numbers.clone()).await;
+    }
     cluster.terminate_and_wait(1).await;
     cluster.use_binary(1, &scene::options().binary);
     cluster.restart_all().await;
+    Some((cluster, options))
+}
+
+#[tokio::test]
+async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
+    let name = "an_upgrade_without_a_change_of_rules_delays_no_allowed_message";
+    let backlog = [("a/secret", 0..10), ("a/open", 0..10), ("a/secret", 10..20)];
+    let Some((cluster, options)) = upgraded_with_backlog(name, &backlog).await else {
+        return;
+    };
     let mut device = connected(&cluster, 1, &options).await;
     expect(&mut device, "a/open", 0..10).await;
+
+    // The rest of the backlog delays nothing, so it is kept.
+    store_rules(cluster.admin(1), &[]).await;
+    expect(&mut device, "a/secret", 10..20).await;
+}
+
+#[tokio::test]
+async fn a_backlog_that_was_never_allowed_gives_way_to_a_new_message() {
+    let name = "a_backlog_that_was_never_allowed_gives_way_to_a_new_message";
+    let Some((cluster, options)) = upgraded_with_backlog(name, &[("a/secret", 0..300)]).await
+    else {
+        return;
+    };
+    let mut device = connected(&cluster, 1, &options).await;
+    wait_withheld(&cluster, 1, 2.0).await;
+    publish(&mut publisher(&cluster).await, "a/open", 0..1).await;
+    expect(&mut device, "a/open", 0..1).await;
 }
 
 #[tokio::test]

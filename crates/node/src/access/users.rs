@@ -73,18 +73,18 @@ impl ClusterUser {
             user.ok().map(|user| user.groups)
         };
         let newest = before.values().map(|setting| setting.version).max();
-        let mut changed = after.iter().filter(|(name, setting)| {
-            Some(setting.version) > newest && name.as_str().starts_with(PREFIX)
-        });
-        let is_regrouped = changed.any(|(name, new)| {
-            before
-                .get(name)
-                .is_some_and(|old| groups(old) != groups(new))
-        });
+        let mut added = 0_usize;
+        for (name, new) in after.iter().filter(|(_, it)| Some(it.version) > newest) {
+            match before.get(name) {
+                Some(old) if groups(old) != groups(new) => return true,
+                Some(_) => {}
+                None => added = added.saturating_add(1),
+            }
+        }
         let has_lost_groups = |(name, old): (&Utf8, &Setting)| {
             !after.contains_key(name) && groups(old).is_some_and(|groups| !groups.is_empty())
         };
-        is_regrouped || (after.len() < before.len() && before.iter().any(has_lost_groups))
+        after.len() < before.len().saturating_add(added) && before.iter().any(has_lost_groups)
     }
 
     /// Returns the value of the user's setting.

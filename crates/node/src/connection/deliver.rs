@@ -50,8 +50,6 @@ impl Connection {
             });
             hosted.resumed_position = positions.max().unwrap_or(0);
             hosted.sent_position = hosted.sent_position.max(hosted.resumed_position);
-            let inflight_max = self.broker.limits().inflight_max;
-            hosted.has_resumed_unsent = resend.len() > usize::from(inflight_max);
             hosted.resend = resend.into();
             hosted.awaiting_pubrel.extend(awaiting_pubrel);
             hosted.subscriptions = subscriptions.len();
@@ -110,9 +108,7 @@ impl Connection {
                     delivery,
                 }) => {
                     hosted.resent.insert(packet_id);
-                    let was_sent =
-                        position <= hosted.resumed_position && !hosted.has_resumed_unsent;
-                    if was_sent || !self.drop_if_expired(position, packet_id, &delivery) {
+                    if !self.drop_if_expired(position, packet_id, &delivery) {
                         self.send_hosted(position, packet_id, &delivery);
                     }
                 }
@@ -222,7 +218,7 @@ impl Connection {
     }
 
     /// Returns the message of a hosted session's delivery, from memory or from the local disk.
-    fn content(&self, body: &Body) -> Option<Arc<StoredMessage>> {
+    pub(super) fn content(&self, body: &Body) -> Option<Arc<StoredMessage>> {
         let reference = match body {
             Body::Here(stored) => return Some(Arc::clone(stored)),
             Body::Stored(reference) => reference,

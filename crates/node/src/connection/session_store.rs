@@ -36,9 +36,6 @@ pub(super) struct HostedSession {
     pub(super) withheld: Option<Box<Withheld>>,
     /// The highest position that an earlier connection may have sent.
     pub(super) resumed_position: u64,
-    /// Whether more messages were resumed than a connection can have sent, because an earlier one
-    /// withheld them.
-    pub(super) has_resumed_unsent: bool,
     /// In flight in the shard and not yet sent on this connection, in order.
     pub(super) resend: VecDeque<Resend>,
     /// Sent from `resend` and not yet acknowledged. Never exceeds `window` while `resend` is not

@@ -16,9 +16,14 @@ use tokio::time::Instant;
 use crate::access::acl::{EarlierRights, Withholding};
 use crate::cluster::broker::Broker;
 use crate::connection::Connection;
+use crate::connection::client::Client;
 use crate::connection::session_store::{HostedSession, SessionStore};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
+
+mod blocked;
+
+use blocked::QueueSearch;
 
 /// The most by which the window is widened. Beyond it, allowed messages wait for withheld ones.
 const EXTRA_WINDOW_MAX: usize = 32_768;
@@ -38,6 +43,9 @@ pub(super) struct Withheld {
     deadlines: BTreeSet<(Instant, PacketId)>,
     /// By how much the shard's window was widened.
     extra_window: usize,
+    /// The number of `messages` that are withheld without a known change.
+    assumed: usize,
+    search: QueueSearch,
 }
 
 #[derive(Debug)]
@@ -46,13 +54,23 @@ struct WithheldMessage {
     delivery: Delivery,
     topic: TopicName,
     until: Instant,
+    /// Whether no known ACL allowed the message.
+    is_assumed: bool,
 }
 
 impl Withheld {
     fn remove(&mut self, packet_id: PacketId) -> Option<WithheldMessage> {
         let message = self.messages.remove(&packet_id)?;
         self.deadlines.remove(&(message.until, packet_id));
+        self.assumed = self.assumed.saturating_sub(usize::from(message.is_assumed));
         Some(message)
+    }
+
+    fn earlier(&mut self, client: &Client) -> &EarlierRights {
+        self.earlier.get_or_insert_with(|| {
+            let subject = client.principal.subject(client.client_id.as_str());
+            client.policy.history.rights(subject, client.policy.grace)
+        })
     }
 
     /// Forgets a message that the client acknowledges, having received it on an earlier connection.
@@ -88,19 +106,22 @@ impl Connection {
     /// Treats everything that the session has now as its backlog, if an ACL change may deny it.
     pub(super) fn mark_backlog(&mut self) {
         let policy = &self.client.policy;
-        if !self.client.rights.are_limited() || !policy.history.has_changed_within(policy.grace) {
-            return;
-        }
         let SessionStore::Hosted(hosted) = &mut self.session_store else {
             return;
         };
+        if let Some(withheld) = &mut hosted.withheld {
+            withheld.earlier = None;
+            withheld.search = QueueSearch::default();
+        }
+        if !self.client.rights.are_limited() || !policy.history.has_changed_within(policy.grace) {
+            return;
+        }
         let shard = self.broker.shards.shard(self.client.shard);
         let client_id = &self.client.client_id;
         let end =
             shard.and_then(|shard| shard.with_machine(|machine| machine.next_position(client_id)));
         let withheld = hosted.withheld.get_or_insert_default();
         withheld.backlog_end = end.unwrap_or(u64::MAX);
-        withheld.earlier = None;
     }
 
     /// Withholds a denied message. Returns `false` if it is to be dropped instead.
@@ -119,20 +140,10 @@ impl Connection {
             return false;
         };
         let client = &self.client;
-        let earlier = withheld.earlier.get_or_insert_with(|| {
-            let subject = client.principal.subject(client.client_id.as_str());
-            client.policy.history.rights(subject, client.policy.grace)
-        });
-        let can_be_passed = || {
-            withheld.messages.len() < EXTRA_WINDOW_MAX && sets_windows(&self.broker, client.shard)
-        };
-        let until = match earlier.withholding(topic) {
-            Some(Withholding::Allowed { until }) => until,
-            // Without a known change, such as after a restart, allowed messages must not wait.
-            Some(Withholding::Unknown { until })
-                if !client.rights.may_receive_some() || can_be_passed() =>
-            {
-                until
+        let (until, is_assumed) = match withheld.earlier(client).withholding(topic) {
+            Some(Withholding::Allowed { until }) => (until, false),
+            Some(Withholding::Unknown { until }) if !withheld.would_block(position) => {
+                (until, true)
             }
             Some(Withholding::Unknown { .. }) | None => return false,
         };
@@ -141,7 +152,9 @@ impl Connection {
             delivery: by_reference(delivery),
             topic: topic.detached(),
             until,
+            is_assumed,
         };
+        withheld.assumed = withheld.assumed.saturating_add(usize::from(is_assumed));
         withheld.messages.insert(packet_id, message);
         withheld.deadlines.insert((until, packet_id));
         if !hosted.is_paced {
@@ -191,17 +204,14 @@ impl Connection {
             });
     }
 
-    /// Returns when the next withheld message is dropped.
+    /// Returns when [`Self::advance_withheld`] is next due.
     pub(super) fn withheld_until(&self) -> Option<Instant> {
         let SessionStore::Hosted(hosted) = &self.session_store else {
             return None;
         };
-        hosted
-            .withheld
-            .as_ref()?
-            .deadlines
-            .first()
-            .map(|(until, _)| *until)
+        let withheld = hosted.withheld.as_ref()?;
+        let (until, _) = *withheld.deadlines.first()?;
+        Some(withheld.search.resume_at.map_or(until, |at| at.min(until)))
     }
 
     /// Sends restored messages, drops those whose grace period has ended, and adjusts the window.
@@ -216,6 +226,7 @@ impl Connection {
             self.complete_dropped(message.position, packet_id, message.delivery.qos);
         }
         self.adjust_window();
+        self.unblock_window();
     }
 
     fn take_overdue(&mut self) -> Option<(PacketId, WithheldMessage)> {
@@ -258,7 +269,7 @@ impl Connection {
         self.command(self.client.shard, tag, &command);
     }
 
-    /// Drops a message that has expired while it was withheld or paced, and returns whether it has
+    /// Drops a message that has expired before it was sent, and returns whether it has
     /// [MQTT-3.3.2-5].
     pub(super) fn drop_if_expired(
         &mut self,
@@ -266,13 +277,27 @@ impl Connection {
         packet_id: PacketId,
         delivery: &Delivery,
     ) -> bool {
-        let is_expired =
-            delivery.body.expires_at().is_some() && delivery.body.is_expired(self.shard_time());
+        let is_expired = delivery.body.expires_at().is_some()
+            && delivery.body.is_expired(self.shard_time())
+            && self.is_unsent(position, delivery);
         if is_expired {
             count::dropped_by_session(DropCause::Expired);
             self.complete_dropped(position, packet_id, delivery.qos);
         }
         is_expired
+    }
+
+    /// Returns whether a message counts as never sent. An earlier connection is assumed to have
+    /// sent it [MQTT-4.4.0-1], unless a recent ACL denied it.
+    fn is_unsent(&mut self, position: u64, delivery: &Delivery) -> bool {
+        let stored = self.content(&delivery.body);
+        let (SessionStore::Hosted(hosted), Some(stored)) = (&mut self.session_store, stored) else {
+            return false;
+        };
+        position > hosted.resumed_position || {
+            let withheld = hosted.withheld.get_or_insert_default();
+            withheld.earlier(&self.client).denied(&stored.message.topic)
+        }
     }
 }
 

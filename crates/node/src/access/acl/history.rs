@@ -91,6 +91,13 @@ impl AclHistory {
 }
 
 impl EarlierRights {
+    /// Returns whether a recent ACL denied receiving `topic`.
+    pub(crate) fn denied(&self, topic: &TopicName) -> bool {
+        self.rights
+            .iter()
+            .any(|(_, rights)| !rights.may_receive(topic))
+    }
+
     /// Returns why a denied message on `topic` is withheld, or `None` if it is to be dropped.
     pub(crate) fn withholding(&self, topic: &TopicName) -> Option<Withholding> {
         let now = Instant::now();

@@ -3,6 +3,7 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use codec::{Connect, Utf8};
 use http::HeaderMap;
@@ -17,6 +18,8 @@ use crate::base::secret_url::SecretUrl;
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
 /// How often a request is repeated if the service closes an idle connection just as it is reused.
 const RETRIES_MAX: usize = 2;
+/// A request that fails later than this has reached the service, and is not repeated.
+const RETRY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The login that the service is to decide on.
 #[derive(Clone, Copy)]
@@ -111,9 +114,10 @@ impl Request {
             }
             request.send(self.body.as_str())
         };
+        let started = Instant::now();
         let mut response = attempt();
         for _ in 0..RETRIES_MAX {
-            if response.as_ref().is_err_and(is_closed) {
+            if response.as_ref().is_err_and(is_closed) && started.elapsed() < RETRY_TIMEOUT {
                 response = attempt();
             }
         }
