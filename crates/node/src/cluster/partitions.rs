@@ -122,14 +122,21 @@ impl View {
         let matrix = broker
             .reachability
             .matrix(|node| members.members.contains_key(&node));
-        let voters = broker
-            .shards
-            .iter()
-            .flat_map(|shard| broker.shards.voter_sets(shard.id()));
-        let quorums = voters.chain([members.counted().collect()]).collect();
+        let quorums_of = |is_included: fn(&Shard) -> bool| {
+            let shards = broker.shards.iter().filter(|shard| is_included(shard));
+            let voters = shards.flat_map(|shard| broker.shards.voter_sets(shard.id()));
+            voters.chain([members.counted().collect()]).collect()
+        };
+        let mut quorums = quorums_of(|_| true);
         let mut candidates = matrix.clone();
         candidates.retain(|node, _| !broker.reachability.is_stalled(*node));
-        let chosen = choose(&candidates, &quorums);
+        let mut chosen = choose(&candidates, &quorums);
+        if chosen.is_none() {
+            // A node that the others cannot reach misses voter changes in the shards that it
+            // follows. It must still notice that it is outside, and hand over the ones that it leads.
+            quorums = quorums_of(Shard::is_leader);
+            chosen = choose(&candidates, &quorums).filter(|set| !set.contains(&broker.node));
+        }
         candidates.retain(|node, _| !broker.reachability.is_slow(*node));
         let can_elect = choose(&candidates, &quorums).is_some();
         Self {

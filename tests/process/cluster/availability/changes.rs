@@ -7,10 +7,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use testkit::cluster::Firewall;
+use testkit::cluster::{Firewall, READY_WITHIN};
 use testkit::monitor::availability::Topology;
 use testkit::monitor::{Event, FAILOVER, Monitor, Nodes};
-use testkit::{Cluster, ClusterOptions, NodeId, let_pass};
+use testkit::{Cluster, ClusterOptions, NodeId, let_pass, wait_until};
 
 use super::fault::{Fault, Kind};
 use super::resizing::start_growing;
@@ -169,6 +169,8 @@ impl Change {
 enum Timing {
     Before,
     During,
+    /// When the removed nodes have stopped serving, and still vote.
+    AfterLeaving,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -210,7 +212,7 @@ impl Case {
         match self.timing {
             Timing::Before => !old.is_empty(),
             Timing::During if passes_two => false,
-            Timing::During => old
+            Timing::During | Timing::AfterLeaving => old
                 .iter()
                 .any(|old| new.iter().any(|new| are_compatible(old, new))),
         }
@@ -243,13 +245,20 @@ impl Case {
     async fn begin(self, cluster: &mut Cluster, monitor: &Monitor) -> (Duration, bool) {
         let Self { change, fault, .. } = self;
         let firewall = *cluster.random().choose(&[Firewall::Drop, Firewall::Reject]);
-        if self.timing == Timing::During {
+        if self.timing != Timing::Before {
             let asked = change.new_members()[0];
             // A node that was stopped a moment ago is not allowed to move yet.
             if !change.begin(cluster, Some(asked), End::Stopped).await {
                 change.repeat(cluster, asked).await;
             }
-            let_pass(Duration::from_millis(cluster.random().below(DELAY_MS_MAX))).await;
+            if self.timing == Timing::AfterLeaving {
+                let log = || std::fs::read_to_string(cluster.log_file(asked)).unwrap();
+                let have_left =
+                    async || log().matches("node down").count() >= change.subjects.len();
+                wait_until("the nodes have left", READY_WITHIN, have_left).await;
+            } else {
+                let_pass(Duration::from_millis(cluster.random().below(DELAY_MS_MAX))).await;
+            }
             let since = monitor.now();
             fault.inject(cluster, firewall).await;
             return (since, true);
@@ -330,6 +339,23 @@ fn all_cases() -> Vec<Case> {
 fn a_majority_serves_through_a_membership_change_and_a_fault() {
     let name = "a_majority_serves_through_a_membership_change_and_a_fault";
     cases::run(all_cases(), 2, async |case: Case| case.play(name).await);
+}
+
+/// The leader of shard 0 misses the change in the shard that it follows.
+#[test]
+fn an_unreachable_leader_hands_over_although_it_has_missed_a_removal() {
+    let name = "an_unreachable_leader_hands_over_although_it_has_missed_a_removal";
+    let case = Case {
+        change: change("5-to-3", 5, Action::Remove, &[4, 5]),
+        role: "leader",
+        fault: Fault {
+            kind: Kind::InboundCut,
+            victim: 1,
+            peer: 2,
+        },
+        timing: Timing::AfterLeaving,
+    };
+    cases::run(vec![case], 1, async |case: Case| case.play(name).await);
 }
 
 /// The table above would prove nothing if it excused its cases.
