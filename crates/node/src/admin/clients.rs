@@ -285,7 +285,8 @@ pub(super) async fn close(
     Ok(true)
 }
 
-/// Looks up a client. Its shard has a record of it if it is connected or has a session.
+/// Looks up a client that is connected or has a session. Its record can outlive both, until a
+/// connection that was taken over is recorded as closed.
 pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionView), Problem> {
     let client_id = name.client_id()?;
     let shard = cluster.broker.shard_of(&client_id);
@@ -294,7 +295,8 @@ pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionVi
         .shards
         .shard(shard)
         .and_then(|shard| shard.with_machine(|machine| machine.session_view(&client_id)));
-    view.map(|view| (shard, view))
+    view.filter(|view| view.holder.is_some() || view.stored.is_some())
+        .map(|view| (shard, view))
         .ok_or_else(|| Problem::not_found(format!("client {:?} not found", name.0)))
 }
 
