@@ -377,8 +377,8 @@ async fn invalid_headers_prevent_the_start_and_are_not_printed() {
 }
 
 #[tokio::test]
-async fn forty_thousand_spans_per_second_are_exported() {
-    let name = "forty_thousand_spans_per_second_are_exported";
+async fn more_spans_than_the_queue_holds_are_exported() {
+    let name = "more_spans_than_the_queue_holds_are_exported";
     let (collector, address) = Collector::start().await;
     let cluster = Cluster::start(name, exporting(address, 1)).await;
     let mut client = Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("pub", V5)).await;
