@@ -8,6 +8,7 @@ mod changes;
 mod duplicates;
 mod fault;
 mod firewalls;
+mod latency;
 mod resizing;
 
 use std::time::Duration;

@@ -24,10 +24,13 @@ use crate::transport::connections::Connections;
 const STABLE_PERIOD: Duration = Duration::from_secs(3);
 /// Minimum time between two transfers of the same shard.
 const TRANSFER_COOLDOWN: Duration = Duration::from_secs(10);
-/// Maximum age of a peer's last heartbeat response; five heartbeat intervals if that is longer.
-pub(crate) const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of entries that a peer may be missing, or have yet to apply.
 pub(crate) const LAG_MAX: u64 = 256;
+
+/// Returns the maximum age of the last heartbeat response of a peer that counts as responding.
+pub(crate) fn heartbeat_age_max(heartbeat: Duration) -> Duration {
+    Duration::from_millis(500).max(heartbeat.saturating_mul(5))
+}
 
 /// Returns the voter that should lead a shard.
 #[must_use]
@@ -57,7 +60,7 @@ impl LeaderBalancer {
     /// Creates a balancer; `heartbeat` is the leaders' heartbeat interval.
     pub(crate) fn new(heartbeat: Duration) -> Self {
         Self {
-            heartbeat_age_max: HEARTBEAT_AGE_MAX.max(heartbeat.saturating_mul(5)),
+            heartbeat_age_max: heartbeat_age_max(heartbeat),
             candidates: BTreeMap::new(),
         }
     }
@@ -125,7 +128,8 @@ fn eligible_preferred_leader(
         .index;
     let committed = metrics.local_committed.as_ref()?.index;
     let applied_here = metrics.last_applied.as_ref()?.index;
-    let applied_there = connections.applied(preferred, shard)?;
+    // Acknowledged entries also count as `heard`, but a node whose heartbeats time out cannot lead.
+    let applied_there = connections.applied(preferred, shard, heartbeat_age_max)?;
     let is_eligible = heard.elapsed() <= heartbeat_age_max
         && metrics.last_log_index?.saturating_sub(matching) <= LAG_MAX
         && committed.saturating_sub(applied_here) <= LAG_MAX
@@ -286,7 +290,7 @@ impl Shards {
     /// heartbeats once a transfer is requested, so the others elect a leader even if the request is
     /// lost.
     pub async fn step_down(&self) {
-        let heartbeat_age_max = HEARTBEAT_AGE_MAX.max(self.heartbeat().saturating_mul(5));
+        let heartbeat_age_max = heartbeat_age_max(self.heartbeat());
         for shard in self.iter().filter(|shard| shard.is_leader()) {
             let metrics = shard.metrics();
             let is_eligible = |node| {
@@ -330,8 +334,9 @@ async fn hand_over(shard: &Shard, shards: &Shards) {
     if metrics.state != ServerState::Leader {
         return;
     }
-    let accepts =
-        |node| shards.may_lead(node) && shards.connections.applied(node, shard.id()).is_some();
+    let age_max = heartbeat_age_max(shards.heartbeat());
+    let responds = |node| shards.connections.applied(node, shard.id(), age_max);
+    let accepts = |node| shards.may_lead(node) && responds(node).is_some();
     let Some(node) = successor(&metrics, accepts) else {
         return;
     };

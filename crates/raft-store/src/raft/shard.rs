@@ -29,6 +29,7 @@ use crate::storage::type_config::{LeaderId, Membership, TypeConfig};
 
 mod commit;
 mod election_timer;
+mod quorum_check;
 
 /// How long a write may take before its outcome counts as unknown and the proposer resends the
 /// batch. Longer than the longest election.

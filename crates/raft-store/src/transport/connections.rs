@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use openraft::errors::{RPCError, Unreachable};
 use parking_lot::Mutex;
@@ -47,8 +48,8 @@ pub(crate) struct Peer {
     refused: AtomicBool,
     /// The peer responded that it is not participating in Raft; reset by a success.
     is_inactive: AtomicBool,
-    /// The applied index that the peer reported for each shard.
-    applied: Mutex<BTreeMap<ShardId, u64>>,
+    /// The applied index that the peer reported for each shard, and when.
+    applied: Mutex<BTreeMap<ShardId, (u64, Instant)>>,
     /// The replication lane of each shard.
     lanes: Mutex<BTreeMap<ShardId, Arc<Lane>>>,
 }
@@ -91,9 +92,10 @@ impl Connections {
     }
 
     /// Returns the applied index that a peer reported in its last heartbeat response. `None` if it
-    /// is unknown, or the peer is about to stop.
-    pub(crate) fn applied(&self, node: u64, shard: ShardId) -> Option<u64> {
-        self.known(node)?.applied(shard)
+    /// is unknown or older than `age_max`, or the peer is about to stop.
+    pub(crate) fn applied(&self, node: u64, shard: ShardId, age_max: Duration) -> Option<u64> {
+        let (index, at) = self.known(node)?.applied(shard)?;
+        (at.elapsed() <= age_max).then_some(index)
     }
 
     /// Interrupts a shard's replication streams to a peer, so that openraft reconsiders what to
@@ -138,7 +140,7 @@ impl Connections {
 }
 
 impl Peer {
-    fn applied(&self, shard: ShardId) -> Option<u64> {
+    fn applied(&self, shard: ShardId) -> Option<(u64, Instant)> {
         self.applied.lock().get(&shard).copied()
     }
 
@@ -146,7 +148,7 @@ impl Peer {
     pub(crate) fn record_applied(&self, shard: ShardId, index: Option<u64>) {
         let mut applied = self.applied.lock();
         match index {
-            Some(index) => applied.insert(shard, index),
+            Some(index) => applied.insert(shard, (index, Instant::now())),
             None => applied.remove(&shard),
         };
     }

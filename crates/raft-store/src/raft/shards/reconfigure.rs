@@ -18,7 +18,7 @@ use super::Shards;
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::member_table::Member;
 use crate::model::membership::{Members, MembershipChange, Progress, next_step};
-use crate::raft::leadership::{HEARTBEAT_AGE_MAX, LAG_MAX};
+use crate::raft::leadership::{LAG_MAX, heartbeat_age_max};
 use crate::raft::shard::{Shard, members};
 use crate::storage::type_config::{PeerAddress, TypeConfig};
 
@@ -108,7 +108,7 @@ fn progress(
     metrics: &RaftMetrics<TypeConfig>,
     wanted: &BTreeMap<NodeId, ReplicaId>,
 ) -> Progress {
-    let heartbeat_age_max = HEARTBEAT_AGE_MAX.max(shards.config.heartbeat.saturating_mul(5));
+    let heartbeat_age_max = heartbeat_age_max(shards.config.heartbeat);
     let heartbeats = metrics.heartbeat.iter().flatten();
     let responsive = heartbeats
         .filter(|(_, at)| at.is_some_and(|at| at.elapsed() <= heartbeat_age_max))

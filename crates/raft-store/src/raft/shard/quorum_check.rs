@@ -1,0 +1,62 @@
+//! Suspends the heartbeats of a leader that gets no timely responses from a quorum.
+//!
+//! openraft discards a heartbeat response that takes longer than the heartbeat interval, and a
+//! leader without recent responses rejects all writes. If its heartbeats still arrive, its followers
+//! never start an election, and the shard is unavailable for as long as the links are slow.
+//!
+//! openraft's `quorum_loss_probe_interval` suspends heartbeats as soon as the lease expires, which
+//! would turn every short pause of a leader into an election.
+
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio_util::sync::CancellationToken;
+
+use super::Shard;
+
+/// Consecutive failed checks after which heartbeats are suspended. Checks are one lease apart, and
+/// are counted instead of timed, so that a pause of this node counts only once.
+const FAILURES_MAX: u32 = 3;
+/// Checks for which heartbeats stay suspended: two election timeouts. They then resume, because the
+/// followers may be unable to elect another leader.
+const SUSPENDED_CHECKS: u32 = 4;
+
+impl Shard {
+    /// Checks the quorum whenever this node leads, until the group or the node stops.
+    pub(crate) async fn check_quorum(&self, stop: &CancellationToken) {
+        let mut server = self.server.clone();
+        loop {
+            let leads = server.borrow_and_update().state == ServerState::Leader;
+            self.raft.runtime_config().heartbeat(true);
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.suspend_heartbeats_without_quorum(), if leads => {}
+                changed = server.changed() => if changed.is_err() {
+                    return;
+                },
+            }
+        }
+    }
+
+    async fn suspend_heartbeats_without_quorum(&self) {
+        // See `Timeouts` for why this is the lease.
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
+        let mut failures = 0_u32;
+        loop {
+            tokio::time::sleep(lease).await;
+            failures = match self.has_leader_confirmed(lease) {
+                true => 0,
+                false => failures.saturating_add(1),
+            };
+            if failures == FAILURES_MAX {
+                tracing::warn!(
+                    shard = self.id.0,
+                    "no quorum responds within cluster.heartbeat; allowing another node to lead"
+                );
+            }
+            let is_suspended = failures % (FAILURES_MAX + SUSPENDED_CHECKS) >= FAILURES_MAX;
+            self.raft.runtime_config().heartbeat(!is_suspended);
+        }
+    }
+}

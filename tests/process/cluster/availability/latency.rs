@@ -1,0 +1,72 @@
+//! A leader with slow links: its followers hear it, but their responses arrive too late.
+
+use std::time::Duration;
+
+use codec::{ProtocolVersion, Qos};
+use testkit::cluster::READY_WITHIN;
+use testkit::proxy::Mode;
+use testkit::{Client, Cluster, ConnectOptions, client_id_in_shard, let_pass, wait_until};
+use tokio::time::Instant;
+
+use super::options;
+use crate::harness::operator::balance_leaders;
+
+/// Longer than the leader balancer waits before it transfers a shard to its preferred leader.
+const OBSERVED_FOR: Duration = Duration::from_secs(6);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Counts the transfers to node 1 that the leader balancer has started.
+fn transfers_to_node_1(cluster: &Cluster) -> usize {
+    let log = cluster.node_log(2) + &cluster.node_log(3);
+    let transfers = log.lines().filter(|line| {
+        line.contains("transferring leadership to the preferred node")
+            && line.contains(r#""to":"1""#)
+    });
+    transfers.count()
+}
+
+/// Delays all traffic to node 1, the leader of shard 0, while the cluster is idle.
+async fn survive(name: &'static str, delay: Duration) {
+    let mut cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    for other in [2, 3] {
+        cluster.set_mode(other, 1, Mode::Delay(delay));
+    }
+    wait_until("other nodes lead all shards", READY_WITHIN, async || {
+        cluster.leaders().await.values().all(|leader| *leader != 1)
+    })
+    .await;
+
+    // Node 1 acknowledges these entries, but must not get its shard back.
+    let transfers = transfers_to_node_1(&cluster);
+    let id = client_id_in_shard("writer", 0, cluster.shards());
+    let options = ConnectOptions::persistent(id, ProtocolVersion::V5);
+    let mut client = Client::connect_any(&[cluster.mqtt(2)], &options, cluster.history()).await;
+    client.subscribe("t", Qos::AtLeastOnce).await;
+    let began = Instant::now();
+    while began.elapsed() < OBSERVED_FOR {
+        client.disconnect().await;
+        let_pass(WRITE_INTERVAL).await;
+        client = Client::connect_any(&[cluster.mqtt(2)], &options, cluster.history()).await;
+    }
+    assert_eq!(transfers_to_node_1(&cluster), transfers);
+
+    cluster.heal();
+    cluster.wait_ready().await;
+    wait_until("node 1 leads shard 0 again", READY_WITHIN, async || {
+        cluster.leaders().await[&0] == 1 && transfers_to_node_1(&cluster) > transfers
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leader_whose_round_trip_exceeds_the_heartbeat_is_replaced() {
+    let name = "a_leader_whose_round_trip_exceeds_the_heartbeat_is_replaced";
+    survive(name, Duration::from_millis(300)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leader_whose_round_trip_exceeds_the_lease_is_replaced() {
+    let name = "a_leader_whose_round_trip_exceeds_the_lease_is_replaced";
+    survive(name, Duration::from_millis(1200)).await;
+}
