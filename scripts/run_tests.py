@@ -30,6 +30,9 @@ IDLE_INTERVAL_S = 0.5
 POLL_INTERVAL_S = 0.05
 TEST_TIMEOUT_S = 600 * SCALE
 FAILURE_LINES_MAX = 400
+# The summary ends with the first panic messages of each failed test program.
+PANICS_MAX = 5
+PANIC_CHARACTERS_MAX = 400
 
 
 @dataclasses.dataclass
@@ -60,6 +63,10 @@ class Result:
         (2, 1, 1)
         >>> counts(total, -signal.SIGSEGV)
         (3, 1, 1)
+        >>> result = Result("suite")
+        >>> result.count("thread 'a' (7) panicked at a.rs:1:5:\nno leader\n", 101)
+        >>> result.notes[-1]
+        '  a.rs:1:5: no leader'
         """
         output = re.sub(r"\x1b\[[0-9;]*m", "", output)
         totals = re.findall(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", output, re.M)
@@ -82,6 +89,8 @@ class Result:
         self.skipped += skipped
         if failed:
             self.failure_output += output[max(output.find("\nfailures:\n"), 0) :].splitlines()
+            panics = re.findall(r"^thread .* panicked at (\S+)\n(.*)", output, re.M)
+            self.notes += [f"  {place} {message[:PANIC_CHARACTERS_MAX]}" for place, message in panics[:PANICS_MAX]]
 
 
 @dataclasses.dataclass
