@@ -7,7 +7,7 @@ use std::time::Duration;
 use codec::{ProtocolVersion, Qos};
 use serde_json::Value;
 use testkit::ports::Port;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, client_id_in_shard, wait_until};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -298,14 +298,19 @@ async fn a_node_without_quorum_has_its_own_exit_code() {
 #[tokio::test]
 async fn a_data_directory_is_verified_while_no_node_uses_it() {
     let name = "a_data_directory_is_verified_while_no_node_uses_it";
-    let mut cluster = Cluster::start(name, options()).await;
-    let options = ConnectOptions::persistent("kept", ProtocolVersion::V5);
+    let shim = true;
+    let mut cluster = Cluster::start(name, ClusterOptions { shim, ..options() }).await;
+    // The last entry that a stopping node applies is in shard 0.
+    let id = client_id_in_shard("kept", 0, cluster.shards());
+    let options = ConnectOptions::persistent(id, ProtocolVersion::V5);
     let mut client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
     client.subscribe("k/+", Qos::AtLeastOnce).await;
     client.disconnect().await;
     let directory = cluster.data_dir(1).display().to_string();
     let in_use = run(&["check", &directory]).await;
     assert_eq!(in_use.code, 2, "{}{}", in_use.out, in_use.error);
+    // The node then applies its last entries before it has synced them, and must still save them.
+    cluster.shim(1).delay(Duration::from_millis(20));
     cluster.terminate_and_wait(1).await;
     let ran = run(&["check", &directory, "--json"]).await;
     assert_eq!(ran.code, 0, "{}{}", ran.out, ran.error);

@@ -291,8 +291,8 @@ impl Shards {
         }
     }
 
-    /// Stops the Raft groups, makes the state durable, and stops the log writer. Acknowledged
-    /// entries are already durable; this only shortens the next startup.
+    /// Stops the Raft groups and the log writer, and makes the state durable. Acknowledged entries
+    /// are already durable; this only shortens the next startup.
     ///
     /// # Errors
     /// [`StoreError::Write`] if the state could not be made durable.
@@ -308,6 +308,12 @@ impl Shards {
         }
         self.tasks.wait().await;
         self.adopt_committed_history().await;
+        // A replica is saved only once its last applied entry is durable in the local log.
+        self.writer.stop().await;
+        let thread = self.thread.lock().take();
+        if let Some(thread) = thread {
+            drop(tokio::task::spawn_blocking(|| thread.join()).await);
+        }
         let replicas: Vec<_> = self
             .iter()
             .map(|shard| Arc::clone(shard.replica()))
@@ -318,11 +324,6 @@ impl Shards {
             state.flush()
         };
         let flushed = tokio::task::spawn_blocking(flush).await;
-        self.writer.stop().await;
-        let thread = self.thread.lock().take();
-        if let Some(thread) = thread {
-            drop(tokio::task::spawn_blocking(|| thread.join()).await);
-        }
         // Writes have ended, so there is no need to wait for compactions.
         self.log.cancel_background_work();
         self.state.cancel_background_work();
