@@ -188,7 +188,7 @@ impl Shards {
                 tokio::join!(
                     shard.follow_leader(stop),
                     shard.manage_election_timer(&this.stop),
-                    shard.check_quorum(&this.stop),
+                    shard.check_quorum(&this.dialer, &this.stop),
                     this.form(shard),
                     reconfigure::run(&this, shard)
                 );

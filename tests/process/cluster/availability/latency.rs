@@ -5,14 +5,19 @@ use std::time::Duration;
 use codec::{ProtocolVersion, Qos};
 use testkit::cluster::READY_WITHIN;
 use testkit::proxy::Mode;
-use testkit::{Client, Cluster, ConnectOptions, client_id_in_shard, let_pass, wait_until};
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, client_id_in_shard, let_pass, wait_until,
+};
 use tokio::time::Instant;
 
 use super::options;
 use crate::harness::operator::balance_leaders;
 
-/// Longer than the leader balancer waits before it transfers a shard to its preferred leader.
+/// Longer than a leader waits before it suspends its heartbeats, or transfers its shard to the
+/// preferred leader.
 const OBSERVED_FOR: Duration = Duration::from_secs(6);
+/// What a leader logs when it suspends its heartbeats.
+const SUSPENDED: &str = "allowing another node to lead";
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts the transfers to node 1 that the leader balancer has started.
@@ -36,6 +41,7 @@ async fn survive(name: &'static str, delay: Duration) {
         cluster.leaders().await.values().all(|leader| *leader != 1)
     })
     .await;
+    assert!(cluster.node_log(1).contains(SUSPENDED));
 
     // Node 1 acknowledges these entries, but must not get its shard back.
     let transfers = transfers_to_node_1(&cluster);
@@ -69,4 +75,27 @@ async fn a_leader_whose_round_trip_exceeds_the_heartbeat_is_replaced() {
 async fn a_leader_whose_round_trip_exceeds_the_lease_is_replaced() {
     let name = "a_leader_whose_round_trip_exceeds_the_lease_is_replaced";
     survive(name, Duration::from_millis(1200)).await;
+}
+
+/// A follower that returns with a shorter log cannot be elected, and needs the leader's heartbeats.
+#[tokio::test]
+async fn a_leader_whose_followers_are_down_keeps_sending_heartbeats() {
+    let name = "a_leader_whose_followers_are_down_keeps_sending_heartbeats";
+    let proxied = false;
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            proxied,
+            ..options()
+        },
+    )
+    .await;
+    balance_leaders(&cluster).await;
+    let before = cluster.node_log(1).matches(SUSPENDED).count();
+    cluster.kill(2);
+    cluster.kill(3);
+    let_pass(OBSERVED_FOR).await;
+    assert_eq!(cluster.node_log(1).matches(SUSPENDED).count(), before);
+    cluster.restart(2);
+    cluster.wait_ready().await;
 }

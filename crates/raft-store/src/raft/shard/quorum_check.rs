@@ -7,6 +7,7 @@
 //! openraft's `quorum_loss_probe_interval` suspends heartbeats as soon as the lease expires, which
 //! would turn every short pause of a leader into an election.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -14,6 +15,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio_util::sync::CancellationToken;
 
 use super::Shard;
+use crate::model::ids::ReplicaId;
+use crate::transport::dialer::Dialer;
 
 /// Consecutive failed checks after which heartbeats are suspended. Checks are one lease apart, and
 /// are counted instead of timed, so that a pause of this node counts only once.
@@ -24,14 +27,14 @@ const SUSPENDED_CHECKS: u32 = 4;
 
 impl Shard {
     /// Checks the quorum whenever this node leads, until the group or the node stops.
-    pub(crate) async fn check_quorum(&self, stop: &CancellationToken) {
+    pub(crate) async fn check_quorum(&self, dialer: &Dialer, stop: &CancellationToken) {
         let mut server = self.server.clone();
         loop {
             let leads = server.borrow_and_update().state == ServerState::Leader;
             self.raft.runtime_config().heartbeat(true);
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.suspend_heartbeats_without_quorum(), if leads => {}
+                () = self.suspend_heartbeats_while_late(dialer), if leads => {}
                 changed = server.changed() => if changed.is_err() {
                     return;
                 },
@@ -39,15 +42,18 @@ impl Shard {
         }
     }
 
-    async fn suspend_heartbeats_without_quorum(&self) {
+    async fn suspend_heartbeats_while_late(&self, dialer: &Dialer) {
         // See `Timeouts` for why this is the lease.
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let mut failures = 0_u32;
         loop {
             tokio::time::sleep(lease).await;
-            failures = match self.has_leader_confirmed(lease) {
-                true => 0,
-                false => failures.saturating_add(1),
+            // Followers that are down elect nobody, and need heartbeats as soon as one returns.
+            let is_late = !self.has_leader_confirmed(lease) && self.connects_to_quorum(dialer);
+            failures = if is_late {
+                failures.saturating_add(1)
+            } else {
+                0
             };
             if failures == FAILURES_MAX {
                 tracing::warn!(
@@ -58,5 +64,14 @@ impl Shard {
             let is_suspended = failures % (FAILURES_MAX + SUSPENDED_CHECKS) >= FAILURES_MAX;
             self.raft.runtime_config().heartbeat(!is_suspended);
         }
+    }
+
+    fn connects_to_quorum(&self, dialer: &Dialer) -> bool {
+        let connects =
+            |voter: &&ReplicaId| **voter == self.own || dialer.failing_for(voter.node()).is_none();
+        let is_quorum = |voters: &BTreeSet<ReplicaId>| {
+            2 * voters.iter().filter(connects).count() > voters.len()
+        };
+        self.membership().voters.iter().all(is_quorum)
     }
 }
