@@ -87,7 +87,8 @@ pub mod proto {
 
 pub use machine::{
     Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, OutboxMarks,
-    RetainedPage, SessionTally, SessionView, StateError, StoredSession, SubscriberView, WillOrigin,
+    Outline, PendingWork, ReadError, RetainedLookup, RetainedPage, SessionTally, SessionView,
+    StateError, StoredSession, SubscriberView, Tables, VisitRow, WillOrigin,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{
@@ -99,6 +100,7 @@ pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_m
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 pub use model::member_table::{Member, MemberTable};
 pub use model::membership::{Members, Progress};
+pub use model::paging::Layout;
 pub use model::settings::{Setting, Settings};
 pub use model::state::{StateKey, StateRecord};
 pub use propose::proposer_core::ProposerCore;
@@ -128,7 +130,7 @@ pub use raft::timeouts::Timeouts;
 #[cfg(feature = "raft")]
 pub use replica::consistent_view::ViewError;
 #[cfg(feature = "raft")]
-pub use replica::{OnApplied, TableHash};
+pub use replica::{OnApplied, Overview, TableHash};
 #[cfg(feature = "raft")]
 pub use storage::config_error::TimeoutError;
 #[cfg(feature = "raft")]

@@ -10,7 +10,9 @@
 //! - A batch from a numbered proposer takes effect once; a duplicate gets the cached responses.
 //! - A command from an older connection of a client changes nothing.
 //! - Each body is stored once, is reference-counted, and is deleted with its last reference.
-//! - Whether a body's content is in memory or on disk affects only how an effect carries it.
+//! - What is cached affects only how an effect carries a message. After a failed read
+//!   ([`Machine::failure`]), the state and the results of the entry are invalid.
+//! - Once the log has set a layout, the work of a batch is bounded.
 //!
 //! | file | responsibility |
 //! |---|---|
@@ -18,14 +20,18 @@
 //! | `sessions`, `import` | sessions from CONNECT to expiry; imported sessions |
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
 //! | `publish`, `shared` | delivery and acknowledgements; member selection for shared subscriptions |
+//! | `queues`, `segments` | paged queues; their cached segments |
+//! | `steps`, `fan_out` | the work budget, and work that takes several entries |
 //! | `handover`, `outbox` | exactly-once forwarding of QoS 2 messages and wills |
 //! | `order` | QoS 2 order across a change between persistent and transient sessions |
 //! | `wills` | storing, scheduling and publishing wills |
-//! | `retained`, `retained_read` | versioned retained messages; reads for new subscriptions |
+//! | `retained`, `retained_store` | versioned retained messages; their index and cache |
+//! | `retained_read` | reads of retained messages for new subscriptions |
 //! | `bodies` | message bodies, in memory or on disk |
-//! | `storage`, `load`, `digest` | the state to and from keys and records; its hash |
+//! | `storage`, `load`, `tables` | the state to and from keys and records; reads on demand |
+//! | `digest` | the hash of the state, and its verification |
 //! | `applied`, `catch_up` | the result of an entry; the effects of an installed snapshot |
-//! | `view`, `tally` | paginated session listings for operators; totals for gauges |
+//! | `queries`, `view`, `tally` | lookups; paginated listings for operators; totals for gauges |
 //! | `members`, `settings` | cluster members and their replicas; replicated settings |
 //! | `recover` | recovery from one node's data |
 //! | `version` | the cluster version and the behavior that it enables |
@@ -34,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use codec::{ClientId, Timestamp, Utf8};
-use router::{Match, Router};
+use router::{Match, SubscriptionIndex};
 use session::{Output, Session};
 
 use crate::model::batch::{Batch, ProposerId};
@@ -42,6 +48,7 @@ use crate::model::command::{Command, Effect, Refusal, Response, Responses};
 use crate::model::encoding::decode_command;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
 use crate::model::member_table::MemberTable;
+use crate::model::paging::{EndedQueue, PagedQueue, Paging};
 use crate::model::settings::Settings;
 use crate::model::state::StateKey;
 
@@ -49,6 +56,7 @@ mod applied;
 mod bodies;
 mod catch_up;
 mod digest;
+mod fan_out;
 mod handover;
 mod import;
 mod incarnations;
@@ -57,15 +65,21 @@ mod members;
 mod order;
 mod outbox;
 mod publish;
+mod queries;
+mod queues;
 mod recover;
 mod retained;
 mod retained_read;
+mod retained_store;
 mod routes;
+mod segments;
 mod sessions;
 mod settings;
 mod shared;
+mod steps;
 mod storage;
 mod subscriptions;
+mod tables;
 mod tally;
 mod version;
 mod view;
@@ -76,20 +90,27 @@ mod tests;
 
 pub use applied::Applied;
 pub use bodies::BodyLookup;
+pub use catch_up::Outline;
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
-pub use retained::RetainedPage;
+pub use queries::DueSession;
+pub use retained_store::{RetainedLookup, RetainedPage};
+pub use steps::PendingWork;
+pub use tables::{ReadError, Tables, VisitRow};
 pub use tally::SessionTally;
 pub use view::{SessionView, StoredSession, SubscriberView};
 pub use wills::{DueWill, FormerWill, WillOrigin};
 
 use bodies::Bodies;
+use fan_out::FanOuts;
 use handover::TakenFrom;
 use outbox::Outbox;
-use retained::RetainedMessages;
 use retained_read::RetainedRead;
+use retained_store::RetainedMessages;
+use segments::Segments;
 use shared::SharedMembers;
+use steps::Budget;
 use wills::Wills;
 
 /// One shard's replicated state.
@@ -115,9 +136,20 @@ pub struct Machine {
     taken: BTreeMap<ShardId, TakenFrom>,
     sessions: BTreeMap<ClientId, SessionRecord>,
     /// Unshared subscriptions. Derived from `sessions`.
-    router: Router<ClientId>,
+    router: SubscriptionIndex<ClientId>,
     shared: SharedMembers,
     bodies: Bodies,
+    /// `None` until the log sets a layout.
+    paging: Option<Paging>,
+    segments: Segments,
+    ended_queues: BTreeMap<u64, EndedQueue>,
+    fan_outs: FanOuts,
+    /// Includes every session whose window has capacity for queued deliveries. Replicas may differ
+    /// in what else it includes.
+    unfilled: BTreeSet<ClientId>,
+    /// Likewise, once there is a layout, every session with queued deliveries outside the segments.
+    unpaged: BTreeSet<ClientId>,
+    budget: Budget,
     fences: BTreeMap<ClientId, Epoch>,
     outbox: Outbox,
     wills: Wills,
@@ -127,11 +159,11 @@ pub struct Machine {
     deadlines: BTreeSet<(Timestamp, ClientId)>,
     /// Clients with a connection that is not yet recorded as closed, by node incarnation. Derived
     /// from `sessions`.
-    held: BTreeSet<(NodeId, Incarnation, ClientId)>,
+    held: BTreeMap<(NodeId, Incarnation), BTreeSet<ClientId>>,
     /// Keys whose stored value is out of date.
     changes: BTreeSet<StateKey>,
-    /// Routes, members and settings of a loaded state, emitted by the first apply.
-    boot_effects: Vec<Effect>,
+    /// The state was loaded, and the next apply must emit its routes, members and settings.
+    is_unannounced: bool,
     /// Reusable buffers for one message's matches and one session's outputs; empty between
     /// commands.
     matches: Vec<Match<ClientId>>,
@@ -163,6 +195,8 @@ struct SessionRecord {
     /// over, resume or clear the session while the record exists.
     owner: Option<Utf8>,
     session: Option<Box<Session>>,
+    /// The deliveries from the session's next position on.
+    queue: Option<Box<PagedQueue>>,
     /// Deliveries from this position on are unsaved, so those that complete before the next save
     /// are never written. `u64::MAX` for a new session until its first save, because the tables may
     /// still contain deliveries of the client's previous session.
@@ -179,15 +213,6 @@ enum Admission {
     Apply,
     Repeat(Responses),
     Refuse(Refusal),
-}
-
-/// A session that may be past its deadline.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DueSession {
-    /// Client that the session belongs to.
-    pub client_id: ClientId,
-    /// Epoch of the session's last connection.
-    pub epoch: Epoch,
 }
 
 impl Machine {
@@ -209,18 +234,25 @@ impl Machine {
             nodes: BTreeMap::new(),
             taken: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            router: Router::new(),
+            router: SubscriptionIndex::default(),
             shared: SharedMembers::default(),
             bodies: Bodies::starting_at(1),
+            paging: None,
+            segments: Segments::default(),
+            ended_queues: BTreeMap::new(),
+            fan_outs: FanOuts::default(),
+            unfilled: BTreeSet::new(),
+            unpaged: BTreeSet::new(),
+            budget: Budget::UNLIMITED,
             fences: BTreeMap::new(),
             outbox: Outbox::default(),
             wills: Wills::default(),
             retained: RetainedMessages::default(),
             reads: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            held: BTreeSet::new(),
+            held: BTreeMap::new(),
             changes: BTreeSet::new(),
-            boot_effects: Vec::new(),
+            is_unannounced: false,
             matches: Vec::new(),
             outputs: Vec::new(),
             is_compared: false,
@@ -234,15 +266,22 @@ impl Machine {
             self.time = batch.leader_time;
         }
         self.changes.insert(StateKey::Counters);
+        if self.paging.is_some() {
+            self.changes.insert(StateKey::Paging);
+        }
+        self.budget = Budget::of(self.paging.as_ref());
         self.purge_retained();
-        let mut effects = std::mem::take(&mut self.boot_effects);
+        let mut effects = self.announce();
         let mut effects_after = Vec::new();
         let answers = match self.admit(batch, &mut effects) {
             Admission::Apply => {
                 effects_after.reserve_exact(batch.commands.len());
                 self.apply_commands(index, batch, &mut effects, &mut effects_after)
             }
-            Admission::Repeat(answers) => answers,
+            Admission::Repeat(answers) => {
+                self.repeat_outcomes(&answers, &mut effects);
+                answers
+            }
             Admission::Refuse(refusal) => batch
                 .commands
                 .iter()
@@ -279,53 +318,6 @@ impl Machine {
         self.nodes
             .iter()
             .map(|(node, record)| (*node, record.incarnation, record.down))
-    }
-
-    /// Returns up to `max` disconnected sessions whose deadline is at or before `now`.
-    #[must_use]
-    pub fn due(&self, now: Timestamp, max: usize) -> Vec<DueSession> {
-        self.deadlines
-            .iter()
-            .take_while(|(deadline, _)| *deadline <= now)
-            .take(max)
-            .filter_map(|(_, client_id)| {
-                let record = self.sessions.get(client_id)?;
-                Some(DueSession {
-                    client_id: client_id.clone(),
-                    epoch: record.epoch,
-                })
-            })
-            .collect()
-    }
-
-    /// Returns whether this client has a session or an open connection.
-    #[must_use]
-    pub fn knows(&self, client_id: &ClientId) -> bool {
-        self.sessions.contains_key(client_id)
-    }
-
-    /// Returns the epoch of the newest connection opened in this shard; 0 before the first.
-    #[must_use]
-    pub fn newest_epoch(&self) -> Epoch {
-        Epoch(self.next_epoch.saturating_sub(1))
-    }
-
-    /// Returns the number of messages queued behind a session's in-flight window.
-    #[must_use]
-    pub fn queue_len(&self, client_id: &ClientId) -> usize {
-        self.session(client_id).map_or(0, Session::queue_len)
-    }
-
-    /// Returns the position of a hosted session's next delivery.
-    #[must_use]
-    pub fn next_position(&self, client_id: &ClientId) -> Option<u64> {
-        Some(self.session(client_id)?.meta().next_position)
-    }
-
-    /// Returns the newest retained message version in this shard; 0 before the first.
-    #[must_use]
-    pub fn newest_retained_version(&self) -> u64 {
-        self.next_version.saturating_sub(1)
     }
 
     /// Decides whether a batch is new, a duplicate, or from an incarnation that has ended.
@@ -442,6 +434,8 @@ impl Machine {
                 epoch,
                 acknowledgements,
             } => self.acknowledge(&client_id, epoch, &acknowledgements, effects),
+            Command::SetLayout(layout) => self.set_layout(layout),
+            Command::Step => self.step(effects),
             Command::SetWindow(set) => self.set_window(&set, effects),
             Command::Fence { client_id, epoch } => self.fence(client_id, epoch),
             Command::FenceEnd { client_id, epoch } => self.fence_end(&client_id, epoch),

@@ -6,5 +6,6 @@ pub mod encoding;
 pub mod ids;
 pub mod member_table;
 pub mod membership;
+pub mod paging;
 pub mod settings;
 pub mod state;

@@ -3,17 +3,21 @@
 //!
 //! | File | Purpose |
 //! |---|---|
+//! | `apply.rs` | Applying an entry |
+//! | `blocking.rs` | Waiting without stalling the async runtime |
 //! | `clock.rs` | Shard time on this node |
 //! | `comparison.rs` | Hashes of the tables, for comparing replicas |
 //! | `consistent_view.rs` | A point-in-time view of all shards, for a backup |
-//! | `content.rs` | Reading message bodies that are only on disk |
+//! | `content.rs` | Reading messages that are only on disk, and prefetching |
+//! | `install.rs` | Replacing the state with a snapshot |
 //! | `notifications.rs` | Change notifications for other tasks |
 //! | `saving.rs` | Saving changes to the state tables |
 //! | `snapshot.rs` | Building, reading and receiving snapshots |
 //! | `start.rs` | Loading the state at startup, and checking it against the log |
 //! | `state_machine.rs` | The implementation of openraft's state machine interface |
+//! | `tables.rs` | The tables as the state machine reads them |
 //!
-//! The tables are derived from the log, so applying an entry does not wait for the disk.
+//! The tables are derived from the log, so applying an entry waits for no write.
 //!
 //! Invariants:
 //! - Effects and responses are delivered in log order, one entry at a time, also during a replay.
@@ -22,49 +26,53 @@
 //! - **A save never goes beyond this node's own durable log.** A follower may apply an entry that a
 //!   quorum has while its own fsync is still in progress. If the tables got ahead of the log, a
 //!   power failure would leave a replica whose state includes entries that its log lacks.
-//! - The first failed save or install is final: its changes never reach the tables, which remain at
-//!   an older, consistent state.
+//! - The first failed read, save or install is final: its changes never reach the tables, which
+//!   remain at an older, consistent state. An entry whose read failed has no effect or response.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OwnedMutexGuard;
+use tokio_util::task::TaskTracker;
 
-use crate::machine::{Applied, Machine};
-use crate::model::batch::ProposerId;
-use crate::model::command::Responses;
+use crate::machine::{Applied, Machine, ReadError};
 use crate::model::ids::ShardId;
 use crate::replica::clock::ShardClock;
 use crate::replica::clock::kept::KeptClock;
-use crate::replica::snapshot::{ReceivedTables, count_event, record_duration};
 use crate::storage::db::StateDb;
-use crate::storage::entry::{AppliedState, Proposal, Slot};
+use crate::storage::entry::{AppliedState, Slot};
 use crate::storage::error::StoreError;
 use crate::storage::history::Lineage;
 use crate::storage::log_store::LogStore;
 use crate::storage::retention::Sending;
-use crate::storage::type_config::{Entry, LogId, StoredMembership};
+use crate::storage::type_config::{LogId, StoredMembership};
 
+mod apply;
+mod blocking;
 pub mod clock;
 mod comparison;
 pub(crate) mod consistent_view;
 mod content;
+mod install;
 mod notifications;
 mod saving;
 pub mod snapshot;
 mod start;
 pub(crate) mod state_machine;
+mod tables;
 
 use comparison::Comparison;
 pub use comparison::TableHash;
+use content::Prefetch;
+pub use notifications::Overview;
 use notifications::{Counters, Watches};
 use saving::{PendingChanges, Unsaved};
-use start::{Loaded, Replay, log_load, log_replay_end, replay_of};
+use start::{Replay, log_load, replay_of};
 pub(crate) use start::{check_log, load_machine};
+pub(crate) use tables::SlotTables;
 
 /// Called for each applied entry, in log order, with the shard, the entry's index and the results
 /// of its batches. Also called for replayed entries and installed snapshots. Runs on the apply
@@ -87,6 +95,13 @@ pub(crate) struct Replica {
     /// Serializes saves and installs; locked before `state`. Holds changes that were taken from the
     /// state machine and are waiting for the log to become durable.
     saving: Mutex<Option<PendingChanges>>,
+    /// Whether a background save has been started and has not finished.
+    is_saving: AtomicBool,
+    /// Whether the next entry is expected to take long.
+    is_slow: AtomicBool,
+    prefetch: Mutex<Prefetch>,
+    /// Saves, prefetches and slow entries, which run on blocking threads.
+    background: TaskTracker,
     receiving: Arc<tokio::sync::Mutex<()>>,
     sending: Sending,
     comparison: Comparison,
@@ -99,7 +114,10 @@ struct State {
     machine: Machine,
     applied: Option<LogId>,
     membership: StoredMembership,
-    slot: Slot,
+    /// The live slot.
+    tables: Arc<SlotTables>,
+    /// A read or install has failed, so `machine` is not the state at `applied`.
+    is_invalid: bool,
     installed: Option<LogId>,
     unsaved: Unsaved,
     /// Bytes of the entries applied in this incarnation.
@@ -108,7 +126,7 @@ struct State {
 }
 
 impl Replica {
-    /// Loads the tables of a shard. Blocks; O(size of the state).
+    /// Loads the tables of a shard. Blocks; O(sessions and retained messages).
     pub(crate) fn load(
         shard: ShardId,
         db: Arc<StateDb>,
@@ -125,15 +143,25 @@ impl Replica {
             let cleared = db.clear(shard, slot.other());
             cleared.map_err(|error| write_error(&db, error))?;
         }
-        let (machine, loaded) = match &saved {
-            None => (Machine::new(shard), Loaded::default()),
-            Some(_) => load_machine(&db, shard, slot)?,
+        let tables = SlotTables::new(&db, shard, slot);
+        let machine = match &saved {
+            None => Machine::new(shard),
+            Some(_) => load_machine(shard, &tables)?,
         };
+        let watches = Watches::default();
+        watches.update_overview(&machine);
+        watches.applied(Counters::of(&machine));
         let clock = ShardClock::default();
         clock.observe(machine.time(), None);
         let applied = saved.as_ref().map(|saved| saved.applied);
         let replay = replay_of(applied, &log);
-        log_load(shard, &loaded, began.elapsed(), applied, replay.as_ref());
+        log_load(
+            shard,
+            tables.scanned(),
+            began.elapsed(),
+            applied,
+            replay.as_ref(),
+        );
         let applied_index = AtomicU64::new(applied.map_or(0, |applied| applied.index));
         let lineage = saved.as_ref().map(AppliedState::lineage);
         let state = State {
@@ -143,7 +171,8 @@ impl Replica {
                 .as_ref()
                 .map(|saved| saved.membership.clone())
                 .unwrap_or_default(),
-            slot,
+            tables,
+            is_invalid: false,
             installed: saved.and_then(|saved| saved.installed),
             unsaved: Unsaved::nothing(),
             applied_bytes: 0,
@@ -156,10 +185,15 @@ impl Replica {
             clock,
             on_applied,
             applied: applied_index,
-            watches: Watches::default(),
+            watches,
             state: Mutex::new(state),
             lineage: Mutex::new(lineage.unwrap_or_default()),
             saving: Mutex::default(),
+            is_saving: AtomicBool::new(false),
+            // The first entry emits all routes.
+            is_slow: AtomicBool::new(true),
+            prefetch: Mutex::default(),
+            background: TaskTracker::new(),
             receiving: Arc::default(),
             sending: Sending::default(),
             comparison: Comparison::default(),
@@ -229,7 +263,7 @@ impl Replica {
     }
 
     pub(crate) fn live_slot(&self) -> Slot {
-        self.state().slot
+        self.state().tables.slot()
     }
 
     pub(crate) fn applied_index(&self) -> u64 {
@@ -257,66 +291,6 @@ impl Replica {
         self.failure.get().map(String::as_str)
     }
 
-    /// Installs a received snapshot as the state. Blocks until it is durable.
-    pub(crate) fn install(&self, received: ReceivedTables) -> Result<(), StoreError> {
-        let mut saving = self.saving();
-        let began = Instant::now();
-        let rows = received.rows;
-        if let Err(error) = self.db.switch(self.shard, &received.state) {
-            self.fail(error.clone().into_string());
-            // The failed write may still become durable, so keep both slots.
-            drop(received.keep());
-            return Err(write_error(&self.db, error));
-        }
-        // Discard the pending changes of the old state.
-        *saving = None;
-        let (installed, machine, other_slot) = received.keep();
-        let index = installed.applied.index;
-        let applied = self.replace_state(installed.clone(), machine);
-        if let Err(error) = self.db.clear(self.shard, installed.slot.other()) {
-            self.fail(error.into_string());
-        }
-        self.emptied.store(true, Ordering::Relaxed);
-        drop(other_slot);
-        count_event("installed");
-        record_duration("install", began);
-        tracing::info!(
-            shard = self.shard.0,
-            index,
-            rows,
-            milliseconds = began.elapsed().as_millis(),
-            "installed a snapshot"
-        );
-        (self.on_applied)(self.shard, index, vec![applied]);
-        self.applied.store(index, Ordering::Release);
-        self.watches.installed();
-        Ok(())
-    }
-
-    fn replace_state(&self, installed: AppliedState, machine: Machine) -> Applied {
-        let mut state = self.state();
-        let old = std::mem::replace(&mut state.machine, machine);
-        *self.lineage() = installed.lineage();
-        state.applied = Some(installed.applied);
-        state.membership = installed.membership;
-        state.slot = installed.slot;
-        state.installed = installed.installed;
-        state.unsaved = Unsaved::nothing();
-        let leader = installed.applied.leader_id;
-        self.clock.observe(state.machine.time(), Some(leader));
-        let effects = state.machine.catch_up(&old);
-        log_replay_end(self.shard, &mut state.replay, installed.applied.index);
-        // This is no proposer's batch. Batches covered by the snapshot are resent, and get their
-        // stored responses.
-        Applied {
-            answers: Responses::from([]),
-            effects,
-            effects_after: Vec::new(),
-            proposer: ProposerId::Idempotent,
-            sequence: 0,
-        }
-    }
-
     /// Frees the disk space of a cleared slot. Blocks until the compaction finishes.
     pub(crate) fn reclaim(&self) {
         if self.emptied.swap(false, Ordering::Relaxed) {
@@ -324,58 +298,16 @@ impl Replica {
         }
     }
 
-    /// Applies one entry and delivers its effects. Returns the responses to each of its batches.
-    pub(crate) fn apply(&self, entry: Entry) -> Arc<[Responses]> {
-        let index = entry.log_id.index;
-        let (applied, counters) = self.apply_to_state(entry);
-        self.watches.applied(counters);
-        let answers = applied
-            .iter()
-            .map(|applied| Arc::clone(&applied.answers))
-            .collect();
-        if !applied.is_empty() {
-            (self.on_applied)(self.shard, index, applied);
-        }
-        // A caller that receives a response must see at least this index.
-        self.applied.store(index, Ordering::Release);
-        answers
+    /// Waits until no save, prefetch or entry is running in the background.
+    pub(crate) async fn finish_background_work(&self) {
+        self.background.close();
+        self.background.wait().await;
     }
 
-    /// Applies an entry, and returns the results of its batches and the state machine's counters.
-    fn apply_to_state(&self, entry: Entry) -> (Vec<Applied>, Counters) {
-        let mut state = self.state();
-        self.lineage().push(&entry);
-        let Entry { log_id, payload } = entry;
-        state.unsaved.entries += 1;
-        state.applied = Some(log_id);
-        let applied = match payload {
-            EntryPayload::Blank => Vec::new(),
-            EntryPayload::Normal(proposal) => {
-                let bytes = u64::try_from(proposal.len_bytes()).unwrap_or(0);
-                state.unsaved.bytes += bytes;
-                state.applied_bytes += bytes;
-                self.apply_batches(&mut state.machine, &log_id, &proposal)
-            }
-            EntryPayload::Membership(membership) => {
-                state.membership = StoredMembership::new(Some(log_id), membership);
-                Vec::new()
-            }
-        };
-        // A comparison requested before a restart is left to the other replicas.
-        if state.machine.take_comparison() && state.replay.is_none() {
-            self.comparison.request(log_id.index);
-        }
-        log_replay_end(self.shard, &mut state.replay, log_id.index);
-        (applied, Counters::of(&state.machine))
-    }
-
-    fn apply_batches(&self, machine: &mut Machine, at: &LogId, entry: &Proposal) -> Vec<Applied> {
-        let applied = entry
-            .batches()
-            .map(|batch| machine.apply(at.index, batch))
-            .collect();
-        self.clock.observe(machine.time(), Some(at.leader_id));
-        applied
+    /// Records a failed read of the tables.
+    fn fail_read(&self, error: ReadError) {
+        let error = self.state().tables.store_error(error);
+        self.fail(error.to_string());
     }
 
     /// Records a storage failure. The first one is final.
@@ -393,7 +325,7 @@ impl Replica {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // The state machine does not panic; if it did, the next replay would repair the replica.
-        self.state.lock()
+        blocking::lock(&self.state)
     }
 }
 

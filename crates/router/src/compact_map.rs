@@ -8,6 +8,7 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 /// Maximum number of entries kept as a list; one more converts it to a tree.
 const FEW_MAX: usize = 16;
@@ -132,6 +133,23 @@ impl<K: Ord, V> CompactMap<K, V> {
         let (list, tree) = match self {
             Self::Few(list) => (list.as_slice(), None),
             Self::Many(tree) => (Default::default(), Some(&tree.0)),
+        };
+        let listed = list.iter().map(|(key, value)| (key, value));
+        listed.chain(tree.into_iter().flatten())
+    }
+
+    /// Iterates in key order over the entries after `after`. Starts in O(log len).
+    pub(crate) fn iter_after(&self, after: Option<&K>) -> impl Iterator<Item = (&K, &V)> {
+        let (list, tree) = match self {
+            Self::Few(list) => {
+                let start = list.partition_point(|(key, _)| Some(key) <= after);
+                (list.get(start..).unwrap_or_default(), None)
+            }
+            Self::Many(tree) => {
+                let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+                let range = tree.0.range::<K, _>((start, Bound::Unbounded));
+                (Default::default(), Some(range))
+            }
         };
         let listed = list.iter().map(|(key, value)| (key, value));
         listed.chain(tree.into_iter().flatten())

@@ -3,7 +3,8 @@
 //! Three types use the same trie of topic levels:
 //! - [`Router`] holds the subscriptions of many subscribers. For a topic, it returns which of them
 //!   receive the message, at which QoS and with which Subscription Identifiers. Its result is
-//!   authoritative.
+//!   authoritative. [`SubscriptionIndex`] does the same in pages, for an owner that knows the
+//!   filters of each subscriber.
 //! - [`RouteTable`] counts the targets (shards, nodes) of each topic filter. It only selects
 //!   candidates: each target matches again against its own subscriptions.
 //! - [`SharedTable`] finds the shared subscription groups that match a topic, and their members.
@@ -45,6 +46,7 @@
 
 mod compact_map;
 mod filter_sets;
+mod index;
 mod overlap;
 mod retained;
 mod route_table;
@@ -54,6 +56,7 @@ mod strategy;
 mod trie;
 
 pub use filter_sets::{covers, overlap};
+pub use index::SubscriptionIndex;
 pub use overlap::Match;
 pub use retained::{Page, RetainedTree};
 pub use route_table::RouteTable;

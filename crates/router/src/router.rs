@@ -1,16 +1,15 @@
 //! The subscriptions of many subscribers, matched by topic.
 //!
-//! Invariants: for each subscriber, `filters` lists exactly the filters under which `trie` has its
-//! subscriptions. `len` is their total, and `wildcard_len` counts those with wildcards. A
-//! subscriber without filters is in neither structure.
+//! Invariant: for each subscriber, `filters` lists exactly the filters under which `index` has its
+//! subscriptions. A subscriber without filters is in neither structure.
 
 use std::collections::BTreeMap;
 
 use codec::{SubscriptionIdentifier, SubscriptionOptions, TopicFilter, TopicName};
 
 use crate::compact_map::CompactMap;
-use crate::overlap::{self, Match};
-use crate::trie::Trie;
+use crate::index::SubscriptionIndex;
+use crate::overlap::Match;
 
 /// The options of one subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,19 +25,15 @@ pub struct Subscription {
 /// A subscriber has at most one subscription per topic filter [MQTT-3.8.4-3].
 #[derive(Clone, Debug)]
 pub struct Router<K: Ord + Clone> {
-    trie: Trie<CompactMap<K, Subscription>>,
+    index: SubscriptionIndex<K>,
     filters: BTreeMap<K, CompactMap<TopicFilter, ()>>,
-    len: usize,
-    wildcard_len: usize,
 }
 
 impl<K: Ord + Clone> Default for Router<K> {
     fn default() -> Self {
         Self {
-            trie: Trie::default(),
+            index: SubscriptionIndex::default(),
             filters: BTreeMap::new(),
-            len: 0,
-            wildcard_len: 0,
         }
     }
 }
@@ -59,17 +54,10 @@ impl<K: Ord + Clone> Router<K> {
         filter: &TopicFilter,
         subscription: Subscription,
     ) -> Option<Subscription> {
-        let replaced = self
-            .trie
-            .upsert(filter, |subscribers| {
-                subscribers.insert(subscriber.clone(), subscription)
-            })
-            .flatten();
+        let replaced = self.index.insert(subscriber.clone(), filter, subscription);
         if replaced.is_none() {
             let filters = self.filters.entry(subscriber).or_default();
             filters.insert(filter.detached(), ());
-            self.len += 1;
-            self.wildcard_len += usize::from(filter.has_wildcards());
         }
         replaced
     }
@@ -77,15 +65,13 @@ impl<K: Ord + Clone> Router<K> {
     /// Ends the subscription of `subscriber` with exactly this filter, compared character by
     /// character [MQTT-3.10.4-1], and returns it. O(levels).
     pub fn unsubscribe(&mut self, subscriber: &K, filter: &TopicFilter) -> Option<Subscription> {
-        let removed = self.take_from_trie(subscriber, filter)?;
+        let removed = self.index.remove(subscriber, filter)?;
         if let Some(filters) = self.filters.get_mut(subscriber) {
             filters.remove(filter);
             if filters.is_empty() {
                 self.filters.remove(subscriber);
             }
         }
-        self.len -= 1;
-        self.wildcard_len -= usize::from(filter.has_wildcards());
         Some(removed)
     }
 
@@ -95,11 +81,9 @@ impl<K: Ord + Clone> Router<K> {
             return;
         };
         for (filter, ()) in filters.iter() {
-            let removed = self.take_from_trie(subscriber, filter);
+            let removed = self.index.remove(subscriber, filter);
             debug_assert!(removed.is_some(), "a listed filter is in the trie");
-            self.wildcard_len -= usize::from(filter.has_wildcards());
         }
-        self.len -= filters.len();
     }
 
     /// Iterates over the subscriptions of `subscriber`, in filter order.
@@ -111,7 +95,7 @@ impl<K: Ord + Clone> Router<K> {
         filters
             .flat_map(CompactMap::iter)
             .filter_map(|(filter, ())| {
-                let subscription = self.trie.get(filter)?.get(subscriber)?;
+                let subscription = self.index.get(subscriber, filter)?;
                 Some((filter, subscription))
             })
     }
@@ -127,41 +111,22 @@ impl<K: Ord + Clone> Router<K> {
         is_publisher: impl Fn(&K) -> bool,
         out: &mut Vec<Match<K>>,
     ) {
-        out.clear();
-        self.trie.for_each_match(topic, |subscribers| {
-            let heard = subscribers
-                .iter()
-                .filter(|(subscriber, subscription)| {
-                    !(subscription.options.no_local && is_publisher(subscriber))
-                })
-                .map(|(subscriber, subscription)| Match::by_one(subscriber.clone(), subscription));
-            out.extend(heard);
-        });
-        overlap::resolve(out);
+        self.index.route(topic, None, usize::MAX, is_publisher, out);
     }
 
     /// Returns the number of subscriptions with wildcards. O(1).
     pub fn wildcard_len(&self) -> usize {
-        self.wildcard_len
+        self.index.wildcard_len()
     }
 
     /// Returns the total number of subscriptions. O(1).
     pub fn len(&self) -> usize {
-        self.len
+        self.index.len()
     }
 
     /// Returns whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    fn take_from_trie(&mut self, subscriber: &K, filter: &TopicFilter) -> Option<Subscription> {
-        let removed = self.trie.update(filter, |slot| {
-            let removed = slot.as_mut()?.remove(subscriber);
-            slot.take_if(|subscribers| subscribers.is_empty());
-            removed
-        });
-        removed.flatten()
+        self.index.is_empty()
     }
 }
 

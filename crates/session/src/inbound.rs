@@ -52,6 +52,13 @@ impl Inbound {
         self.ids_max = self.len().saturating_add(limits.receive_maximum);
     }
 
+    /// Frees the memory that an empty set retains.
+    pub(crate) fn shrink(&mut self) {
+        if self.awaiting_pubrel.is_empty() {
+            self.awaiting_pubrel = BTreeSet::new();
+        }
+    }
+
     /// Handles a QoS 2 PUBLISH: stores its ID until PUBREL [MQTT-4.3.3-10].
     pub(crate) fn on_publish(&mut self, packet_id: PacketId) -> Output {
         if self.awaiting_pubrel.contains(&packet_id) {

@@ -20,6 +20,8 @@
 //!   `Send`) takes one reference to its body; one `Released` gives it back, or `Reassign` hands it
 //!   to the owner. A later `Send` of a queued delivery takes no further one. A session reads only
 //!   the fields of [`BodyRef`], and never compares or copies content.
+//! - **Backlog.** With [`Session::apply_with`], queued deliveries go to a [`Backlog`] that the owner
+//!   stores. The session's accessors and parts do not include it.
 //! - **Message expiry.** A message is dropped (`Dropped`, cause `Expired`) instead of sent or
 //!   queued once its deadline has passed [MQTT-3.3.2-5]. A message in flight stays regardless of
 //!   its deadline, because its packet ID awaits an acknowledgement [MQTT-4.4.0-1] [MQTT-4.3.3-7].
@@ -41,6 +43,7 @@
 //! Cost: every input is O(log n) in what is in flight, plus the messages it moves or drops; taking
 //! a packet ID also skips the IDs in use that follow the last one given.
 
+mod backlog;
 mod delivery;
 mod event;
 mod expiry;
@@ -54,6 +57,7 @@ mod session;
 mod subscriptions;
 pub mod will;
 
+pub use backlog::{Backlog, BacklogExtent};
 pub use delivery::{Body, BodyRef, Delivery, StoredMessage, remaining_expiry_s};
 pub use event::{DropCause, Input, Output, Resend, Subscription};
 pub use expiry::ConnectionState;

@@ -10,24 +10,31 @@ use std::collections::BTreeMap;
 
 use codec::{PacketId, Qos, ReasonCode, Timestamp};
 
+use crate::backlog::{Backlog, BacklogExtent};
 use crate::delivery::Delivery;
 use crate::event::{DropCause, Output, Resend};
 use crate::limits::{QueueOverflow, SessionLimits};
 use crate::packet_ids::PacketIds;
 use crate::queue::{self, Queue};
 
-/// The time, window and limits that apply to the current input.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms {
+/// The time, window, limits and backlog that apply to the current input.
+pub(crate) struct Terms<'a> {
     /// The time of this input.
     pub(crate) now: Timestamp,
     /// Maximum number of in-flight messages; `None` if disconnected.
     pub(crate) window: Option<u16>,
     /// The bounds of the queue.
     pub(crate) limits: SessionLimits,
+    /// Receives the queued deliveries; `None` if the session holds them.
+    pub(crate) backlog: Option<&'a mut dyn Backlog>,
 }
 
-impl Terms {
+impl Terms<'_> {
+    fn backlog_extent(&self) -> BacklogExtent {
+        let backlog = self.backlog.as_ref();
+        backlog.map(|backlog| backlog.extent()).unwrap_or_default()
+    }
+
     fn has_room(&self, in_flight: usize) -> bool {
         self.window
             .is_some_and(|window| in_flight < usize::from(window))
@@ -108,7 +115,12 @@ impl Outbound {
     }
 
     /// Sends or queues a matching message, or applies the overflow policy.
-    pub(crate) fn deliver(&mut self, delivery: Delivery, terms: &Terms, out: &mut Vec<Output>) {
+    pub(crate) fn deliver(
+        &mut self,
+        delivery: Delivery,
+        terms: &mut Terms<'_>,
+        out: &mut Vec<Output>,
+    ) {
         if delivery.body.is_expired(terms.now) {
             let cause = DropCause::Expired;
             out.push(Output::Dropped { cause });
@@ -123,8 +135,8 @@ impl Outbound {
                     cause: DropCause::Offline,
                 },
             });
-        } else if terms.has_room(self.in_flight.len()) {
-            // The queue is empty, because messages are queued only while the window is full.
+        } else if terms.has_room(self.in_flight.len()) && terms.backlog_extent().len == 0 {
+            // The session holds queued messages only while the window is full.
             let position = self.take_position();
             self.send(position, delivery, out);
         } else {
@@ -135,10 +147,9 @@ impl Outbound {
 
     /// Sends queued messages until the window is full [MQTT-3.3.4-9]; those that expired are
     /// dropped [MQTT-3.3.2-5]. O(messages sent and dropped).
-    pub(crate) fn fill_window(&mut self, terms: &Terms, out: &mut Vec<Output>) {
+    pub(crate) fn fill_window(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
         while terms.has_room(self.in_flight.len()) {
-            let position = self.first_queued_position();
-            let Some(delivery) = self.queue.pop() else {
+            let Some((position, delivery)) = self.pop_queued(terms) else {
                 break;
             };
             if delivery.body.is_expired(terms.now) {
@@ -152,7 +163,12 @@ impl Outbound {
 
     /// PUBACK: ends a QoS 1 delivery, whatever its reason code [MQTT-4.4.0-2]. An ID that is not in
     /// flight or belongs to a QoS 2 delivery changes nothing.
-    pub(crate) fn on_puback(&mut self, packet_id: PacketId, terms: &Terms, out: &mut Vec<Output>) {
+    pub(crate) fn on_puback(
+        &mut self,
+        packet_id: PacketId,
+        terms: &mut Terms<'_>,
+        out: &mut Vec<Output>,
+    ) {
         let Some((position, in_flight)) = self.find(packet_id) else {
             return;
         };
@@ -168,7 +184,7 @@ impl Outbound {
         &mut self,
         packet_id: PacketId,
         reason_code: ReasonCode,
-        terms: &Terms,
+        terms: &mut Terms<'_>,
         out: &mut Vec<Output>,
     ) {
         let pubrec_position = self.next_pubrec_position;
@@ -211,7 +227,12 @@ impl Outbound {
     }
 
     /// PUBCOMP: ends a QoS 2 delivery whose PUBREC was recorded; anything else changes nothing.
-    pub(crate) fn on_pubcomp(&mut self, packet_id: PacketId, terms: &Terms, out: &mut Vec<Output>) {
+    pub(crate) fn on_pubcomp(
+        &mut self,
+        packet_id: PacketId,
+        terms: &mut Terms<'_>,
+        out: &mut Vec<Output>,
+    ) {
         let Some((position, in_flight)) = self.find(packet_id) else {
             return;
         };
@@ -315,11 +336,14 @@ impl Outbound {
         });
     }
 
-    fn enqueue(&mut self, delivery: Delivery, terms: &Terms, out: &mut Vec<Output>) {
-        self.drop_expired(terms.now, out);
+    fn enqueue(&mut self, delivery: Delivery, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
+        self.drop_expired(terms, out);
         let size_bytes = queue::size_bytes(&delivery);
-        let limits = &terms.limits;
-        if !self.queue.has_room(size_bytes, limits) {
+        let limits = terms.limits;
+        let queued = self.queued(terms);
+        // Expired messages that a paused backlog still holds must not displace a new one.
+        let is_shrinking = has_expired(queued, terms.now) && queue::could_fit(size_bytes, &limits);
+        if !queue::has_room(queued, size_bytes, &limits) && !is_shrinking {
             let room_was_made = match limits.queue_overflow {
                 QueueOverflow::Reject => {
                     if delivery.qos == Qos::AtLeastOnce {
@@ -329,7 +353,7 @@ impl Outbound {
                     false
                 }
                 QueueOverflow::DropNewest => false,
-                QueueOverflow::DropOldest => self.make_room(size_bytes, limits, out),
+                QueueOverflow::DropOldest => self.make_room(size_bytes, terms, out),
                 QueueOverflow::Disconnect => {
                     if terms.window.is_some() {
                         out.push(Output::DisconnectQueueFull);
@@ -344,46 +368,77 @@ impl Outbound {
                 return;
             }
         }
-        let position = self.take_position();
-        self.queue.push(delivery);
+        let position = if let Some(backlog) = &mut terms.backlog {
+            let position = self.next_position.saturating_add(backlog.extent().len);
+            backlog.push(position, delivery);
+            position
+        } else {
+            self.queue.push(delivery);
+            self.take_position()
+        };
         out.push(Output::Queued { position });
+    }
+
+    /// Returns the extent of the whole queue, including the backlog.
+    fn queued(&self, terms: &Terms<'_>) -> BacklogExtent {
+        self.queue.extent_with(terms.backlog_extent())
+    }
+
+    /// Removes the oldest queued delivery. Returns `None` if there is none or the backlog pauses.
+    fn pop_queued(&mut self, terms: &mut Terms<'_>) -> Option<(u64, Delivery)> {
+        let position = self.first_queued_position();
+        if let Some(delivery) = self.queue.pop() {
+            return Some((position, delivery));
+        }
+        let delivery = terms.backlog.as_mut()?.pop()?;
+        Some((self.take_position(), delivery))
+    }
+
+    /// Removes the newest delivery that the session holds in its queue, and frees its position.
+    pub(crate) fn take_newest_queued(&mut self) -> Option<(u64, Delivery)> {
+        let delivery = self.queue.pop_newest()?;
+        self.next_position = self.next_position.saturating_sub(1);
+        Some((self.next_position, delivery))
+    }
+
+    /// Frees the memory that empty collections retain.
+    pub(crate) fn shrink(&mut self) {
+        if self.in_flight.is_empty() {
+            self.in_flight = BTreeMap::new();
+            self.packet_ids = PacketIds::starting_after(self.packet_ids.last());
+        }
+        if self.queue.is_empty() {
+            self.queue = Queue::default();
+        }
     }
 
     /// Drops expired messages at the front of the queue [MQTT-3.3.2-5]. Those further back stay,
     /// because queued positions must have no gaps. O(messages dropped).
-    fn drop_expired(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        loop {
-            let position = self.first_queued_position();
-            let Some(delivery) = self.queue.pop_expired(now) else {
+    fn drop_expired(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
+        while has_expired(self.queued(terms), terms.now) {
+            let Some((position, delivery)) = self.pop_queued(terms) else {
                 return;
             };
             give_up(position, &delivery, DropCause::Expired, out);
         }
     }
 
-    /// Drops the oldest queued messages until one of this size fits. A message that would not even
-    /// fit an empty queue drops nothing.
-    fn make_room(
-        &mut self,
-        size_bytes: u64,
-        limits: &SessionLimits,
-        out: &mut Vec<Output>,
-    ) -> bool {
-        if !Queue::could_fit(size_bytes, limits) {
+    /// Drops the oldest queued messages until one of this size fits, or the backlog pauses. A
+    /// message that would not even fit an empty queue drops nothing.
+    fn make_room(&mut self, size_bytes: u64, terms: &mut Terms<'_>, out: &mut Vec<Output>) -> bool {
+        if !queue::could_fit(size_bytes, &terms.limits) {
             return false;
         }
-        while !self.queue.has_room(size_bytes, limits) {
-            let position = self.first_queued_position();
-            let Some(delivery) = self.queue.pop() else {
-                return false;
-            };
+        while !queue::has_room(self.queued(terms), size_bytes, &terms.limits)
+            && let Some((position, delivery)) = self.pop_queued(terms)
+        {
             give_up(position, &delivery, DropCause::QueueFullOldest, out);
         }
         true
     }
 
     /// Removes a delivery, frees its ID, and refills the window.
-    fn complete(&mut self, position: u64, terms: &Terms, out: &mut Vec<Output>) {
+    fn complete(&mut self, position: u64, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
         let Some(in_flight) = self.in_flight.remove(&position) else {
             return;
         };
@@ -398,7 +453,7 @@ impl Outbound {
     }
 
     /// Checks the cheap invariants after each change; `Session::check_invariants` checks all.
-    fn assert_invariants(&self, terms: &Terms) {
+    fn assert_invariants(&self, terms: &Terms<'_>) {
         debug_assert_eq!(self.in_flight.len(), self.packet_ids.len());
         debug_assert!(self.queue.is_empty() || !terms.has_room(self.in_flight.len()));
         let last_in_flight = self.in_flight.last_key_value();
@@ -406,6 +461,11 @@ impl Outbound {
             last_in_flight.is_none_or(|(&position, _)| position < self.first_queued_position())
         );
     }
+}
+
+/// Returns whether the oldest message of a queue has expired.
+fn has_expired(queued: BacklogExtent, now: Timestamp) -> bool {
+    queued.oldest_expires_at.is_some_and(|at| at <= now)
 }
 
 /// Emits the outputs for a dropped delivery.

@@ -5,8 +5,7 @@
 
 use std::collections::VecDeque;
 
-use codec::Timestamp;
-
+use crate::backlog::BacklogExtent;
 use crate::delivery::Delivery;
 use crate::limits::SessionLimits;
 
@@ -38,12 +37,6 @@ impl Queue {
         self.waiting.get(index)
     }
 
-    /// Removes and returns the oldest delivery if it has expired.
-    pub(crate) fn pop_expired(&mut self, now: Timestamp) -> Option<Delivery> {
-        let is_expired = self.waiting.front()?.body.is_expired(now);
-        is_expired.then(|| self.pop()).flatten()
-    }
-
     /// Returns the queued deliveries, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Delivery> {
         self.waiting.iter()
@@ -54,17 +47,18 @@ impl Queue {
         self.waiting.iter_mut()
     }
 
-    /// Returns whether another message of this size is within the limits.
-    pub(crate) fn has_room(&self, size_bytes: u64, limits: &SessionLimits) -> bool {
+    /// Returns the extent of this queue followed by `backlog`.
+    pub(crate) fn extent_with(&self, backlog: BacklogExtent) -> BacklogExtent {
         // Counted as u64, so that neither a 32-bit `usize` nor the sum can wrap.
-        let messages = u64::try_from(self.len()).unwrap_or(u64::MAX);
-        messages < u64::from(limits.queue_messages_max)
-            && self.bytes.saturating_add(size_bytes) <= limits.queue_bytes_max
-    }
-
-    /// Returns whether a message of this size fits in an empty queue.
-    pub(crate) fn could_fit(size_bytes: u64, limits: &SessionLimits) -> bool {
-        Self::default().has_room(size_bytes, limits)
+        let len = u64::try_from(self.len()).unwrap_or(u64::MAX);
+        let oldest = self.waiting.front();
+        BacklogExtent {
+            len: len.saturating_add(backlog.len),
+            bytes: self.bytes.saturating_add(backlog.bytes),
+            oldest_expires_at: oldest.map_or(backlog.oldest_expires_at, |delivery| {
+                delivery.body.expires_at()
+            }),
+        }
     }
 
     /// Appends a delivery. The caller has checked `has_room`.
@@ -76,11 +70,22 @@ impl Queue {
     /// Removes and returns the oldest delivery.
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
         let delivery = self.waiting.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(size_bytes(&delivery));
+        self.removed(&delivery);
+        Some(delivery)
+    }
+
+    /// Removes and returns the newest delivery.
+    pub(crate) fn pop_newest(&mut self) -> Option<Delivery> {
+        let delivery = self.waiting.pop_back()?;
+        self.removed(&delivery);
+        Some(delivery)
+    }
+
+    fn removed(&mut self, delivery: &Delivery) {
+        self.bytes = self.bytes.saturating_sub(size_bytes(delivery));
         if self.waiting.is_empty() && self.waiting.capacity() > CAPACITY_KEPT {
             self.waiting = VecDeque::new();
         }
-        Some(delivery)
     }
 }
 
@@ -93,6 +98,17 @@ impl IntoIterator for Queue {
     }
 }
 
+/// Returns whether another message of this size keeps a queue of this extent within the limits.
+pub(crate) fn has_room(queued: BacklogExtent, size_bytes: u64, limits: &SessionLimits) -> bool {
+    queued.len < u64::from(limits.queue_messages_max)
+        && queued.bytes.saturating_add(size_bytes) <= limits.queue_bytes_max
+}
+
+/// Returns whether a message of this size fits in an empty queue.
+pub(crate) fn could_fit(size_bytes: u64, limits: &SessionLimits) -> bool {
+    has_room(BacklogExtent::default(), size_bytes, limits)
+}
+
 /// Returns the bytes that a delivery counts toward `queue_bytes_max`.
 pub(crate) fn size_bytes(delivery: &Delivery) -> u64 {
     u64::from(delivery.body.size_bytes())
@@ -102,7 +118,7 @@ pub(crate) fn size_bytes(delivery: &Delivery) -> u64 {
 mod tests {
     use std::sync::Arc;
 
-    use codec::{Message, MessageProperties, Qos, TopicName};
+    use codec::{Message, MessageProperties, Qos, Timestamp, TopicName};
 
     use super::*;
     use crate::delivery::{Body, StoredMessage};
@@ -146,7 +162,8 @@ mod tests {
         queue.push(delivery(1, 4));
         queue.push(delivery(2, 6));
         assert_eq!((queue.len(), queue.bytes()), (2, 10));
-        for (messages, bytes, size, has_room) in [
+        let queued = queue.extent_with(BacklogExtent::default());
+        for (messages, bytes, size, fits) in [
             (3, 11, 1, true),
             (2, 11, 1, false),
             (3, 10, 1, false),
@@ -155,14 +172,14 @@ mod tests {
             (3, u64::MAX, u64::MAX, true),
         ] {
             assert_eq!(
-                queue.has_room(size, &limits(messages, bytes)),
-                has_room,
+                has_room(queued, size, &limits(messages, bytes)),
+                fits,
                 "{messages}"
             );
         }
-        assert!(Queue::could_fit(10, &limits(1, 10)));
-        assert!(!Queue::could_fit(11, &limits(1, 10)));
-        assert!(!Queue::could_fit(0, &limits(0, 10)));
+        assert!(could_fit(10, &limits(1, 10)));
+        assert!(!could_fit(11, &limits(1, 10)));
+        assert!(!could_fit(0, &limits(0, 10)));
     }
 
     #[test]
@@ -177,22 +194,22 @@ mod tests {
         assert_eq!((queue.pop(), queue.bytes()), (None, 0));
         assert!(queue.waiting.capacity() <= CAPACITY_KEPT);
     }
-    /// [MQTT-3.3.2-5]
+
     #[test]
-    fn only_what_expired_at_the_front_is_taken_out() {
-        let mut queue = Queue::default();
-        for id in [2, 3, 9, 1] {
-            queue.push(delivery(id, 5));
-        }
-        let mut expired = |now| {
-            let taken = queue.pop_expired(Timestamp::from_millis(now));
-            taken.map(|delivery| delivery.body.id())
+    fn the_backlog_counts_as_the_newer_part() {
+        let backlog = BacklogExtent {
+            len: 7,
+            bytes: 70,
+            oldest_expires_at: Some(Timestamp::from_millis(9)),
         };
-        assert_eq!(expired(1), None);
-        assert_eq!(expired(3), Some(2));
-        assert_eq!(expired(3), Some(3));
-        assert_eq!(expired(3), None);
-        assert_eq!((queue.len(), queue.bytes()), (2, 10));
-        assert_eq!(Queue::default().pop_expired(Timestamp::MAX), None);
+        let mut queue = Queue::default();
+        assert_eq!(queue.extent_with(backlog), backlog);
+        queue.push(delivery(0, 5));
+        let whole = BacklogExtent {
+            len: 8,
+            bytes: 75,
+            oldest_expires_at: None,
+        };
+        assert_eq!(queue.extent_with(backlog), whole);
     }
 }

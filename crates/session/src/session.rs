@@ -2,6 +2,8 @@
 
 use codec::{PacketId, Timestamp, TopicFilter};
 
+use crate::backlog::Backlog;
+use crate::delivery::Delivery;
 use crate::event::{Input, Output, Resend, Subscription};
 use crate::expiry::ConnectionState;
 use crate::inbound::Inbound;
@@ -44,7 +46,19 @@ impl Session {
     /// sessions and outputs. `now` is shard time and never decreases. After [`Output::Ended`], the
     /// session is in its initial state.
     pub fn apply(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
-        let terms = self.terms(now);
+        self.apply_with(now, input, None, out);
+    }
+
+    /// Like [`Self::apply`], but queues deliveries in `backlog` if there is one. When the session
+    /// ends, the owner must discard the backlog.
+    pub fn apply_with(
+        &mut self,
+        now: Timestamp,
+        input: Input,
+        backlog: Option<&mut dyn Backlog>,
+        out: &mut Vec<Output>,
+    ) {
+        let terms = &mut self.terms(now, backlog);
         match input {
             Input::Connect {
                 receive_maximum,
@@ -52,7 +66,8 @@ impl Session {
                 limits,
             } => {
                 self.session_expiry_interval_s = session_expiry_interval_s;
-                self.connect(now, receive_maximum, limits, out);
+                self.connect(receive_maximum, limits);
+                self.fill_window(now, terms.backlog.take(), out);
             }
             Input::Disconnect {
                 session_expiry_interval_s,
@@ -67,15 +82,15 @@ impl Session {
                 out.push(self.subscriptions.subscribe(&filter, subscription));
             }
             Input::Unsubscribe { filter } => out.push(self.subscriptions.unsubscribe(&filter)),
-            Input::Deliver(delivery) => self.outbound.deliver(delivery, &terms, out),
-            Input::Puback { packet_id } => self.outbound.on_puback(packet_id, &terms, out),
+            Input::Deliver(delivery) => self.outbound.deliver(delivery, terms, out),
+            Input::Puback { packet_id } => self.outbound.on_puback(packet_id, terms, out),
             Input::Pubrec {
                 packet_id,
                 reason_code,
             } => {
-                self.outbound.on_pubrec(packet_id, reason_code, &terms, out);
+                self.outbound.on_pubrec(packet_id, reason_code, terms, out);
             }
-            Input::Pubcomp { packet_id } => self.outbound.on_pubcomp(packet_id, &terms, out),
+            Input::Pubcomp { packet_id } => self.outbound.on_pubcomp(packet_id, terms, out),
             Input::ReceiveExactlyOnce { packet_id } => out.push(self.inbound.on_publish(packet_id)),
             Input::Pubrel { packet_id } => out.push(self.inbound.on_pubrel(packet_id)),
             Input::Deadline => {
@@ -94,7 +109,31 @@ impl Session {
     pub fn set_window(&mut self, now: Timestamp, window: u16, out: &mut Vec<Output>) {
         self.client_receive_maximum = window;
         self.limits.inflight_max = window;
-        self.outbound.fill_window(&self.terms(now), out);
+        self.fill_window(now, None, out);
+    }
+
+    /// Sends queued messages until the window is full, or `backlog` is empty or pauses.
+    pub fn fill_window(
+        &mut self,
+        now: Timestamp,
+        backlog: Option<&mut dyn Backlog>,
+        out: &mut Vec<Output>,
+    ) {
+        let terms = &mut self.terms(now, backlog);
+        self.outbound.fill_window(terms, out);
+    }
+
+    /// Returns whether the session is connected and its window is not full.
+    #[must_use]
+    pub fn has_window_capacity(&self) -> bool {
+        let window = self.meta().window();
+        window.is_some_and(|window| self.inflight_len() < usize::from(window))
+    }
+
+    /// Removes the newest queued delivery that the session holds, and returns it with its position.
+    /// The owner must put it at the front of the backlog.
+    pub fn take_newest_queued(&mut self) -> Option<(u64, Delivery)> {
+        self.outbound.take_newest_queued()
     }
 
     /// Returns the in-flight packets that a new connection must resend [MQTT-4.4.0-1]. Call it
@@ -131,19 +170,19 @@ impl Session {
 
     /// Returns all subscriptions, ordered by filter.
     pub fn subscriptions(&self) -> impl ExactSizeIterator<Item = (&TopicFilter, &Subscription)> {
-        self.subscriptions.as_map().iter()
+        self.subscriptions.iter()
     }
 
     /// Returns the subscription with exactly this filter.
     #[must_use]
     pub fn subscription(&self, filter: &TopicFilter) -> Option<&Subscription> {
-        self.subscriptions.as_map().get(filter)
+        self.subscriptions.get(filter)
     }
 
     /// Returns the number of subscriptions.
     #[must_use]
     pub fn subscription_count(&self) -> usize {
-        self.subscriptions.as_map().len()
+        self.subscriptions.iter().len()
     }
 
     /// Returns the record to store for a position; `None` if it has no delivery. O(log in flight).
@@ -212,7 +251,7 @@ impl Session {
     pub fn parts(&self) -> SessionParts {
         SessionParts {
             meta: self.meta(),
-            subscriptions: self.subscriptions.as_map().clone(),
+            subscriptions: self.subscriptions.to_map(),
             deliveries: self.outbound.parts(),
             awaiting_pubrel: self.inbound.ids().clone(),
         }
@@ -257,18 +296,11 @@ impl Session {
     }
 
     /// Handles a new connection, which takes over any existing one.
-    fn connect(
-        &mut self,
-        now: Timestamp,
-        receive_maximum: u16,
-        limits: SessionLimits,
-        out: &mut Vec<Output>,
-    ) {
+    fn connect(&mut self, receive_maximum: u16, limits: SessionLimits) {
         self.connection = ConnectionState::Connected;
         self.client_receive_maximum = receive_maximum;
         self.limits = limits;
         self.inbound.on_connect(&limits);
-        self.outbound.fill_window(&self.terms(now), out);
     }
 
     /// Handles the end of the connection. Does nothing if there is none, so that a running expiry
@@ -289,6 +321,8 @@ impl Session {
             Some(connection) => self.connection = connection,
             None => self.end(out),
         }
+        self.inbound.shrink();
+        self.outbound.shrink();
     }
 
     fn end(&mut self, out: &mut Vec<Output>) {
@@ -297,11 +331,12 @@ impl Session {
         out.push(Output::Ended);
     }
 
-    fn terms(&self, now: Timestamp) -> Terms {
+    fn terms<'a>(&self, now: Timestamp, backlog: Option<&'a mut dyn Backlog>) -> Terms<'a> {
         Terms {
             now,
             window: self.meta().window(),
             limits: self.limits,
+            backlog,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A client's topic filters and their options. Matching is done by the `router` crate.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
+use std::slice;
 
 use codec::{Qos, TopicFilter};
 
@@ -12,36 +13,127 @@ pub fn effective_qos(published: Qos, granted: Qos) -> Qos {
     published.min(granted)
 }
 
-/// Filter → subscription, ordered so that all replicas iterate identically.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Subscriptions(BTreeMap<TopicFilter, Subscription>);
+/// Up to this many subscriptions are a sorted list. A tree allocates space for eleven entries, which
+/// would dominate the memory of an offline session.
+const FEW_MAX: usize = 16;
+
+/// Filter → subscription, ordered so that all replicas iterate identically. The representation
+/// depends only on the number of subscriptions, so equal sets compare equal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Subscriptions {
+    Few(Vec<(TopicFilter, Subscription)>),
+    Many(BTreeMap<TopicFilter, Subscription>),
+}
+
+impl Default for Subscriptions {
+    fn default() -> Self {
+        Self::Few(Vec::new())
+    }
+}
 
 impl Subscriptions {
     pub(crate) fn from_map(map: BTreeMap<TopicFilter, Subscription>) -> Self {
-        Self(map)
+        if map.len() > FEW_MAX {
+            return Self::Many(map);
+        }
+        let mut list = Vec::with_capacity(map.len());
+        list.extend(map);
+        Self::Few(list)
     }
 
-    pub(crate) fn as_map(&self) -> &BTreeMap<TopicFilter, Subscription> {
-        &self.0
+    pub(crate) fn to_map(&self) -> BTreeMap<TopicFilter, Subscription> {
+        let pairs = self.iter();
+        pairs
+            .map(|(filter, subscription)| (filter.clone(), subscription.clone()))
+            .collect()
+    }
+
+    pub(crate) fn iter(&self) -> Iter<'_> {
+        match self {
+            Self::Few(list) => Iter::Few(list.iter()),
+            Self::Many(map) => Iter::Many(map.iter()),
+        }
+    }
+
+    pub(crate) fn get(&self, filter: &TopicFilter) -> Option<&Subscription> {
+        match self {
+            Self::Few(list) => Some(&list.get(search(list, filter).ok()?)?.1),
+            Self::Many(map) => map.get(filter),
+        }
     }
 
     /// Adds a subscription or replaces the one with the identical filter [MQTT-3.8.4-3].
     pub(crate) fn subscribe(&mut self, filter: &TopicFilter, subscription: Subscription) -> Output {
-        if let Some(current) = self.0.get_mut(filter) {
+        let current = match self {
+            Self::Few(list) => search(list, filter)
+                .ok()
+                .and_then(|at| Some(&mut list.get_mut(at)?.1)),
+            Self::Many(map) => map.get_mut(filter),
+        };
+        if let Some(current) = current {
             *current = subscription;
             return Output::Subscribed { existed: true };
         }
         // A subscription is long-lived, so it must not pin the read buffer of its SUBSCRIBE.
-        self.0.insert(filter.detached(), subscription);
+        let filter = filter.detached();
+        match self {
+            Self::Few(list) => {
+                let at = search(list, &filter).unwrap_or_else(|vacant| vacant);
+                list.reserve_exact(1);
+                list.insert(at, (filter, subscription));
+                if list.len() > FEW_MAX {
+                    *self = Self::Many(std::mem::take(list).into_iter().collect());
+                }
+            }
+            Self::Many(map) => drop(map.insert(filter, subscription)),
+        }
         Output::Subscribed { existed: false }
     }
 
     /// Removes the identical filter [MQTT-3.10.4-1].
     pub(crate) fn unsubscribe(&mut self, filter: &TopicFilter) -> Output {
-        let existed = self.0.remove(filter).is_some();
+        let existed = match self {
+            Self::Few(list) => search(list, filter).map(|at| list.remove(at)).is_ok(),
+            Self::Many(map) => {
+                let existed = map.remove(filter).is_some();
+                *self = Self::from_map(std::mem::take(map));
+                existed
+            }
+        };
         Output::Unsubscribed { existed }
     }
 }
+
+/// Returns the index of a filter in a sorted list, or its insertion point.
+fn search(list: &[(TopicFilter, Subscription)], filter: &TopicFilter) -> Result<usize, usize> {
+    list.binary_search_by(|(present, _)| present.cmp(filter))
+}
+
+/// The subscriptions in filter order.
+pub(crate) enum Iter<'a> {
+    Few(slice::Iter<'a, (TopicFilter, Subscription)>),
+    Many(btree_map::Iter<'a, TopicFilter, Subscription>),
+}
+
+impl<'a> Iterator for Iter<'a> {
+    type Item = (&'a TopicFilter, &'a Subscription);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Few(list) => list.next().map(|(filter, value)| (filter, value)),
+            Self::Many(map) => map.next(),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        match self {
+            Self::Few(list) => list.size_hint(),
+            Self::Many(map) => map.size_hint(),
+        }
+    }
+}
+
+impl ExactSizeIterator for Iter<'_> {}
 
 #[cfg(test)]
 mod tests {

@@ -1,16 +1,16 @@
-//! PURE. Message bodies: stored once regardless of fan-out, reference-counted, and evicted from
-//! memory when necessary.
+//! PURE. Message bodies: stored once regardless of fan-out, reference-counted, and cached.
 //!
-//! For each body, the shard keeps a reference count and the metadata that sessions need
-//! ([`BodyRef`]). The content is written to the tables once, and may then be evicted and read back
-//! on demand. **No replicated state depends on whether content is in memory**: responses, records
-//! and the digest are unaffected. Only an effect may carry a reference instead of the content.
+//! A body has two rows: its *index*, with the reference count and metadata, and its content, which
+//! never changes. Apply reads an index on demand, and never reads content. **No replicated state
+//! depends on what is cached**; only an effect may carry a reference instead of the content.
 //!
 //! Invariants:
-//! - Ids increase, so the unsaved bodies are exactly those from `saved_below` on. A body created
-//!   and released between two saves is never written.
-//! - Every body from `saved_below` on has its content in memory; none below `resident_from` does.
+//! - IDs increase, so the unsaved bodies are exactly those from `saved_below` on. They are cached
+//!   with their content. A body created and released between two saves is never written.
+//! - A saved body whose count changed stays cached until the change is written. That includes a
+//!   count of 0, which marks its rows for deletion.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,35 +18,44 @@ use codec::{Message, Qos, Timestamp, TopicName};
 use session::{Body, BodyRef, StoredMessage};
 
 use super::Machine;
+use super::tables::{ReadError, Reader, try_scan};
+use crate::model::encoding::{KeyRange, decode_key, encode_key, encode_record};
 use crate::model::state::{StateKey, StateRecord};
 
-/// Memory overhead of a resident body beyond `Message::size`: structs and allocations.
-const OVERHEAD_BYTES: u64 = 256;
+/// Memory of a cached index.
+const INDEX_BYTES: u64 = 96;
+/// Memory overhead of cached content beyond `Message::size`: structs and allocations.
+const CONTENT_BYTES: u64 = 256;
+/// The indexes of this many consecutive IDs usually share a block, so one prefetch covers them.
+const IDS_PER_PREFETCH: u64 = 64;
 
-/// All bodies of a shard.
+/// The cached bodies of a shard.
 #[derive(Debug)]
 pub(super) struct Bodies {
-    known: BTreeMap<u64, KnownBody>,
-    /// The id for the next body.
+    pub(super) reader: Reader,
+    cached: BTreeMap<u64, CachedBody>,
+    cached_bytes: u64,
+    /// The ID for the next body.
     pub(super) next: u64,
-    /// Every body with a lower id has been saved or deleted.
+    /// Every body with a lower ID has been saved or deleted.
     saved_below: u64,
-    /// The content of every body with a lower id is on disk only.
-    resident_from: u64,
-    resident_bytes: u64,
-    /// Number of bodies with an expiry time. Derived from `known`.
-    expiring: usize,
+    /// Number of bodies with an expiry time, cached or not.
+    pub(super) expiring: u64,
     /// Saved bodies whose reference count changed.
     changed: BTreeSet<u64>,
+    /// Bodies whose deletion was taken for a save.
+    deleted: Vec<u64>,
+    /// The group of IDs that was last prefetched.
+    prefetched: Option<u64>,
 }
 
-/// The in-memory state of one message body.
+/// The index of a body, and its content if that is cached.
 #[derive(Debug)]
-pub(super) struct KnownBody {
+pub(super) struct CachedBody {
     content: Option<Arc<StoredMessage>>,
     references: u64,
-    pub(super) size_bytes: u32,
-    pub(super) expires_at: Option<Timestamp>,
+    size_bytes: u32,
+    expires_at: Option<Timestamp>,
     pub(super) qos: Qos,
     pub(super) retain: bool,
 }
@@ -62,13 +71,39 @@ pub(super) struct NewBody {
 pub enum BodyLookup {
     /// The content is in memory.
     Here(Arc<StoredMessage>),
-    /// In the tables, under [`crate::model::encoding::body_key`].
+    /// In the tables, under [`crate::model::encoding::body_key`], unless the body was deleted.
     Stored,
     /// The body has no references left and was deleted.
     Gone,
 }
 
-impl KnownBody {
+impl CachedBody {
+    /// Converts the record under `StateKey::BodyIndex(id)`.
+    pub(super) fn from_index(id: u64, record: &StateRecord) -> Result<Self, ReadError> {
+        let StateRecord::BodyIndex {
+            references,
+            size_bytes,
+            expires_at,
+            qos,
+            retain,
+        } = *record
+        else {
+            return Err(ReadError::Inconsistent(StateKey::BodyIndex(id)));
+        };
+        Ok(Self {
+            content: None,
+            references,
+            size_bytes,
+            expires_at,
+            qos,
+            retain,
+        })
+    }
+
+    pub(super) fn read(reader: &Reader, id: u64) -> Result<Self, ReadError> {
+        Self::from_index(id, &reader.record(&StateKey::BodyIndex(id))?)
+    }
+
     pub(super) fn reference(&self, id: u64) -> BodyRef {
         BodyRef {
             id,
@@ -77,26 +112,43 @@ impl KnownBody {
         }
     }
 
-    fn resident_bytes(&self) -> u64 {
-        u64::from(self.size_bytes).saturating_add(OVERHEAD_BYTES)
+    fn index_record(&self) -> Option<StateRecord> {
+        (self.references > 0).then_some(StateRecord::BodyIndex {
+            references: self.references,
+            size_bytes: self.size_bytes,
+            expires_at: self.expires_at,
+            qos: self.qos,
+            retain: self.retain,
+        })
+    }
+
+    fn content_bytes(&self) -> u64 {
+        let bytes = u64::from(self.size_bytes).saturating_add(CONTENT_BYTES);
+        self.content.as_ref().map_or(0, |_| bytes)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.content_bytes().saturating_add(INDEX_BYTES)
     }
 }
 
 impl Bodies {
-    /// Creates an empty set whose first body gets the id `next`.
+    /// Creates an empty cache. The first new body gets the ID `next`.
     pub(super) fn starting_at(next: u64) -> Self {
         Self {
-            known: BTreeMap::new(),
+            reader: Reader::default(),
+            cached: BTreeMap::new(),
+            cached_bytes: 0,
             next,
             saved_below: next,
-            resident_from: next,
-            resident_bytes: 0,
             expiring: 0,
             changed: BTreeSet::new(),
+            deleted: Vec::new(),
+            prefetched: None,
         }
     }
 
-    /// Assigns an id to a message, with one reference held by the current command.
+    /// Assigns an ID to a message, with one reference held by the current command.
     fn begin(
         &mut self,
         message: &Message,
@@ -113,7 +165,7 @@ impl Bodies {
             retained_version,
         });
         let reference = stored.reference();
-        let known = KnownBody {
+        let body = CachedBody {
             content: Some(Arc::clone(&stored)),
             references: 1,
             size_bytes: reference.size_bytes,
@@ -121,14 +173,28 @@ impl Bodies {
             qos: message.qos,
             retain: message.retain,
         };
-        self.resident_bytes = self.resident_bytes.saturating_add(known.resident_bytes());
-        self.insert(id, known);
+        self.cached_bytes = self.cached_bytes.saturating_add(body.bytes());
+        self.expiring = self.expiring.saturating_add(expires_at.is_some().into());
+        self.cached.insert(id, body);
         NewBody { stored, reference }
+    }
+
+    /// Returns the index of a body that has a reference. `None` if the read failed.
+    pub(super) fn load(&mut self, id: u64) -> Option<&mut CachedBody> {
+        match self.cached.entry(id) {
+            Entry::Occupied(cached) => Some(cached.into_mut()),
+            Entry::Vacant(vacant) => {
+                let stored = CachedBody::read(&self.reader, id);
+                let body = self.reader.checked(stored)?;
+                self.cached_bytes = self.cached_bytes.saturating_add(body.bytes());
+                Some(vacant.insert(body))
+            }
+        }
     }
 
     /// Adds a reference to a body.
     pub(super) fn retain(&mut self, id: u64) {
-        if let Some(body) = self.known.get_mut(&id) {
+        if let Some(body) = self.load(id) {
             body.references = body.references.saturating_add(1);
             self.mark_changed(id);
         }
@@ -136,12 +202,18 @@ impl Bodies {
 
     /// Removes a reference, and deletes the body if it was the last.
     pub(super) fn release(&mut self, id: u64) {
-        let Some(body) = self.known.get_mut(&id) else {
+        let Some(body) = self.load(id).filter(|body| body.references > 0) else {
             return;
         };
         body.references = body.references.saturating_sub(1);
         if body.references == 0 {
-            self.remove(id);
+            let (freed, expires) = (body.content_bytes(), body.expires_at.is_some());
+            body.content = None;
+            self.cached_bytes = self.cached_bytes.saturating_sub(freed);
+            self.expiring = self.expiring.saturating_sub(expires.into());
+            if id >= self.saved_below {
+                self.uncache(id);
+            }
         }
         self.mark_changed(id);
     }
@@ -152,21 +224,9 @@ impl Bodies {
         }
     }
 
-    fn insert(&mut self, id: u64, body: KnownBody) {
-        let expires = usize::from(body.expires_at.is_some());
-        self.expiring = self.expiring.saturating_add(expires);
-        self.known.insert(id, body);
-    }
-
-    fn remove(&mut self, id: u64) {
-        let Some(body) = self.known.remove(&id) else {
-            return;
-        };
-        let expires = usize::from(body.expires_at.is_some());
-        self.expiring = self.expiring.saturating_sub(expires);
-        if body.content.is_some() {
-            self.resident_bytes = self.resident_bytes.saturating_sub(body.resident_bytes());
-        }
+    fn uncache(&mut self, id: u64) {
+        let freed = self.cached.remove(&id).map_or(0, |body| body.bytes());
+        self.cached_bytes = self.cached_bytes.saturating_sub(freed);
     }
 
     /// Returns whether any body has an expiry time.
@@ -174,53 +234,76 @@ impl Bodies {
         self.expiring > 0
     }
 
-    pub(super) fn get(&self, id: u64) -> Option<&KnownBody> {
-        self.known.get(&id)
-    }
-
-    pub(super) fn reference(&self, id: u64) -> Option<BodyRef> {
-        self.known.get(&id).map(|body| body.reference(id))
+    fn content(&self, id: u64) -> Option<&Arc<StoredMessage>> {
+        self.cached.get(&id)?.content.as_ref()
     }
 
     /// Puts the content into `body`, if it is in memory.
     pub(super) fn resolve(&self, body: &mut Body) {
-        let content = self
-            .known
-            .get(&body.id())
-            .and_then(|known| known.content.as_ref());
-        if let Some(content) = content {
+        if let Some(content) = self.content(body.id()) {
             *body = Body::Here(Arc::clone(content));
+        }
+    }
+
+    /// Asks to prefetch the index of a body that was sent, for its acknowledgement.
+    pub(super) fn prefetch(&mut self, id: u64) {
+        let group = Some(id / IDS_PER_PREFETCH);
+        if !self.cached.contains_key(&id) && std::mem::replace(&mut self.prefetched, group) != group
+        {
+            self.reader.want(&StateKey::BodyIndex(id));
         }
     }
 
     /// Returns the topic of a message whose content is in memory.
     pub(super) fn topic(&self, id: u64) -> Option<TopicName> {
-        let content = self.known.get(&id)?.content.as_ref()?;
-        Some(content.message.topic.clone())
+        Some(self.content(id)?.message.topic.clone())
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
-        self.known.keys().copied()
-    }
-
+    /// Returns the index record; `None` if the body does not exist or is not cached.
     pub(super) fn index_record(&self, id: u64) -> Option<StateRecord> {
-        self.known.get(&id).map(|body| StateRecord::BodyIndex {
-            references: body.references,
-            size_bytes: body.size_bytes,
-            expires_at: body.expires_at,
-            qos: body.qos,
-            retain: body.retain,
-        })
+        self.cached.get(&id)?.index_record()
     }
 
     /// Returns the content record; `None` if the body does not exist or is on disk only.
     pub(super) fn content_record(&self, id: u64) -> Option<StateRecord> {
-        let stored = self.known.get(&id)?.content.as_ref()?;
+        let stored = self.content(id)?;
         Some(StateRecord::Body {
             message: stored.message.clone(),
             expires_at: stored.expires_at,
             retained_version: stored.retained_version,
         })
+    }
+
+    /// Passes the index rows of all bodies to `visit`, in order.
+    pub(super) fn visit_indexes(
+        &self,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<(), ReadError> {
+        let visit_cached = |(id, body): (&u64, &CachedBody),
+                            visit: &mut dyn FnMut(&[u8], &[u8])| {
+            if let Some(record) = body.index_record() {
+                visit(
+                    &encode_key(&StateKey::BodyIndex(*id)),
+                    &encode_record(&record),
+                );
+            }
+        };
+        let mut cached = self.cached.iter().peekable();
+        let tables = &*self.reader.tables;
+        try_scan(tables, KeyRange::BODY_INDEXES, |key, value| {
+            let StateKey::BodyIndex(id) = decode_key(key)? else {
+                return Ok(());
+            };
+            while let Some(body) = cached.next_if(|(cached, _)| **cached <= id) {
+                visit_cached(body, visit);
+            }
+            if !self.cached.contains_key(&id) {
+                visit(key, value);
+            }
+            Ok::<_, ReadError>(())
+        })?;
+        cached.for_each(|body| visit_cached(body, visit));
+        Ok(())
     }
 
     /// Returns the keys whose stored values are out of date, and marks them as saved. A content key
@@ -229,11 +312,12 @@ impl Bodies {
         let mut keys = Vec::new();
         for id in std::mem::take(&mut self.changed) {
             keys.push(StateKey::BodyIndex(id));
-            if !self.known.contains_key(&id) {
+            if self.index_record(id).is_none() {
                 keys.push(StateKey::Body(id));
+                self.deleted.push(id);
             }
         }
-        for (&id, _) in self.known.range(self.saved_below..) {
+        for (&id, _) in self.cached.range(self.saved_below..) {
             keys.push(StateKey::BodyIndex(id));
             keys.push(StateKey::Body(id));
         }
@@ -241,45 +325,28 @@ impl Bodies {
         keys
     }
 
-    /// Restores a body's metadata, leaving its content on disk. Call in id order.
-    pub(super) fn restore(&mut self, id: u64, body: KnownBody) {
-        self.insert(id, body);
+    /// Returns the number of saved bodies whose reference count changed.
+    pub(super) fn changed_len(&self) -> usize {
+        self.changed.len()
     }
 
-    fn evict(&mut self, resident_bytes_max: u64) {
-        if self.resident_bytes <= resident_bytes_max {
-            return;
+    /// Evicts written bodies, oldest first, until at most `bytes_max` are cached.
+    pub(super) fn evict(&mut self, bytes_max: u64) {
+        for id in std::mem::take(&mut self.deleted) {
+            self.uncache(id);
         }
-        for (&id, body) in self.known.range_mut(self.resident_from..self.saved_below) {
-            if self.resident_bytes <= resident_bytes_max {
-                return;
-            }
-            self.resident_from = id.saturating_add(1);
-            if body.content.take().is_some() {
-                let bytes = body.resident_bytes();
-                self.resident_bytes = self.resident_bytes.saturating_sub(bytes);
-            }
+        let is_written = |id: &u64, _: &mut CachedBody| !self.changed.contains(id);
+        let mut written = self.cached.extract_if(..self.saved_below, is_written);
+        while self.cached_bytes > bytes_max
+            && let Some((_, body)) = written.next()
+        {
+            self.cached_bytes = self.cached_bytes.saturating_sub(body.bytes());
         }
     }
-}
 
-impl KnownBody {
-    /// Creates a body from its stored metadata, without content.
-    pub(super) fn stored(
-        references: u64,
-        size_bytes: u32,
-        expires_at: Option<Timestamp>,
-        qos: Qos,
-        retain: bool,
-    ) -> Self {
-        Self {
-            content: None,
-            references,
-            size_bytes,
-            expires_at,
-            qos,
-            retain,
-        }
+    /// Returns the approximate memory of the cached bodies.
+    pub(super) fn bytes(&self) -> u64 {
+        self.cached_bytes
     }
 }
 
@@ -287,26 +354,17 @@ impl Machine {
     /// Looks up the content of a body.
     #[must_use]
     pub fn body(&self, id: u64) -> BodyLookup {
-        match self.bodies.get(id) {
-            None => BodyLookup::Gone,
-            Some(body) => match &body.content {
-                Some(content) => BodyLookup::Here(Arc::clone(content)),
-                None => BodyLookup::Stored,
-            },
+        let Some(body) = self.bodies.cached.get(&id) else {
+            return match id < self.bodies.saved_below {
+                true => BodyLookup::Stored,
+                false => BodyLookup::Gone,
+            };
+        };
+        match &body.content {
+            Some(content) => BodyLookup::Here(Arc::clone(content)),
+            None if body.references == 0 => BodyLookup::Gone,
+            None => BodyLookup::Stored,
         }
-    }
-
-    /// Evicts saved contents, oldest first, until at most `resident_bytes_max` bytes remain.
-    /// Contents that [`take_changes`](Self::take_changes) has not returned yet are kept. Call only
-    /// after all returned changes have been written. Changes no replicated state. O(evicted).
-    pub fn evict(&mut self, resident_bytes_max: u64) {
-        self.bodies.evict(resident_bytes_max);
-    }
-
-    /// Returns the bytes of message contents in memory, excluding retained messages and wills.
-    #[must_use]
-    pub fn resident_bytes(&self) -> u64 {
-        self.bodies.resident_bytes
     }
 
     /// Assigns an id to a message. Must be followed by `finish_body`, which deletes the body if

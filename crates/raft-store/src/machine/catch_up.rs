@@ -1,58 +1,114 @@
 //! PURE. Catching up after an installed snapshot replaces a replica. The node never saw the effects
 //! of the skipped entries, so they are derived from the two states.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use codec::ClientId;
+use codec::{ClientId, TopicFilter};
 
-use super::routes::Change;
-use super::{Machine, SessionRecord};
-use crate::model::command::{CloseReason, Effect, OutboxTarget};
-use crate::model::ids::Holder;
+use super::{Machine, NodeRecord, SessionRecord};
+use crate::model::command::{CloseReason, Effect, OutboxTarget, RouteTarget};
+use crate::model::ids::{Epoch, Holder, NodeId};
+
+/// What a node knows of a state that a snapshot replaces. It is much smaller than that state, which
+/// can therefore be freed before the new one is loaded.
+#[derive(Debug)]
+pub struct Outline {
+    nodes: BTreeMap<NodeId, NodeRecord>,
+    /// Sorted, with the number of references to each.
+    routes: Vec<((TopicFilter, RouteTarget), usize)>,
+    holders: BTreeMap<ClientId, Holder>,
+    with_formers: BTreeSet<ClientId>,
+    newest_epoch: Epoch,
+    has_settings: bool,
+}
 
 impl Machine {
+    /// Returns what [`Self::catch_up`] needs to know about this state.
+    #[must_use]
+    pub fn outline(&self) -> Outline {
+        let mut routes = Vec::new();
+        if !self.is_unannounced {
+            self.visit_routes(|filter, target| routes.push(((filter, target), 1_usize)));
+        }
+        routes.sort_unstable();
+        routes.dedup_by(|(later, _), (kept, references)| {
+            let is_same = later == kept;
+            *references = references.saturating_add(is_same.into());
+            is_same
+        });
+        routes.shrink_to_fit();
+        let records = || self.sessions.iter();
+        let holders = records().filter_map(|(id, record)| Some((id.clone(), record.holder?)));
+        let with_formers = records().filter(|(_, record)| !record.formers.is_empty());
+        Outline {
+            nodes: self.nodes.clone(),
+            routes,
+            holders: holders.collect(),
+            with_formers: with_formers.map(|(id, _)| id.clone()).collect(),
+            newest_epoch: self.newest_epoch(),
+            has_settings: !self.settings().is_empty(),
+        }
+    }
+
     /// Returns the effects that bring a node from `old` to this newer state of the same shard. Call
     /// once, before the first apply. The effects are, in order:
-    /// - this state's routes, then the removal of `old`'s, so that no route is ever missing;
+    /// - the routes that only this state has, then the removal of those that only `old` has, so that
+    ///   no route is ever missing;
     /// - the members, the settings, then incarnations that started or ended;
     /// - `Close` for connections that this state no longer has;
     /// - `Resumed` for connections that `old` did not have, treating everything in flight as
     ///   already sent;
     /// - `Resync` for connections of hosted sessions that both states have;
     /// - `FencesOver` where it may have been missed;
-    /// - `LiveOutbox` for every item waiting for a node. Nodes skip numbers that they already have.
+    /// - `LiveOutbox` for every item waiting for a node. Nodes skip numbers that they already have;
+    /// - `FannedOut` for every finished fan-out.
     ///
     /// Skipped `Dropped` effects were counted by the replicas that applied them.
-    pub fn catch_up(&mut self, old: &Self) -> Vec<Effect> {
-        self.boot_effects = Vec::new();
-        let mut effects = self.all_routes(Change::Added);
-        // A loaded state that has applied nothing has not emitted its routes yet.
-        if old.boot_effects.is_empty() {
-            effects.extend(old.all_routes(Change::Removed));
-        }
+    pub fn catch_up(&mut self, mut old: Outline) -> Vec<Effect> {
+        self.is_unannounced = false;
+        let mut effects = self.catch_up_routes(std::mem::take(&mut old.routes));
         effects.extend(self.members_effect());
         // Emitted even if equal: `old` may have been loaded without ever emitting its settings.
-        if !(self.settings().is_empty() && old.settings().is_empty()) {
+        if old.has_settings || !self.settings().is_empty() {
             effects.push(Effect::Settings(Arc::clone(self.settings())));
         }
-        self.catch_up_incarnations(old, &mut effects);
-        for (client_id, before) in &old.sessions {
-            if let Some(holder) = before.holder
-                && self.holder(client_id) != Some(holder)
-            {
+        self.catch_up_incarnations(&old, &mut effects);
+        for (client_id, &holder) in &old.holders {
+            if self.holder(client_id) != Some(holder) {
                 let reason = CloseReason::TakenOver;
                 effects.push(Effect::Close { holder, reason });
             }
         }
         for (client_id, record) in &self.sessions {
-            let before = old.sessions.get(client_id);
-            self.catch_up_session(client_id, record, before, &mut effects);
+            self.catch_up_session(client_id, record, &old, &mut effects);
         }
         self.catch_up_outbox(&mut effects);
+        self.repeat_all_outcomes(&mut effects);
         effects
     }
 
-    fn catch_up_incarnations(&self, old: &Self, effects: &mut Vec<Effect>) {
+    fn catch_up_routes(&self, mut old: Vec<((TopicFilter, RouteTarget), usize)>) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.visit_routes(|filter, target| {
+            let route = (filter, target);
+            let found = old.binary_search_by(|(known, _)| known.cmp(&route));
+            match found.ok().and_then(|at| old.get_mut(at)) {
+                Some((_, references @ 1..)) => *references = references.saturating_sub(1),
+                Some(_) | None => {
+                    let (filter, target) = route;
+                    effects.push(Effect::RouteAdded { filter, target });
+                }
+            }
+        });
+        for ((filter, target), references) in old {
+            let removed = Effect::RouteRemoved { filter, target };
+            effects.extend(std::iter::repeat_n(removed, references));
+        }
+        effects
+    }
+
+    fn catch_up_incarnations(&self, old: &Outline, effects: &mut Vec<Effect>) {
         for (&node, record) in &self.nodes {
             let incarnation = record.incarnation;
             let before = old.nodes.get(&node);
@@ -79,20 +135,20 @@ impl Machine {
         &self,
         client_id: &ClientId,
         record: &SessionRecord,
-        before: Option<&SessionRecord>,
+        old: &Outline,
         effects: &mut Vec<Effect>,
     ) {
         if let Some(holder) = record.holder {
             let session = record.session.as_deref();
-            if before.and_then(|before| before.holder) != Some(holder) {
+            if old.holders.get(client_id) != Some(&holder) {
                 effects.push(self.resumed(client_id, holder, session));
             } else if let Some(session) = session {
                 let in_flight = self.in_flight(session);
                 effects.push(Effect::Resync { holder, in_flight });
             }
         }
-        let had_none =
-            before.is_some_and(|before| before.formers.is_empty() && before.epoch == record.epoch);
+        // An epoch that `old` had assigned was the client's newest there too.
+        let had_none = record.epoch <= old.newest_epoch && !old.with_formers.contains(client_id);
         if record.formers.is_empty() && !had_none {
             effects.push(Effect::FencesOver {
                 client_id: client_id.clone(),
@@ -107,13 +163,12 @@ impl Machine {
                 continue;
             };
             for (&number, item) in &queue.items {
-                let item = self.waiting_item(item);
-                effects.extend(item.map(|item| Effect::LiveOutbox {
+                effects.push(Effect::LiveOutbox {
                     node,
                     incarnation,
                     number,
-                    item,
-                }));
+                    item: self.waiting_item(item),
+                });
             }
         }
     }

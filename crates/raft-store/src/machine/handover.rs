@@ -46,8 +46,7 @@ impl TakenFrom {
 fn new_item(publisher: &ClientId, body: &NewBody, share: Option<Arc<TopicFilter>>) -> Item {
     Item {
         publisher: publisher.clone(),
-        body: body.reference.id,
-        size_bytes: body.reference.size_bytes,
+        body: body.reference,
         share,
     }
 }
@@ -80,8 +79,10 @@ impl Machine {
             _ => return Response::ReceiveMaximumExceeded,
         }
         self.changes.insert(StateKey::Inbound(client_id.clone()));
-        self.forward(&client_id, &message, retained_version, targets, effects);
-        Response::Received { first: true }
+        match self.forward(&client_id, &message, retained_version, targets, effects) {
+            Some(number) => Response::Deferred { number },
+            None => Response::Received { first: true },
+        }
     }
 
     /// Handles PUBREL, which frees the packet ID for a new message.
@@ -109,7 +110,7 @@ impl Machine {
     }
 
     /// Forwards a message that this shard accepted: directly to its own sessions, and through the
-    /// outbox to all other targets.
+    /// outbox to all other targets. Returns the number of its fan-out if steps must deliver it.
     pub(super) fn forward(
         &mut self,
         publisher: &ClientId,
@@ -117,12 +118,13 @@ impl Machine {
         retained_version: Option<u64>,
         targets: Targets,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> Option<u64> {
         let expires_at = self.expiry_of(message);
         let body = self.begin_body(message, expires_at, retained_version);
+        let mut deferred = None;
         for shard in targets.shards {
             if shard == self.shard {
-                self.deliver_body(publisher, &body, effects);
+                deferred = self.deliver_body(publisher, &body, effects).deferred;
             } else {
                 self.put_into_outbox(OutboxTarget::Shard(shard), publisher, &body);
             }
@@ -139,6 +141,7 @@ impl Machine {
             self.forward_shared(publisher, &body, filter, target, effects);
         }
         self.finish_body(&body);
+        deferred
     }
 
     /// Forwards a message to one member of a shared subscription, at the target that the publishing
@@ -225,7 +228,7 @@ impl Machine {
             return;
         };
         let item = self.outbox.item(target, number);
-        if let Some(item) = item.and_then(|item| self.waiting_item(item)) {
+        if let Some(item) = item.map(|item| self.waiting_item(item)) {
             effects.push(Effect::LiveOutbox {
                 node,
                 incarnation,
@@ -240,8 +243,7 @@ impl Machine {
     pub(super) fn reassign(&mut self, member: &ClientId, delivery: Delivery) {
         let item = Item {
             publisher: member.clone(),
-            body: delivery.body.id(),
-            size_bytes: delivery.body.size_bytes(),
+            body: delivery.body.reference(),
             share: delivery.share,
         };
         self.put_item(OutboxTarget::Unplaced, item);
@@ -334,7 +336,7 @@ impl Machine {
             let unsaved_from = self.outbox.unsaved_from(target);
             for (number, item) in self.outbox.trim(target, upto) {
                 self.item_left(target, number, unsaved_from);
-                self.bodies.release(item.body);
+                self.bodies.release(item.body.id);
             }
         }
         Response::Done
@@ -347,7 +349,7 @@ impl Machine {
         let is_node = matches!(target, OutboxTarget::Node(..));
         let claimed = is_node && is_shared;
         if claimed && let Some(item) = self.take_item(target, number) {
-            self.bodies.release(item.body);
+            self.bodies.release(item.body.id);
         }
         Response::Claimed { claimed }
     }
@@ -392,7 +394,7 @@ impl Machine {
         };
         self.take_item(OutboxTarget::Unplaced, number);
         match lane {
-            None => self.bodies.release(item.body),
+            None => self.bodies.release(item.body.id),
             Some(target) => {
                 let number = self.put_item(target, item);
                 self.notify_node(target, number, effects);
@@ -403,12 +405,12 @@ impl Machine {
 
     /// Delivers an item to a member in this shard, without needing the body's content.
     fn deliver_item(&mut self, item: &Item, effects: &mut Vec<Effect>) -> bool {
-        let (Some(share), Some(body)) = (&item.share, self.bodies.get(item.body)) else {
+        let (Some(share), Some(body)) = (&item.share, self.bodies.load(item.body.id)) else {
             return false;
         };
         let copy = SharedCopy {
             share,
-            body: body.reference(item.body),
+            body: item.body,
             qos: body.qos,
             retain: body.retain,
             // The topic may be in memory on some replicas and only on disk on others.
@@ -426,7 +428,7 @@ impl Machine {
             if item.share.is_some() {
                 self.unplace(item, effects);
             } else {
-                self.bodies.release(item.body);
+                self.bodies.release(item.body.id);
             }
         }
         self.changes.insert(StateKey::Outbox(target));
@@ -435,9 +437,9 @@ impl Machine {
     /// Moves a shared item with an unusable target to the unplaced queue. A QoS 0 item is dropped
     /// instead: the durable plane does not carry QoS 0, and no publisher waits for it.
     fn unplace(&mut self, item: Item, effects: &mut Vec<Effect>) {
-        let qos = self.bodies.get(item.body).map(|body| body.qos);
+        let qos = self.bodies.load(item.body.id).map(|body| body.qos);
         if qos == Some(Qos::AtMostOnce) {
-            self.bodies.release(item.body);
+            self.bodies.release(item.body.id);
             let cause = DropCause::NoMember;
             effects.push(Effect::Dropped { cause });
         } else {
@@ -456,18 +458,18 @@ impl Machine {
     ) -> VecDeque<(u64, WaitingItem)> {
         self.outbox
             .items(target, after, max_items, max_bytes)
-            .filter_map(|(number, item)| Some((number, self.waiting_item(item)?)))
+            .map(|(number, item)| (number, self.waiting_item(item)))
             .collect()
     }
 
-    pub(super) fn waiting_item(&self, item: &Item) -> Option<WaitingItem> {
-        let mut body = Body::Stored(self.bodies.reference(item.body)?);
+    pub(super) fn waiting_item(&self, item: &Item) -> WaitingItem {
+        let mut body = Body::Stored(item.body);
         self.bodies.resolve(&mut body);
-        Some(WaitingItem {
+        WaitingItem {
             publisher: item.publisher.clone(),
             body,
             share: item.share.as_deref().cloned(),
-        })
+        }
     }
 
     /// Returns the number up to which the outcome of every item of a target is recorded.

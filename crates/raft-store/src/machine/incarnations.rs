@@ -1,9 +1,12 @@
 //! PURE. The start and end of node incarnations, and the fences between connections.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use codec::ClientId;
+use session::Session;
 
+use super::steps::SESSION_COST;
 use super::{Machine, NodeRecord};
 use crate::model::command::{CloseReason, Disconnect, Effect, Ending, Refusal, Response};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId};
@@ -99,18 +102,80 @@ impl Machine {
         })
     }
 
-    /// Records every connection of these incarnations as closed, and drops the outbox items that
-    /// only they could take.
-    fn end_incarnations(&mut self, node: NodeId, upto: Incarnation, effects: &mut Vec<Effect>) {
-        let held: Vec<ClientId> = self
-            .held
-            .iter()
-            .filter(|(held_node, incarnation, _)| *held_node == node && *incarnation <= upto)
-            .map(|(_, _, client_id)| client_id.clone())
-            .collect();
-        for client_id in held {
+    /// Adds a connection to the index by incarnation.
+    pub(super) fn hold(&mut self, client_id: &ClientId, holder: &Holder) {
+        let held = self.held.entry((holder.node, holder.incarnation));
+        held.or_default().insert(client_id.clone());
+    }
+
+    /// Removes the index entry of a connection unless another one of this client shares it.
+    pub(super) fn forget_held(&mut self, client_id: &ClientId, gone: &Holder) {
+        let of = (gone.node, gone.incarnation);
+        let is_shared = self.sessions.get(client_id).is_some_and(|record| {
+            let mut others = record.connections();
+            others.any(|holder| (holder.node, holder.incarnation) == of)
+        });
+        if !is_shared && let Some(held) = self.held.get_mut(&of) {
+            held.remove(client_id);
+            if held.is_empty() {
+                self.held.remove(&of);
+            }
+        }
+    }
+
+    /// Returns the clients with a connection on an ended incarnation that is not yet recorded as
+    /// closed.
+    pub(super) fn ended_connections(
+        &self,
+    ) -> impl Iterator<Item = (&(NodeId, Incarnation), &BTreeSet<ClientId>)> {
+        let held = self.held.iter();
+        held.filter(|((node, incarnation), _)| self.is_incarnation_over(*node, *incarnation))
+    }
+
+    /// Step: closes connections of ended incarnations.
+    pub(super) fn close_ended_connections(&mut self, effects: &mut Vec<Effect>) {
+        let ended: Vec<_> = self.ended_connections().map(|(of, _)| *of).collect();
+        for (node, upto) in ended {
+            self.close_connections(node, upto, effects);
+        }
+    }
+
+    /// Closes a client's connections on ended incarnations before the steps reach them.
+    pub(super) fn close_ended_connections_of(
+        &mut self,
+        client_id: &ClientId,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.paging.is_none() {
+            return;
+        }
+        let ended = self.ended_connections();
+        let ended = ended.filter(|(_, held)| held.contains(client_id));
+        let ended: Vec<_> = ended.map(|(of, _)| *of).collect();
+        for (node, upto) in ended {
+            self.end_connections(client_id, node, upto, effects);
+        }
+    }
+
+    /// Closes the connections of a node's incarnations up to `upto`, as far as the budget allows.
+    fn close_connections(&mut self, node: NodeId, upto: Incarnation, effects: &mut Vec<Effect>) {
+        while self.budget.left > 0 {
+            let mut held = self.held.range((node, Incarnation(0))..=(node, upto));
+            let Some(client_id) = held.next().and_then(|(_, held)| held.first()).cloned() else {
+                return;
+            };
+            let subscriptions = self.session(&client_id).map(Session::subscription_count);
+            let subscriptions = u64::try_from(subscriptions.unwrap_or(0)).unwrap_or(u64::MAX);
+            self.budget
+                .spend(SESSION_COST.saturating_add(subscriptions));
             self.end_connections(&client_id, node, upto, effects);
         }
+    }
+
+    /// Records the connections of these incarnations as closed, and drops the outbox items that
+    /// only they could take. Steps close the connections that exceed the budget.
+    fn end_incarnations(&mut self, node: NodeId, upto: Incarnation, effects: &mut Vec<Effect>) {
+        self.close_connections(node, upto, effects);
         for target in self.outbox.node_targets(node, upto) {
             self.end_outbox_target(target, effects);
         }

@@ -4,90 +4,125 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use codec::{ClientId, TopicFilter};
+use codec::{ClientId, PacketId};
 use session::{
-    BodyRef, DeliveryParts, DeliveryRecord, PartsError, Session, SessionMeta, SessionParts,
-    Subscription,
+    BodyRef, DeliveryParts, DeliveryRecord, Input, PartsError, Session, SessionMeta, SessionParts,
 };
 
-use super::bodies::{Bodies, KnownBody};
+use super::bodies::{Bodies, CachedBody};
 use super::handover::TakenFrom;
 use super::members::LaterReplica;
 use super::outbox::Item;
 use super::retained_read::RetainedRead;
-use super::routes::Change;
+use super::tables::{ReadError, Reader, Tables, try_scan};
 use super::wills::{KeptWill, WillOrigin};
 use super::{Machine, NodeRecord, SessionRecord};
-use crate::model::encoding::{BODIES_FROM, EncodingError, decode_key, decode_record};
+use crate::model::encoding::{EncodingError, KeyRange, decode_key, decode_record};
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
+
+/// With more bodies than this to look up, scanning all of them is assumed to be faster.
+const POINT_READS_MAX: usize = 200_000;
 
 /// The stored state of a shard is invalid. The replica must not serve from it.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// A key or record cannot be decoded.
-    #[error("corrupt state in shard {shard}: {source}")]
-    Encoding {
-        /// Shard whose stored state is corrupt.
-        shard: ShardId,
-        /// The underlying decoding error.
-        source: EncodingError,
-    },
+    /// A row cannot be read or decoded.
+    #[error(transparent)]
+    Read(#[from] ReadError),
     /// The parts of a session contradict each other.
-    #[error("corrupt state in shard {shard}: session {client_id}: {source}")]
+    #[error("session {client_id}: {source}")]
     Session {
-        /// Shard whose stored state is corrupt.
-        shard: ShardId,
         /// Client that the session belongs to.
         client_id: ClientId,
         /// How the parts of the session contradict each other.
         source: PartsError,
     },
     /// A record refers to one that does not exist.
-    #[error("corrupt state in shard {shard}: {what} is missing")]
-    Missing {
-        /// Shard whose stored state is corrupt.
-        shard: ShardId,
-        /// Description of the missing record.
-        what: &'static str,
-    },
+    #[error("{0} is missing")]
+    Missing(&'static str),
 }
 
-/// Session parts collected during a load.
+impl From<EncodingError> for StateError {
+    fn from(error: EncodingError) -> Self {
+        Self::Read(error.into())
+    }
+}
+
+/// The parts of a session that are added after all rows have been read.
 #[derive(Default)]
-struct Incoming {
-    metas: BTreeMap<ClientId, SessionMeta>,
-    subscriptions: BTreeMap<ClientId, BTreeMap<TopicFilter, Subscription>>,
-    deliveries: BTreeMap<ClientId, BTreeMap<u64, DeliveryRecord>>,
-    inbound: BTreeMap<ClientId, BTreeSet<codec::PacketId>>,
+struct Handshakes {
+    deliveries: Vec<(u64, DeliveryRecord)>,
+    awaiting_pubrel: BTreeSet<PacketId>,
+}
+
+/// What a load keeps beside the state machine.
+struct Loading {
+    reader: Reader,
+    handshakes: BTreeMap<ClientId, Handshakes>,
+}
+
+impl Loading {
+    fn body(&self, id: u64) -> Result<BodyRef, ReadError> {
+        Ok(CachedBody::read(&self.reader, id)?.reference(id))
+    }
+
+    /// Returns the IDs of the bodies of all collected deliveries, ascending.
+    fn body_ids(&self) -> Vec<u64> {
+        let deliveries = self.handshakes.values().flat_map(|one| &one.deliveries);
+        let mut ids: Vec<u64> = deliveries.map(|(_, record)| record.body).collect();
+        // After PUBREC, a delivery has no body.
+        ids.retain(|id| *id != 0);
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+}
+
+fn session_from(client_id: &ClientId, parts: SessionParts) -> Result<Box<Session>, StateError> {
+    let session = Session::from_parts(parts).map_err(|source| StateError::Session {
+        client_id: client_id.clone(),
+        source,
+    });
+    session.map(Box::new)
+}
+
+fn without_parts(meta: SessionMeta) -> SessionParts {
+    SessionParts {
+        meta,
+        subscriptions: BTreeMap::new(),
+        deliveries: BTreeMap::new(),
+        awaiting_pubrel: BTreeSet::new(),
+    }
 }
 
 impl Machine {
-    /// Builds a shard from its stored pairs, in key order. Body contents
-    /// ([`crate::model::encoding::BODIES_FROM`]) are skipped and may be omitted.
+    /// Builds a shard from its tables. Once the shard has a layout, this reads no segment, and only
+    /// the bodies of deliveries outside the segments.
     ///
     /// # Errors
-    /// Fails if the pairs are corrupt or inconsistent.
-    pub fn load(
-        shard: ShardId,
-        entries: &mut dyn Iterator<Item = (Box<[u8]>, Box<[u8]>)>,
-    ) -> Result<Self, StateError> {
+    /// Fails if the rows that it reads are corrupt or inconsistent.
+    pub fn load(shard: ShardId, tables: &Arc<dyn Tables>) -> Result<Self, StateError> {
         let mut machine = Self::new(shard);
-        let mut incoming = Incoming::default();
-        for (key, value) in entries {
-            let encoding = |source| StateError::Encoding { shard, source };
-            if key.first() == BODIES_FROM.first() {
-                continue;
-            }
-            let key = decode_key(&key).map_err(encoding)?;
-            let record = decode_record(&key, Bytes::from(value)).map_err(encoding)?;
-            machine.restore(key, record, &mut incoming)?;
+        let mut loading = Loading {
+            reader: Reader::new(Arc::clone(tables)),
+            handshakes: BTreeMap::new(),
+        };
+        for range in KeyRange::LOADED {
+            try_scan(&**tables, range, |key, value| {
+                let key = decode_key(key)?;
+                let record = decode_record(&key, Bytes::copy_from_slice(value))?;
+                machine.restore(key, record, &mut loading)
+            })?;
         }
-        machine.restore_sessions(incoming)?;
+        machine.set_tables(tables);
+        let bodies = machine.restore_bodies(&loading)?;
+        for (client_id, handshakes) in loading.handshakes {
+            machine.restore_handshakes(&client_id, handshakes, &bodies)?;
+        }
         machine.restore_will_owners();
-        machine.boot_effects = machine.all_routes(Change::Added);
-        machine.boot_effects.extend(machine.members_effect());
-        machine.boot_effects.extend(machine.settings_effect());
+        machine.index_queues();
+        machine.is_unannounced = true;
         Ok(machine)
     }
 
@@ -99,7 +134,7 @@ impl Machine {
         &mut self,
         key: StateKey,
         record: StateRecord,
-        incoming: &mut Incoming,
+        loading: &mut Loading,
     ) -> Result<(), StateError> {
         match (key, record) {
             (
@@ -116,6 +151,7 @@ impl Machine {
                 self.next_epoch = next_epoch;
                 self.bodies = Bodies::starting_at(next_body);
                 self.next_version = next_version;
+                self.retained.mark_saved(next_version);
                 self.next_turn = next_turn;
             }
             (StateKey::ClusterVersion, StateRecord::ClusterVersion(version)) => {
@@ -149,21 +185,21 @@ impl Machine {
                 let refused = refused.into_iter().collect();
                 self.taken.insert(source, TakenFrom { upto, refused });
             }
-            (
-                StateKey::BodyIndex(id),
-                StateRecord::BodyIndex {
-                    references,
-                    size_bytes,
-                    expires_at,
-                    qos,
-                    retain,
-                },
-            ) => {
-                if id >= self.bodies.next {
-                    return Err(self.missing("the body id counter"));
+            (StateKey::Paging, StateRecord::Paging(paging)) => {
+                self.bodies.expiring = paging.expiring_bodies;
+                self.paging = Some(paging);
+            }
+            (StateKey::FanOut(number), StateRecord::FanOut(fan_out)) => {
+                let body = loading.body(fan_out.body)?;
+                self.fan_outs.insert(number, fan_out, body);
+            }
+            (StateKey::Pass(publisher), StateRecord::Pass(pass)) => {
+                if !self.fan_outs.set_pass(&publisher, Some(pass)) {
+                    return Err(StateError::Missing("a message of a pass"));
                 }
-                let body = KnownBody::stored(references, size_bytes, expires_at, qos, retain);
-                self.bodies.restore(id, body);
+            }
+            (StateKey::EndedQueue(id), StateRecord::EndedQueue(ended)) => {
+                self.ended_queues.insert(id, ended);
             }
             (StateKey::Fence(client_id), StateRecord::Fence { epoch }) => {
                 self.fences.insert(client_id, epoch);
@@ -177,49 +213,46 @@ impl Machine {
                     hosted,
                     owner,
                     restored,
+                    queue,
                 },
             ) => {
-                if let Some(meta) = hosted {
-                    incoming.metas.insert(client_id.clone(), meta);
-                }
-                let connections = formers.iter().map(|(_, holder)| holder).chain(&holder);
-                for held in connections {
-                    self.held
-                        .insert((held.node, held.incarnation, client_id.clone()));
-                }
+                let session = hosted.map(|meta| session_from(&client_id, without_parts(meta)));
                 let record = SessionRecord {
                     epoch,
                     holder,
                     newest_transient_former: formers.iter().map(|(epoch, _)| *epoch).max(),
                     formers,
                     owner,
-                    session: None,
+                    session: session.transpose()?,
+                    queue: queue.map(Box::new),
                     unsaved_from: u64::MAX,
                     is_restored: restored,
                     is_changed: false,
                 };
-                self.sessions.insert(client_id, record);
+                self.restore_session(client_id, record)?;
             }
             (StateKey::Inbound(client_id), StateRecord::Inbound(ids)) => {
-                let ids = ids.into_iter().collect();
-                incoming.inbound.insert(client_id, ids);
+                let handshakes = loading.handshakes.entry(client_id).or_default();
+                handshakes.awaiting_pubrel = ids.into_iter().collect();
             }
             (
                 StateKey::Subscription(client_id, filter),
                 StateRecord::Subscription(subscription),
             ) => {
-                incoming
-                    .subscriptions
-                    .entry(client_id)
-                    .or_default()
-                    .insert(filter, subscription);
+                let client_id = self.stored_client_id(&client_id);
+                let session = self.session(&client_id);
+                let session =
+                    session.ok_or(StateError::Missing("the session of a subscription"))?;
+                self.index_subscription(&client_id, &filter, &subscription, session.is_connected());
+                let input = Input::Subscribe {
+                    filter,
+                    subscription,
+                };
+                self.apply_to_session(&client_id, input);
             }
             (StateKey::Delivery(client_id, position), StateRecord::Delivery(delivery)) => {
-                incoming
-                    .deliveries
-                    .entry(client_id)
-                    .or_default()
-                    .insert(position, delivery);
+                let handshakes = loading.handshakes.entry(client_id).or_default();
+                handshakes.deliveries.push((position, delivery));
             }
             (StateKey::Outbox(target), StateRecord::Outbox { next_number }) => {
                 self.outbox.restore_target(target, next_number);
@@ -235,12 +268,11 @@ impl Machine {
                 self.wills.record_published(&publisher, self.time);
                 let item = Item {
                     publisher,
-                    body,
-                    size_bytes: self.body_reference(body)?.size_bytes,
+                    body: loading.body(body)?,
                     share: share.map(Arc::new),
                 };
                 if !self.outbox.restore_item(target, number, item) {
-                    return Err(self.missing("the outbox target of an item"));
+                    return Err(StateError::Missing("the outbox target of an item"));
                 }
             }
             (
@@ -279,69 +311,89 @@ impl Machine {
                     version,
                     expires_at,
                 },
-            ) => self.retained.restore(message, version, expires_at),
+            ) => self.retained.index(&message, version, expires_at),
             // `decode_record` always returns the variant that matches the key.
-            _ => return Err(self.missing("the record for a key")),
+            _ => return Err(StateError::Missing("the record for a key")),
         }
         Ok(())
     }
 
-    fn restore_sessions(&mut self, mut incoming: Incoming) -> Result<(), StateError> {
-        for (client_id, meta) in std::mem::take(&mut incoming.metas) {
-            let mut deliveries = BTreeMap::new();
-            for (position, record) in incoming.deliveries.remove(&client_id).unwrap_or_default() {
-                let body = if record.body == 0 {
-                    None
-                } else {
-                    Some(self.body_reference(record.body)?)
-                };
-                deliveries.insert(position, DeliveryParts { record, body });
-            }
-            let parts = SessionParts {
-                meta,
-                subscriptions: incoming
-                    .subscriptions
-                    .remove(&client_id)
-                    .unwrap_or_default(),
-                deliveries,
-                awaiting_pubrel: incoming.inbound.remove(&client_id).unwrap_or_default(),
-            };
-            let session = Session::from_parts(parts).map_err(|source| StateError::Session {
-                shard: self.shard,
-                client_id: client_id.clone(),
-                source,
-            })?;
-            self.index_session(&client_id, session);
+    /// Adds a session without its parts, and indexes it.
+    fn restore_session(
+        &mut self,
+        client_id: ClientId,
+        mut record: SessionRecord,
+    ) -> Result<(), StateError> {
+        let meta = record.session.as_ref().map(|session| session.meta());
+        if let Some(queue) = &record.queue
+            && (self.paging.is_none() || meta.is_none_or(|meta| meta.next_position != queue.first))
+        {
+            return Err(ReadError::Inconsistent(StateKey::Session(client_id)).into());
         }
-        let orphan = !incoming.deliveries.is_empty() || !incoming.subscriptions.is_empty();
-        if orphan {
-            Err(self.missing("the session of a delivery or subscription"))
-        } else {
-            Ok(())
+        for holder in record.connections() {
+            self.hold(&client_id, holder);
         }
-    }
-
-    /// Installs a restored session and adds it to the derived indexes.
-    fn index_session(&mut self, client_id: &ClientId, session: Session) {
-        let connected = session.is_connected();
-        for (filter, subscription) in session.subscriptions() {
-            self.index_subscription(client_id, filter, subscription, connected);
-        }
-        if let Some(deadline) = session.next_deadline() {
+        let session = record.session.as_deref();
+        if let Some(deadline) = session.and_then(Session::next_deadline) {
             self.deadlines.insert((deadline, client_id.clone()));
         }
-        if let Some(record) = self.sessions.get_mut(client_id) {
-            record.session = Some(Box::new(session));
-            record.mark_saved();
+        record.mark_saved();
+        self.sessions.insert(client_id, record);
+        Ok(())
+    }
+
+    /// Returns the bodies of the collected deliveries, in ID order. Without a layout, also counts
+    /// the bodies that expire, because no row has their number.
+    fn restore_bodies(&mut self, loading: &Loading) -> Result<Vec<BodyRef>, StateError> {
+        let ids = loading.body_ids();
+        if self.paging.is_some() && ids.len() <= POINT_READS_MAX {
+            let bodies = ids.into_iter().map(|id| loading.body(id));
+            return Ok(bodies.collect::<Result<_, _>>()?);
         }
+        let mut bodies = Vec::with_capacity(ids.len());
+        self.bodies.expiring = 0;
+        let tables = &*loading.reader.tables;
+        try_scan(tables, KeyRange::BODY_INDEXES, |key, value| {
+            let key = decode_key(key)?;
+            let StateKey::BodyIndex(id) = key else {
+                return Ok(());
+            };
+            if id >= self.bodies.next {
+                return Err(StateError::Missing("the body ID counter"));
+            }
+            let record = decode_record(&key, Bytes::copy_from_slice(value))?;
+            let body = CachedBody::from_index(id, &record)?.reference(id);
+            let expires = u64::from(body.expires_at.is_some());
+            self.bodies.expiring = self.bodies.expiring.saturating_add(expires);
+            bodies.extend(ids.binary_search(&id).map(|_| body));
+            Ok(())
+        })?;
+        Ok(bodies)
     }
 
-    fn body_reference(&self, id: u64) -> Result<BodyRef, StateError> {
-        (self.bodies.reference(id)).ok_or_else(|| self.missing("a message body"))
-    }
-
-    fn missing(&self, what: &'static str) -> StateError {
-        let shard = self.shard;
-        StateError::Missing { shard, what }
+    /// Adds its deliveries and inbound packet IDs to a session.
+    fn restore_handshakes(
+        &mut self,
+        client_id: &ClientId,
+        handshakes: Handshakes,
+        bodies: &[BodyRef],
+    ) -> Result<(), StateError> {
+        let record = self.sessions.get_mut(client_id);
+        let session = record.and_then(|record| record.session.as_mut());
+        let session = session.ok_or(StateError::Missing("the session of a delivery"))?;
+        let mut parts = session.parts();
+        parts.awaiting_pubrel = handshakes.awaiting_pubrel;
+        for (position, record) in handshakes.deliveries {
+            let found = bodies.binary_search_by_key(&record.body, |body| body.id);
+            let body = found.ok().and_then(|at| bodies.get(at)).copied();
+            if body.is_none() && record.body != 0 {
+                return Err(StateError::Missing("a message body"));
+            }
+            parts
+                .deliveries
+                .insert(position, DeliveryParts { record, body });
+        }
+        *session = session_from(client_id, parts)?;
+        Ok(())
     }
 }

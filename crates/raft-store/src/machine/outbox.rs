@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use codec::{ClientId, TopicFilter};
+use session::BodyRef;
 
 use super::Machine;
 use crate::model::command::{Lane, OutboxTarget};
@@ -38,9 +39,8 @@ pub(super) struct TargetQueue {
 pub(super) struct Item {
     /// Client that published the message; its own No Local subscriptions do not get it.
     pub(super) publisher: ClientId,
-    /// Id of the body. The item holds one reference.
-    pub(super) body: u64,
-    pub(super) size_bytes: u32,
+    /// The item holds one reference to the body.
+    pub(super) body: BodyRef,
     /// The shared subscription to deliver to one member of.
     pub(super) share: Option<Arc<TopicFilter>>,
 }
@@ -96,7 +96,7 @@ impl Machine {
 impl Outbox {
     /// Appends an item and returns its number.
     pub(super) fn push(&mut self, target: OutboxTarget, item: Item) -> u64 {
-        self.bytes = self.bytes.saturating_add(u64::from(item.size_bytes));
+        self.bytes = self.bytes.saturating_add(u64::from(item.body.size_bytes));
         if matches!(target, OutboxTarget::Shard(_)) {
             self.pushes = self.pushes.wrapping_add(1);
         }
@@ -110,7 +110,7 @@ impl Outbox {
     /// Removes and returns one item.
     pub(super) fn take(&mut self, target: OutboxTarget, number: u64) -> Option<Item> {
         let item = self.targets.get_mut(&target)?.items.remove(&number)?;
-        self.bytes = self.bytes.saturating_sub(u64::from(item.size_bytes));
+        self.bytes = self.bytes.saturating_sub(u64::from(item.body.size_bytes));
         Some(item)
     }
 
@@ -150,7 +150,7 @@ impl Outbox {
     fn forget_bytes(&mut self, items: &[(u64, Item)]) {
         let bytes: u64 = items
             .iter()
-            .map(|(_, item)| u64::from(item.size_bytes))
+            .map(|(_, item)| u64::from(item.body.size_bytes))
             .sum();
         self.bytes = self.bytes.saturating_sub(bytes);
     }
@@ -184,7 +184,7 @@ impl Outbox {
         if number >= queue.next_number {
             return false;
         }
-        self.bytes = self.bytes.saturating_add(u64::from(item.size_bytes));
+        self.bytes = self.bytes.saturating_add(u64::from(item.body.size_bytes));
         queue.items.insert(number, item);
         true
     }
@@ -245,7 +245,7 @@ impl Outbox {
             .take(max_items)
             .take_while(move |(_, item)| {
                 let fits = bytes < max_bytes;
-                let size = usize::try_from(item.size_bytes).unwrap_or(usize::MAX);
+                let size = usize::try_from(item.body.size_bytes).unwrap_or(usize::MAX);
                 bytes = bytes.saturating_add(size);
                 fits
             })

@@ -16,6 +16,31 @@ use crate::model::state::StateKey;
 pub(super) struct Reached {
     pub(super) matched: u32,
     pub(super) rejected: bool,
+    /// The number of its fan-out, if steps must deliver it.
+    pub(super) deferred: Option<u64>,
+}
+
+/// What delivery needs to know about a message, whether or not its content is in memory.
+pub(super) struct Original<'a> {
+    pub(super) body: BodyRef,
+    pub(super) topic: &'a TopicName,
+    /// The QoS it was published with.
+    pub(super) qos: Qos,
+    /// The RETAIN flag it was published with.
+    pub(super) retain: bool,
+    pub(super) retained_version: Option<u64>,
+}
+
+impl NewBody {
+    fn original(&self) -> Original<'_> {
+        Original {
+            body: self.reference,
+            topic: &self.stored.message.topic,
+            qos: self.stored.message.qos,
+            retain: self.stored.message.retain,
+            retained_version: self.stored.retained_version,
+        }
+    }
 }
 
 /// The outcome of offering a copy to a session.
@@ -45,6 +70,9 @@ impl Machine {
         let expires_at = self.expiry_of(message);
         let reached =
             self.deliver_message(client_id, message, expires_at, *retained_version, effects);
+        if let Some(number) = reached.deferred {
+            return Response::Deferred { number };
+        }
         Response::Published {
             matched: reached.matched,
             rejected: reached.rejected,
@@ -61,14 +89,13 @@ impl Machine {
         retained_version: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Reached {
-        let mut matches = self.durable_matches(publisher, &message.topic, message.qos);
-        let mut reached = Reached::default();
-        if !matches.is_empty() {
-            let body = self.begin_body(message, expires_at, retained_version);
-            reached = self.deliver_to_all(&mut matches, &body, effects);
-            self.finish_body(&body);
+        let is_wide = self.find_matches(publisher, message);
+        if self.matches.is_empty() && !is_wide {
+            return Reached::default();
         }
-        self.matches = matches;
+        let body = self.begin_body(message, expires_at, retained_version);
+        let reached = self.deliver_to_matches(publisher, &body.original(), is_wide, effects);
+        self.finish_body(&body);
         reached
     }
 
@@ -79,61 +106,77 @@ impl Machine {
         publisher: &ClientId,
         body: &NewBody,
         effects: &mut Vec<Effect>,
-    ) {
-        let message = &body.stored.message;
-        let mut matches = self.durable_matches(publisher, &message.topic, message.qos);
-        self.deliver_to_all(&mut matches, body, effects);
-        self.matches = matches;
+    ) -> Reached {
+        let is_wide = self.find_matches(publisher, &body.stored.message);
+        if self.matches.is_empty() && !is_wide {
+            return Reached::default();
+        }
+        self.deliver_to_matches(publisher, &body.original(), is_wide, effects)
     }
 
-    /// Returns the sessions that receive a message of this QoS on the durable plane. QoS 0 uses the
-    /// live plane (DESIGN section 3). The caller must return the buffer to `self.matches`.
-    fn durable_matches(
+    /// Fills `self.matches` with the sessions that receive a message on the durable plane. QoS 0
+    /// uses the live plane (DESIGN section 3). Returns whether the topic has more subscribers than
+    /// the budget allows, in which case the list is incomplete.
+    fn find_matches(&mut self, publisher: &ClientId, message: &Message) -> bool {
+        if message.qos == Qos::AtMostOnce {
+            return false;
+        }
+        let max = usize::try_from(self.budget.allowance()).unwrap_or(usize::MAX);
+        let is_publisher = |subscriber: &ClientId| subscriber == publisher;
+        let matches = &mut self.matches;
+        let is_wide = (self.router).route(&message.topic, None, max, is_publisher, matches);
+        self.budget
+            .spend(u64::try_from(matches.len()).unwrap_or(u64::MAX));
+        matches.retain(|matched| matched.qos != Qos::AtMostOnce);
+        is_wide
+    }
+
+    /// Delivers a message to `self.matches`, or leaves it to steps.
+    fn deliver_to_matches(
         &mut self,
         publisher: &ClientId,
-        topic: &TopicName,
-        qos: Qos,
-    ) -> Vec<Match<ClientId>> {
-        let mut matches = std::mem::take(&mut self.matches);
-        let is_publisher = |subscriber: &ClientId| subscriber == publisher;
-        self.router.route(topic, is_publisher, &mut matches);
-        matches.retain(|matched| effective_qos(qos, matched.qos) != Qos::AtMostOnce);
-        matches
-    }
-
-    fn deliver_to_all(
-        &mut self,
-        matches: &mut Vec<Match<ClientId>>,
-        body: &NewBody,
+        message: &Original<'_>,
+        is_wide: bool,
         effects: &mut Vec<Effect>,
     ) -> Reached {
+        let mut matches = std::mem::take(&mut self.matches);
         let mut reached = Reached::default();
-        for matched in matches.drain(..) {
-            self.deliver_to(matched, body, &mut reached, effects);
+        if is_wide || self.fan_outs.precedes(publisher, message) {
+            reached.deferred = self.defer(publisher, message);
+        } else {
+            for matched in &matches {
+                self.deliver_to(matched, message, &mut reached, effects);
+            }
         }
+        matches.clear();
+        self.matches = matches;
         reached
     }
 
-    fn deliver_to(
+    /// Delivers a copy to one matching session, unless it receives the message on the live plane.
+    pub(super) fn deliver_to(
         &mut self,
-        matched: Match<ClientId>,
-        body: &NewBody,
+        matched: &Match<ClientId>,
+        message: &Original<'_>,
         reached: &mut Reached,
         effects: &mut Vec<Effect>,
     ) {
-        let message = &body.stored.message;
-        let client_id = matched.subscriber;
-        let version = body.stored.retained_version;
-        let has_room = version.is_none_or(|_| self.can_track(&client_id, &message.topic));
+        let qos = effective_qos(message.qos, matched.qos);
+        if qos == Qos::AtMostOnce {
+            return;
+        }
+        let client_id = &matched.subscriber;
+        let version = message.retained_version;
+        let has_room = version.is_none_or(|_| self.can_track(client_id, message.topic));
         let delivery = Delivery {
-            body: Body::Stored(body.reference),
-            qos: effective_qos(message.qos, matched.qos),
+            body: Body::Stored(message.body),
+            qos,
             retain: matched.retain_as_published && message.retain,
-            identifiers: matched.identifiers,
+            identifiers: matched.identifiers.clone(),
             share: None,
         };
         let offered = if has_room {
-            self.offer(&client_id, delivery, false, effects)
+            self.offer(client_id, delivery, false, effects)
         } else {
             Offered::Full
         };
@@ -142,7 +185,7 @@ impl Machine {
             Offered::Dropped => {}
             Offered::Taken => {
                 if let Some(version) = version {
-                    self.track_live_copy(&client_id, &message.topic, version);
+                    self.track_live_copy(client_id, message.topic, version);
                 }
             }
             // A QoS 2 publisher cannot be notified, so the loss is counted.
@@ -165,17 +208,12 @@ impl Machine {
         is_quiet: bool,
         effects: &mut Vec<Effect>,
     ) -> Offered {
-        let now = self.time;
         let BodyRef { id, .. } = delivery.body.reference();
-        let Some(session) = self
-            .sessions
-            .get_mut(client_id)
-            .and_then(|record| record.session.as_mut())
-        else {
-            return Offered::NoSession;
-        };
         let mut outputs = std::mem::take(&mut self.outputs);
-        session.apply(now, Input::Deliver(delivery), &mut outputs);
+        if !self.apply_inputs(client_id, [Input::Deliver(delivery)], &mut outputs) {
+            self.outputs = outputs;
+            return Offered::NoSession;
+        }
         let mut offered = Offered::Dropped;
         for output in &outputs {
             match output {
@@ -234,24 +272,19 @@ impl Machine {
         acknowledgements: &[Acknowledgement],
         effects: &mut Vec<Effect>,
     ) -> Response {
-        let now = self.time;
-        let mut outputs = std::mem::take(&mut self.outputs);
-        {
-            let Some(session) = self.current_session(client_id, epoch) else {
-                return Response::Refused(Refusal::StaleEpoch);
-            };
-            for acknowledgement in acknowledgements {
-                let input = match *acknowledgement {
-                    Acknowledgement::Puback(packet_id) => Input::Puback { packet_id },
-                    Acknowledgement::Pubrec(packet_id, reason_code) => Input::Pubrec {
-                        packet_id,
-                        reason_code,
-                    },
-                    Acknowledgement::Pubcomp(packet_id) => Input::Pubcomp { packet_id },
-                };
-                session.apply(now, input, &mut outputs);
-            }
+        if self.current_session(client_id, epoch).is_none() {
+            return Response::Refused(Refusal::StaleEpoch);
         }
+        let input = |acknowledgement: &Acknowledgement| match *acknowledgement {
+            Acknowledgement::Puback(packet_id) => Input::Puback { packet_id },
+            Acknowledgement::Pubrec(packet_id, reason_code) => Input::Pubrec {
+                packet_id,
+                reason_code,
+            },
+            Acknowledgement::Pubcomp(packet_id) => Input::Pubcomp { packet_id },
+        };
+        let mut outputs = std::mem::take(&mut self.outputs);
+        self.apply_inputs(client_id, acknowledgements.iter().map(input), &mut outputs);
         self.process_outputs(client_id, &mut outputs, effects);
         self.outputs = outputs;
         Response::Done
@@ -264,7 +297,9 @@ impl Machine {
         outputs: &mut Vec<Output>,
         effects: &mut Vec<Effect>,
     ) {
-        let (holder, unsaved_from) = self.session_changes(client_id);
+        // A full queue that rejects or drops the new message is unchanged, and is not saved again.
+        let is_changed = outputs.is_empty() || !outputs.iter().all(is_of_new_message);
+        let (holder, unsaved_from) = self.session_changes(client_id, is_changed);
         for output in outputs.drain(..) {
             match output {
                 Output::Send {
@@ -275,6 +310,9 @@ impl Machine {
                     self.delivery_changed(client_id, position, unsaved_from);
                     if let Some(holder) = holder {
                         self.bodies.resolve(&mut delivery.body);
+                        if let Body::Stored(body) = delivery.body {
+                            self.bodies.prefetch(body.id);
+                        }
                         effects.push(Effect::Send {
                             holder,
                             position,
@@ -301,6 +339,7 @@ impl Machine {
                         });
                     }
                 }
+                Output::Queued { .. } if self.paging.is_some() => {}
                 Output::Queued { position } | Output::Completed { position } => {
                     self.delivery_changed(client_id, position, unsaved_from);
                 }
@@ -331,15 +370,15 @@ impl Machine {
         }
     }
 
-    /// Marks the session as changed. Returns its connection and its first unsaved delivery
+    /// Marks the session if it has changed. Returns its connection and its first unsaved delivery
     /// position.
-    fn session_changes(&mut self, client_id: &ClientId) -> (Option<Holder>, u64) {
+    fn session_changes(&mut self, client_id: &ClientId, is_changed: bool) -> (Option<Holder>, u64) {
         let key = || StateKey::Session(client_id.clone());
         let Some(record) = self.sessions.get_mut(client_id) else {
             self.changes.insert(key());
             return (None, u64::MAX);
         };
-        if !std::mem::replace(&mut record.is_changed, true) {
+        if is_changed && !std::mem::replace(&mut record.is_changed, true) {
             self.changes.insert(key());
         }
         (record.holder, record.unsaved_from)

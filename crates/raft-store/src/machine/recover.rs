@@ -10,6 +10,7 @@ use session::{DeliveryPhase, Session, SessionParts};
 
 use super::Machine;
 use super::handover::TakenFrom;
+use super::steps::Budget;
 use crate::model::command::{Effect, Lane, OutboxTarget, Recover, Response};
 use crate::model::ids::{NodeId, ShardId};
 use crate::model::state::StateKey;
@@ -23,12 +24,12 @@ const IDS_SKIPPED: u16 = 1 << 15;
 impl Machine {
     /// Recovers this shard for a cluster of only the given members.
     pub(super) fn recover(&mut self, recover: Recover, effects: &mut Vec<Effect>) -> Response {
+        // Recovery must leave no connection open, and no client is waiting.
+        self.budget = Budget::UNLIMITED;
+        self.close_ended_connections(effects);
         let live = self.nodes.iter().filter(|(_, known)| !known.down);
         let live = live.map(|(node, known)| (*node, known.incarnation));
-        let holding = self
-            .held
-            .iter()
-            .map(|(node, incarnation, _)| (*node, *incarnation));
+        let holding = self.held.keys().copied();
         let live: BTreeSet<_> = live.chain(holding).collect();
         for (node, incarnation) in live {
             self.declare_down(node, incarnation, effects);
@@ -39,6 +40,7 @@ impl Machine {
             self.join_lanes(shard, &lane, effects);
         }
         self.forget_handshakes();
+        self.index_queues();
         if !recover.members.is_empty() {
             // Include nodes that were members before the member table existed.
             let served = self.nodes.keys().copied();

@@ -6,128 +6,20 @@
 //! that it receives live and drops any retained copy that is not newer. The last value that a new
 //! subscriber sees is therefore never stale (see `retained_read`).
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use codec::{ClientId, Message, Timestamp, TopicFilter, TopicName};
-use router::RetainedTree;
-use session::{Body, Delivery, DropCause, StoredMessage};
+use codec::{ClientId, TopicFilter, TopicName};
+use session::{Body, Delivery, DropCause};
 
 use super::Machine;
 use super::publish::Offered;
 use super::retained_read::TRACKED_TOPICS_MAX;
+use super::retained_store::RetainedLookup;
 use crate::model::command::{
-    DeliverRetained, Effect, Refusal, Response, RetainedCopy, RetainedLimits, SetRetained,
+    DeliverRetained, Effect, Refusal, Response, RetainedCopy, SetRetained,
 };
-use crate::model::state::{StateKey, StateRecord};
+use crate::model::state::StateKey;
 
 /// Maximum number of expired messages that one entry removes, to bound its work.
 const PURGED_MAX: usize = 16;
-
-/// The retained messages of a shard.
-#[derive(Debug, Default)]
-pub(super) struct RetainedMessages {
-    topics: RetainedTree<Arc<StoredMessage>>,
-    /// Retained messages that expire, by time. Derived from `topics`.
-    expiring: BTreeSet<(Timestamp, TopicName)>,
-    bytes: u64,
-}
-
-/// One page of the retained messages that match a filter.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RetainedPage {
-    /// The messages, each with its version and expiry time, and with id 0.
-    pub messages: Vec<Arc<StoredMessage>>,
-    /// The topic after which the next page starts; `None` on the last page. An empty page is not
-    /// necessarily the last.
-    pub continue_after: Option<TopicName>,
-}
-
-fn size_bytes(message: &Message) -> u64 {
-    u64::try_from(message.size()).unwrap_or(u64::MAX)
-}
-
-impl RetainedMessages {
-    fn insert(&mut self, stored: Arc<StoredMessage>) {
-        let topic = stored.message.topic.clone();
-        self.bytes = self.bytes.saturating_add(size_bytes(&stored.message));
-        if let Some(expires_at) = stored.expires_at {
-            self.expiring.insert((expires_at, topic.clone()));
-        }
-        if let Some(replaced) = self.topics.insert(&topic, stored) {
-            self.forget(&replaced);
-        }
-    }
-
-    fn remove(&mut self, topic: &TopicName) -> bool {
-        let removed = self.topics.remove(topic);
-        if let Some(removed) = &removed {
-            self.forget(removed);
-        }
-        removed.is_some()
-    }
-
-    /// Removes a replaced or deleted message from the byte count and the expiry index.
-    fn forget(&mut self, gone: &StoredMessage) {
-        self.bytes = self.bytes.saturating_sub(size_bytes(&gone.message));
-        let Some(expires_at) = gone.expires_at else {
-            return;
-        };
-        let topic = &gone.message.topic;
-        let present = self.topics.get(topic);
-        if present.is_none_or(|present| present.expires_at != gone.expires_at) {
-            self.expiring.remove(&(expires_at, topic.clone()));
-        }
-    }
-
-    /// Returns whether a message is within the limits. A smaller replacement is always accepted.
-    fn has_room(&self, message: &Message, limits: RetainedLimits) -> bool {
-        let replaced = self.topics.get(&message.topic);
-        let before = replaced.map_or(0, |stored| size_bytes(&stored.message));
-        let count = u64::try_from(self.topics.len()).unwrap_or(u64::MAX);
-        let has_place = replaced.is_some() || count < limits.messages_max;
-        let size = size_bytes(message);
-        let bytes = self.bytes.saturating_sub(before).saturating_add(size);
-        has_place && (bytes <= limits.bytes_max || size < before)
-    }
-
-    /// Returns the topic of the message that expired first.
-    fn expired(&self, now: Timestamp) -> Option<TopicName> {
-        let (expires_at, topic) = self.expiring.first()?;
-        (*expires_at <= now).then(|| topic.clone())
-    }
-
-    /// Returns whether any retained message has an expiry time.
-    pub(super) fn has_expiring(&self) -> bool {
-        !self.expiring.is_empty()
-    }
-
-    pub(super) fn topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.topics.iter().map(|(topic, _)| topic)
-    }
-
-    pub(super) fn record(&self, topic: &TopicName) -> Option<StateRecord> {
-        self.topics.get(topic).map(|stored| StateRecord::Retained {
-            message: stored.message.clone(),
-            version: stored.retained_version.unwrap_or_default(),
-            expires_at: stored.expires_at,
-        })
-    }
-
-    pub(super) fn restore(
-        &mut self,
-        message: Message,
-        version: u64,
-        expires_at: Option<Timestamp>,
-    ) {
-        self.insert(Arc::new(StoredMessage {
-            id: 0,
-            message,
-            expires_at,
-            retained_version: Some(version),
-        }));
-    }
-}
 
 impl Machine {
     /// Stores, replaces or clears a topic's retained message [MQTT-3.3.1-5] [MQTT-3.3.1-6].
@@ -151,12 +43,8 @@ impl Machine {
         if clears {
             self.retained.remove(&topic);
         } else {
-            self.retained.insert(Arc::new(StoredMessage {
-                id: 0,
-                message: message.detached(),
-                expires_at: self.expiry_of(message),
-                retained_version: Some(version),
-            }));
+            let expires_at = self.expiry_of(message);
+            self.retained.insert(message, version, expires_at);
         }
         self.changes.insert(StateKey::Retained(topic));
         Response::RetainedSet { version }
@@ -173,8 +61,8 @@ impl Machine {
         }
     }
 
-    /// Returns one page of the unexpired retained messages that match a filter, in topic order: at
-    /// most `max_items`, and about `max_bytes`.
+    /// Finds one page of the unexpired retained messages that match a filter, in topic order: at
+    /// most `max_items`, and about `max_bytes`. Reads nothing from disk.
     #[must_use]
     pub fn retained(
         &self,
@@ -182,41 +70,21 @@ impl Machine {
         after: Option<&TopicName>,
         max_items: usize,
         max_bytes: u64,
-    ) -> RetainedPage {
-        let page = self.retained.topics.matching(filter, after, max_items);
-        let mut messages = Vec::new();
-        let mut bytes = 0_u64;
-        for (topic, stored) in page.found {
-            messages.extend(self.visible(stored).cloned());
-            bytes = bytes.saturating_add(size_bytes(&stored.message));
-            if bytes >= max_bytes {
-                return RetainedPage {
-                    messages,
-                    continue_after: Some(topic.clone()),
-                };
-            }
-        }
-        RetainedPage {
-            messages,
-            continue_after: page.continue_after.cloned(),
-        }
-    }
-
-    fn visible<'a>(&self, stored: &'a Arc<StoredMessage>) -> Option<&'a Arc<StoredMessage>> {
-        let expired = stored.expires_at.is_some_and(|at| at <= self.time);
-        (!expired).then_some(stored)
+    ) -> RetainedLookup {
+        let limits = (max_items, max_bytes);
+        self.retained.lookup(filter, after, limits, self.time)
     }
 
     /// Returns the number of topics with a retained message.
     #[must_use]
     pub fn retained_count(&self) -> usize {
-        self.retained.topics.len()
+        self.retained.len()
     }
 
     /// Returns the total size (`Message::size`) of the retained messages.
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {
-        self.retained.bytes
+        self.retained.bytes()
     }
 
     /// Returns whether a live copy of a retained message can be tracked, or needs no tracking.

@@ -64,20 +64,32 @@ impl Machine {
         }
     }
 
-    /// Returns every route of this state. A loaded replica initializes its node's route table with
-    /// them.
-    pub(super) fn all_routes(&self, change: Change) -> Vec<Effect> {
-        let mut out = Vec::new();
+    /// Passes every route of this state to `visit`, once per reference.
+    pub(super) fn visit_routes(&self, mut visit: impl FnMut(TopicFilter, RouteTarget)) {
+        let mut added = Vec::new();
         for record in self.sessions.values() {
-            let Some(session) = &record.session else {
-                continue;
-            };
-            for (filter, subscription) in session.subscriptions() {
+            let sessions = record.session.iter();
+            for (filter, subscription) in sessions.flat_map(|session| session.subscriptions()) {
                 let granted = subscription.options.qos;
-                self.route_subscription(change, filter, granted, record.holder, &mut out);
+                self.route_subscription(Change::Added, filter, granted, record.holder, &mut added);
+            }
+            for effect in added.drain(..) {
+                if let Effect::RouteAdded { filter, target } = effect {
+                    visit(filter, target);
+                }
             }
         }
-        out
+    }
+
+    /// Returns the routes, members and settings of a loaded state, unless the node has them.
+    pub(super) fn announce(&mut self) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if std::mem::take(&mut self.is_unannounced) {
+            self.visit_routes(|filter, target| effects.push(Effect::RouteAdded { filter, target }));
+            effects.extend(self.members_effect());
+            effects.extend(self.settings_effect());
+        }
+        effects
     }
 }
 

@@ -10,6 +10,7 @@ use crate::model::command::{
     CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response, SetWindow,
 };
 use crate::model::ids::{Epoch, Holder};
+use crate::model::paging::{EndedQueue, PagedQueue};
 use crate::model::state::StateKey;
 
 /// The existing session that a CONNECT finds.
@@ -19,15 +20,35 @@ struct Previous {
     /// Whether that connection is still open.
     connected: bool,
     /// The hosted session; `None` for a transient one, which ends now.
-    session: Option<Box<Session>>,
+    session: Option<Hosted>,
     unsaved_from: u64,
     is_restored: bool,
+}
+
+/// A session and its paged queue, taken out of their record.
+struct Hosted {
+    session: Box<Session>,
+    queue: Option<Box<PagedQueue>>,
+}
+
+impl SessionRecord {
+    fn take_hosted(&mut self) -> Option<Hosted> {
+        let (session, queue) = (self.session.take()?, self.queue.take());
+        Some(Hosted { session, queue })
+    }
+
+    /// Returns the connections that are not recorded as closed, oldest first.
+    pub(super) fn connections(&self) -> impl Iterator<Item = &Holder> {
+        let formers = self.formers.iter().map(|(_, holder)| holder);
+        formers.chain(&self.holder)
+    }
 }
 
 impl Machine {
     /// Takes over, resumes or clears the session [MQTT-3.1.2-4..6, 3.1.4-3]. Refuses if the session
     /// belongs to another user.
     pub(super) fn connect(&mut self, connect: Connect, effects: &mut Vec<Effect>) -> Response {
+        self.close_ended_connections_of(&connect.client_id, effects);
         if self.belongs_to_another(&connect) {
             return Response::Refused(Refusal::NotOwner);
         }
@@ -37,6 +58,7 @@ impl Machine {
             clean_start,
             ..
         } = connect;
+        let client_id = self.stored_client_id(&client_id);
         let epoch = Epoch(self.next_epoch);
         self.next_epoch = self.next_epoch.saturating_add(1);
         let newest_transient_former = self.newest_transient_connection(&client_id);
@@ -52,25 +74,20 @@ impl Machine {
         }
         let session_present = resumed.is_some();
         let hosted = session_present || connect.session_expiry_interval_s > 0;
-        let mut session = resumed.or_else(|| hosted.then(|| Box::new(Session::new())));
+        let (session, queue) = match resumed {
+            Some(Hosted { session, queue }) => (Some(session), queue),
+            None => (hosted.then(Box::default), None),
+        };
         // Collect the in-flight messages before refilling the window: new ones are sent without
         // DUP.
         self.resume_retained_reads(&client_id);
         let resumed = self.resumed(&client_id, holder, session.as_deref());
-        let mut outputs = Vec::new();
-        if let Some(session) = &mut session {
-            let input = Input::Connect {
-                receive_maximum: connect.receive_maximum,
-                session_expiry_interval_s: connect.session_expiry_interval_s,
-                limits: connect.limits,
-            };
-            session.apply(self.time, input, &mut outputs);
+        if let Some(session) = &session {
             self.route_connection(Change::Added, session, holder.node, effects);
             self.set_shared_connected(&client_id, session, true);
         }
         let former_connections = !formers.is_empty();
-        self.held
-            .insert((holder.node, holder.incarnation, client_id.clone()));
+        self.hold(&client_id, &holder);
         let record = SessionRecord {
             epoch,
             holder: Some(holder),
@@ -78,12 +95,20 @@ impl Machine {
             newest_transient_former,
             owner: connect.owner,
             session,
+            queue,
             unsaved_from: unsaved_from.filter(|_| session_present).unwrap_or(u64::MAX),
             is_restored: false,
             is_changed: false,
         };
         self.sessions.insert(client_id.clone(), record);
         effects.push(resumed);
+        let input = Input::Connect {
+            receive_maximum: connect.receive_maximum,
+            session_expiry_interval_s: connect.session_expiry_interval_s,
+            limits: connect.limits,
+        };
+        let mut outputs = Vec::new();
+        self.apply_inputs(&client_id, [input], &mut outputs);
         self.process_outputs(&client_id, &mut outputs, effects);
         Response::Connected {
             epoch,
@@ -155,14 +180,15 @@ impl Machine {
         client_id: &ClientId,
         effects: &mut Vec<Effect>,
     ) -> (Vec<(Epoch, Holder)>, Option<Previous>) {
-        let Some(record) = self.sessions.remove(client_id) else {
+        let Some(mut record) = self.sessions.remove(client_id) else {
             return (Vec::new(), None);
         };
+        let session = record.take_hosted();
         let mut formers = record.formers;
         let previous = Previous {
             epoch: record.epoch,
             connected: record.holder.is_some(),
-            session: record.session,
+            session,
             unsaved_from: record.unsaved_from,
             is_restored: record.is_restored,
         };
@@ -172,7 +198,7 @@ impl Machine {
                 holder,
                 reason: CloseReason::TakenOver,
             });
-            if let Some(session) = &previous.session {
+            if let Some(Hosted { session, .. }) = &previous.session {
                 self.route_connection(Change::Removed, session, holder.node, effects);
             }
             self.pause_retained_reads(client_id);
@@ -188,17 +214,18 @@ impl Machine {
         previous: Option<Previous>,
         clean_start: bool,
         effects: &mut Vec<Effect>,
-    ) -> Option<Box<Session>> {
+    ) -> Option<Hosted> {
         let Previous {
             epoch,
             connected,
             session,
             ..
         } = previous?;
-        let Some(session) = session else {
+        let Some(hosted) = session else {
             self.end_will(epoch, connected);
             return None;
         };
+        let session = &hosted.session;
         let deadline = session.next_deadline();
         if let Some(deadline) = deadline {
             self.deadlines.remove(&(deadline, client_id.clone()));
@@ -208,11 +235,11 @@ impl Machine {
         let ends_with_connection = connected && session.session_expiry_interval_s() == 0;
         if clean_start || expired || ends_with_connection {
             self.end_will(epoch, connected);
-            self.discard(client_id, session, effects);
+            self.discard(client_id, hosted, effects);
             return None;
         }
         self.resume_cancels_will(epoch, connected);
-        Some(session)
+        Some(hosted)
     }
 
     /// Makes the will of an ended session due. If the connection is still open, the will waits
@@ -232,6 +259,7 @@ impl Machine {
         };
         let mut outputs = Vec::new();
         session.set_window(now, set.window, &mut outputs);
+        self.apply_inputs(&set.client_id, [], &mut outputs);
         self.process_outputs(&set.client_id, &mut outputs, effects);
         Response::Done
     }
@@ -264,21 +292,22 @@ impl Machine {
         let Some(record) = self.sessions.get_mut(client_id) else {
             return Response::Done;
         };
-        let Some(session) = record.session.take() else {
+        let Some(hosted) = record.take_hosted() else {
             self.close_will(epoch, ending, SessionEnd::WithConnection);
             self.forget_if_empty(client_id);
             return Response::Done;
         };
+        let session = &hosted.session;
         let interval_s =
             session_expiry_interval_s.unwrap_or_else(|| session.session_expiry_interval_s());
         self.close_will(epoch, ending, SessionEnd::after(self.time, interval_s));
         self.pause_retained_reads(client_id);
-        self.route_connection(Change::Removed, &session, holder.node, effects);
+        self.route_connection(Change::Removed, session, holder.node, effects);
         if interval_s == 0 {
-            self.discard(client_id, session, effects);
+            self.discard(client_id, hosted, effects);
             self.forget_if_empty(client_id);
         } else {
-            self.start_expiry(client_id, session, session_expiry_interval_s, effects);
+            self.start_expiry(client_id, hosted, session_expiry_interval_s, effects);
         }
         Response::Done
     }
@@ -287,7 +316,7 @@ impl Machine {
     fn start_expiry(
         &mut self,
         client_id: &ClientId,
-        mut session: Box<Session>,
+        Hosted { mut session, queue }: Hosted,
         session_expiry_interval_s: Option<u32>,
         effects: &mut Vec<Effect>,
     ) {
@@ -300,11 +329,12 @@ impl Machine {
             &mut outputs,
         );
         if let Some(deadline) = session.next_deadline() {
-            self.deadlines.insert((deadline, client_id.clone()));
+            self.deadlines
+                .insert((deadline, self.stored_client_id(client_id)));
         }
         self.set_shared_connected(client_id, &session, false);
         if let Some(record) = self.sessions.get_mut(client_id) {
-            record.session = Some(session);
+            (record.session, record.queue) = (Some(session), queue);
         }
         self.process_outputs(client_id, &mut outputs, effects);
     }
@@ -360,14 +390,14 @@ impl Machine {
         if deadline.is_none_or(|deadline| deadline > now) {
             return;
         }
-        let Some(session) = record.session.take() else {
+        let Some(hosted) = record.take_hosted() else {
             return;
         };
         if let Some(deadline) = deadline {
             self.deadlines.remove(&(deadline, client_id.clone()));
         }
         self.will_due_now(epoch);
-        self.discard(client_id, session, effects);
+        self.discard(client_id, hosted, effects);
         self.forget_if_empty(client_id);
     }
 
@@ -397,7 +427,7 @@ impl Machine {
     fn discard(
         &mut self,
         client_id: &ClientId,
-        mut session: Box<Session>,
+        Hosted { mut session, queue }: Hosted,
         effects: &mut Vec<Effect>,
     ) {
         for (filter, subscription) in session.subscriptions() {
@@ -409,6 +439,17 @@ impl Machine {
         let mut outputs = Vec::new();
         session.apply(self.time, Input::End, &mut outputs);
         self.process_outputs(client_id, &mut outputs, effects);
+        if let Some(queue) = queue {
+            let (client_id, queue) = (client_id.clone(), *queue);
+            self.end_queue(EndedQueue { client_id, queue }, effects);
+        }
+    }
+
+    /// Returns the copy of a client ID that its record has, so that all indexes share one
+    /// allocation.
+    pub(super) fn stored_client_id(&self, client_id: &ClientId) -> ClientId {
+        let stored = self.sessions.get_key_value(client_id);
+        stored.map_or(client_id, |(stored, _)| stored).clone()
     }
 
     /// Removes a record that has no connection, session or former connections.
@@ -420,21 +461,5 @@ impl Machine {
             self.sessions.remove(client_id);
         }
         self.changes.insert(StateKey::Session(client_id.clone()));
-    }
-
-    /// Removes the index entry of a connection unless another one of this client shares it.
-    fn forget_held(&mut self, client_id: &ClientId, gone: &Holder) {
-        let shared = self.sessions.get(client_id).is_some_and(|record| {
-            let mut others = record
-                .formers
-                .iter()
-                .map(|(_, holder)| holder)
-                .chain(&record.holder);
-            others.any(|holder| holder.node == gone.node && holder.incarnation == gone.incarnation)
-        });
-        if !shared {
-            self.held
-                .remove(&(gone.node, gone.incarnation, client_id.clone()));
-        }
     }
 }

@@ -1,21 +1,40 @@
-//! PURE. Conversion of a shard's state to keys and records, for saves and digests.
+//! PURE. Conversion of a shard's state to keys and records, for saves and digests, and eviction
+//! of what was saved.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use codec::ClientId;
 use session::Session;
 
 use super::handover::TakenFrom;
 use super::retained_read::RetainedRead;
+use super::tables::{ReadError, Tables};
 use super::{Machine, NodeRecord, SessionRecord};
 use crate::model::encoding::{encode_key, encode_record};
 use crate::model::state::{StateKey, StateRecord};
+
+/// The cost of saving a changed row, expressed in bytes: its memory until then, and the time that
+/// encoding it delays apply.
+const ROW_BYTES: u64 = 512;
 
 impl SessionRecord {
     /// Returns the positions of the unsaved deliveries.
     fn unsaved(&self) -> impl Iterator<Item = u64> {
         let session = self.session.as_deref().into_iter();
         session.flat_map(|session| session.delivery_positions_from(self.unsaved_from))
+    }
+
+    fn record(&self) -> StateRecord {
+        StateRecord::Session {
+            epoch: self.epoch,
+            holder: self.holder,
+            formers: self.formers.clone(),
+            hosted: self.session.as_ref().map(|session| session.meta()),
+            owner: self.owner.clone(),
+            restored: self.is_restored,
+            queue: self.queue.as_deref().cloned(),
+        }
     }
 
     /// Marks the session as saved.
@@ -44,7 +63,8 @@ impl Machine {
                 self.outbox.mark_saved(*target);
             }
         }
-        changes
+        self.retained.mark_saved(self.next_version);
+        let mut rows = changes
             .iter()
             .chain(&deliveries)
             .chain(&bodies)
@@ -54,10 +74,61 @@ impl Machine {
                     self.record(key).map(|record| encode_record(&record)),
                 )
             })
-            .collect()
+            .collect();
+        self.segments.take_changes(&mut rows);
+        rows
     }
 
-    /// Returns the record for a key, if there is one.
+    /// Returns the approximate cost of the next save in bytes, excluding new messages.
+    #[must_use]
+    pub fn unsaved_bytes(&self) -> u64 {
+        let rows = self.changes.len().saturating_add(self.bodies.changed_len());
+        let rows = u64::try_from(rows).unwrap_or(u64::MAX);
+        rows.saturating_mul(ROW_BYTES)
+            .saturating_add(self.segments.unsaved_bytes())
+    }
+
+    /// Evicts saved rows until about `cache_bytes` remain. `tables` must contain everything that
+    /// [`Self::take_changes`] has returned. Changes no replicated state.
+    pub fn evict(&mut self, tables: &Arc<dyn Tables>, cache_bytes: u64) {
+        self.set_tables(tables);
+        self.segments.evict(cache_bytes / 4);
+        self.retained.evict(cache_bytes / 4);
+        self.bodies.evict(cache_bytes / 2);
+    }
+
+    pub(super) fn set_tables(&mut self, tables: &Arc<dyn Tables>) {
+        self.segments.reader.tables = Arc::clone(tables);
+        self.retained.reader.tables = Arc::clone(tables);
+        self.bodies.reader.tables = Arc::clone(tables);
+    }
+
+    /// Returns the approximate memory of the cached segments, bodies and retained messages.
+    #[must_use]
+    pub fn cached_bytes(&self) -> u64 {
+        let messages = self
+            .bodies
+            .bytes()
+            .saturating_add(self.retained.cached_bytes());
+        messages.saturating_add(self.segments.bytes())
+    }
+
+    /// Returns the first read that failed during apply. The state is then invalid: it must not be
+    /// saved, and the results of that entry must be discarded.
+    #[must_use]
+    pub fn failure(&self) -> Option<&ReadError> {
+        let segments = self.segments.reader.failure.as_ref();
+        segments.or(self.bodies.reader.failure.as_ref())
+    }
+
+    /// Returns keys that later entries will probably read, so that the caller can prefetch them.
+    pub fn take_wanted_keys(&mut self) -> Vec<Vec<u8>> {
+        let mut keys = std::mem::take(&mut self.segments.reader.wanted);
+        keys.append(&mut self.bodies.reader.wanted);
+        keys
+    }
+
+    /// Returns the record for a key, if there is one in memory. Segments are not included.
     pub(crate) fn record(&self, key: &StateKey) -> Option<StateRecord> {
         match key {
             StateKey::Counters => Some(StateRecord::Counters {
@@ -71,6 +142,21 @@ impl Machine {
             StateKey::Replica(node) => self.replica_record(*node),
             StateKey::Members => self.members_record(),
             StateKey::Setting(name) => self.setting_record(name),
+            StateKey::Paging => self.paging_record(),
+            StateKey::FanOut(number) => {
+                self.fan_outs.get(*number).cloned().map(StateRecord::FanOut)
+            }
+            StateKey::Pass(publisher) => self
+                .fan_outs
+                .pass(publisher)
+                .cloned()
+                .map(StateRecord::Pass),
+            StateKey::EndedQueue(id) => self
+                .ended_queues
+                .get(id)
+                .cloned()
+                .map(StateRecord::EndedQueue),
+            StateKey::Segment(_) => None,
             StateKey::Node(node) => self.nodes.get(node).map(NodeRecord::record),
             StateKey::Taken(source) => self.taken.get(source).map(TakenFrom::record),
             StateKey::BodyIndex(id) => self.bodies.index_record(*id),
@@ -79,18 +165,7 @@ impl Machine {
                 .fences
                 .get(client_id)
                 .map(|epoch| StateRecord::Fence { epoch: *epoch }),
-            StateKey::Session(client_id) => {
-                self.sessions
-                    .get(client_id)
-                    .map(|record| StateRecord::Session {
-                        epoch: record.epoch,
-                        holder: record.holder,
-                        formers: record.formers.clone(),
-                        hosted: record.session.as_ref().map(|session| session.meta()),
-                        owner: record.owner.clone(),
-                        restored: record.is_restored,
-                    })
-            }
+            StateKey::Session(client_id) => self.sessions.get(client_id).map(SessionRecord::record),
             StateKey::Inbound(client_id) => self.session(client_id).and_then(|session| {
                 let ids: Vec<_> = session.awaiting_pubrel().collect();
                 (!ids.is_empty()).then_some(StateRecord::Inbound(ids))
@@ -114,7 +189,7 @@ impl Machine {
                 let item = self.outbox.item(*target, *number)?;
                 Some(StateRecord::OutboxItem {
                     publisher: item.publisher.clone(),
-                    body: item.body,
+                    body: item.body.id,
                     share: item.share.as_deref().cloned(),
                 })
             }
@@ -127,15 +202,15 @@ impl Machine {
         }
     }
 
-    /// Returns every key of the state in order, except those of body contents.
+    /// Returns the keys of the state that is always in memory.
     pub(crate) fn keys(&self) -> BTreeSet<StateKey> {
-        let mut keys = BTreeSet::from([StateKey::Counters]);
+        let mut keys = BTreeSet::from([StateKey::Counters, StateKey::Paging]);
         keys.extend(self.cluster_keys());
         keys.extend(self.nodes.keys().map(|node| StateKey::Node(*node)));
         keys.extend(self.taken.keys().map(|source| StateKey::Taken(*source)));
-        keys.extend(self.bodies.ids().map(StateKey::BodyIndex));
+        keys.extend(self.fan_outs.keys());
+        keys.extend(self.ended_queues.keys().copied().map(StateKey::EndedQueue));
         keys.extend(self.wills.epochs().map(StateKey::Will));
-        keys.extend(self.retained.topics().cloned().map(StateKey::Retained));
         for (client_id, read) in &self.reads {
             keys.insert(StateKey::RetainedRead(client_id.clone()));
             let filters = read.unread().map(|(filter, _)| filter.clone());
@@ -155,7 +230,7 @@ impl Machine {
             for (filter, _) in session.subscriptions() {
                 keys.insert(StateKey::Subscription(client_id.clone(), filter.clone()));
             }
-            for position in session.parts().deliveries.into_keys() {
+            for position in session.delivery_positions_from(0) {
                 keys.insert(StateKey::Delivery(client_id.clone(), position));
             }
         }

@@ -29,6 +29,8 @@ impl Machine {
         if self.session(client_id).is_none() {
             return Response::Refused(Refusal::StaleEpoch);
         }
+        // Index the session's own copy of the client ID, so that the command's copy is freed.
+        let client_id = &self.stored_client_id(client_id);
         let mut existed = Vec::with_capacity(filters.len());
         let mut unread = Vec::new();
         for (filter, subscription) in filters {
@@ -102,8 +104,7 @@ impl Machine {
                 options: subscription.options,
                 identifier: subscription.identifier,
             };
-            self.router
-                .subscribe(client_id.clone(), filter, subscription);
+            self.router.insert(client_id.clone(), filter, subscription);
         } else if subscription.options.qos == Qos::AtMostOnce {
             self.shared.remove(filter, client_id);
         } else {
@@ -124,7 +125,7 @@ impl Machine {
         if filter.is_shared() {
             self.shared.remove(filter, client_id);
         } else {
-            self.router.unsubscribe(client_id, filter);
+            self.router.remove(client_id, filter);
         }
         self.route_subscription(Change::Removed, filter, granted, holder, effects);
         self.changes
@@ -151,7 +152,7 @@ impl Machine {
     }
 
     /// Applies an input whose outputs can be ignored.
-    fn apply_to_session(&mut self, client_id: &ClientId, input: Input) {
+    pub(super) fn apply_to_session(&mut self, client_id: &ClientId, input: Input) {
         let now = self.time;
         let session = self
             .sessions

@@ -1,12 +1,12 @@
 //! Totals over a shard's sessions, for gauges. Computed in pages so that apply is not blocked for
 //! long.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use codec::ClientId;
-use session::Session;
 
-use super::Machine;
+use super::{Machine, SessionRecord};
 
 /// Totals over a set of sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,11 +24,14 @@ pub struct SessionTally {
 }
 
 impl SessionTally {
-    fn add(&mut self, session: &Session) {
+    fn add(&mut self, record: &SessionRecord) {
+        let Some(session) = &record.session else {
+            return;
+        };
         let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
-        add(&mut self.queued_messages, number(session.queue_len()));
-        add(&mut self.queued_bytes, session.queue_bytes());
+        add(&mut self.queued_messages, record.queue_len());
+        add(&mut self.queued_bytes, record.queue_bytes());
         add(&mut self.inflight, number(session.inflight_len()));
         add(
             &mut self.awaiting_pubcomp,
@@ -63,7 +66,7 @@ impl Machine {
     /// Returns the number of sessions with a connection that is not recorded as closed.
     #[must_use]
     pub fn connected_count(&self) -> usize {
-        self.held.len()
+        self.held.values().map(BTreeSet::len).sum()
     }
 
     /// Returns the number of subscriptions of hosted sessions, including shared ones.
@@ -81,9 +84,7 @@ impl Machine {
         let mut last = None;
         let page = self.sessions.range::<ClientId, _>((from, Bound::Unbounded));
         for (count, (client_id, record)) in (1..).zip(page.take(max)) {
-            if let Some(session) = &record.session {
-                tally.add(session);
-            }
+            tally.add(record);
             if count == max {
                 last = Some(client_id.clone());
             }

@@ -21,6 +21,8 @@ const CHECKS_REPLICAS: u32 = 6;
 const KEEPS_WILL_AUTHORS: u32 = 6;
 /// From this version on, a node may propose `SetWindow`.
 const SETS_WINDOWS: u32 = 6;
+/// From this version on, a leader may propose `SetLayout`.
+const SUPPORTS_LAYOUT: u32 = 6;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -58,6 +60,12 @@ impl Machine {
     #[must_use]
     pub fn sets_windows(&self) -> bool {
         self.cluster_version >= SETS_WINDOWS
+    }
+
+    /// Returns whether every member can apply `SetLayout`.
+    #[must_use]
+    pub fn supports_layout(&self) -> bool {
+        self.cluster_version >= SUPPORTS_LAYOUT
     }
 
     pub(super) fn keeps_rests(&self) -> bool {

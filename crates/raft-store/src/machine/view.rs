@@ -1,12 +1,14 @@
 //! PURE. Paginated views of a shard's sessions for operators. Reading a page blocks apply, so each
 //! query has a limit.
 
+use std::collections::VecDeque;
 use std::ops::Bound;
 
 use codec::{ClientId, TopicFilter, Utf8};
-use session::{DeliveryRecord, Session, Subscription};
+use session::{Delivery, DeliveryRecord, Session, Subscription};
 
 use super::{Machine, SessionRecord};
+use crate::model::encoding::queued_record;
 use crate::model::ids::{Epoch, Holder};
 
 /// One client that is registered in a shard.
@@ -117,7 +119,8 @@ impl Machine {
     }
 
     /// Returns up to `max` deliveries of a session in order, starting at position `from`: in-flight
-    /// ones first, then queued ones. Returns `None` if the session is not hosted here.
+    /// ones first, then queued ones. May read segments from disk. Returns `None` if the session is
+    /// not hosted here, or a read failed.
     #[must_use]
     pub fn deliveries_from(
         &self,
@@ -125,13 +128,28 @@ impl Machine {
         from: u64,
         max: usize,
     ) -> Option<Vec<(u64, DeliveryRecord)>> {
-        let session = self.session(client_id)?;
+        let record = self.sessions.get(client_id)?;
+        let session = record.session.as_deref()?;
         let positions = session.delivery_positions_from(from).take(max);
-        Some(
-            positions
-                .filter_map(|position| Some((position, session.delivery_record(position)?)))
-                .collect(),
-        )
+        let mut page: Vec<_> = positions
+            .filter_map(|position| Some((position, session.delivery_record(position)?)))
+            .collect();
+        let Some(queue) = record.queue.as_deref() else {
+            return Some(page);
+        };
+        for id in queue.segments_from(from) {
+            let wanted = max.saturating_sub(page.len());
+            if wanted == 0 {
+                break;
+            }
+            let add = |deliveries: &VecDeque<Delivery>| {
+                let all = queue.positions_in(id).zip(deliveries);
+                let later = all.filter(|(position, _)| *position >= from).take(wanted);
+                page.extend(later.map(|(position, delivery)| (position, queued_record(delivery))));
+            };
+            self.segments.with(queue, id, add).ok()?;
+        }
+        Some(page)
     }
 
     fn records_after(
@@ -151,8 +169,8 @@ impl Machine {
                 .map(|deadline| deadline.as_millis().saturating_sub(self.time.as_millis())),
             subscriptions: session.subscription_count(),
             in_flight: session.inflight_len(),
-            queued: session.queue_len(),
-            queued_bytes: session.queue_bytes(),
+            queued: usize::try_from(record.queue_len()).unwrap_or(usize::MAX),
+            queued_bytes: record.queue_bytes(),
             awaiting_pubrel: session.awaiting_pubrel().len(),
         });
         SessionView {

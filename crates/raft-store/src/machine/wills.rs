@@ -195,7 +195,7 @@ impl Machine {
 
     /// Returns whether a connection of this client before `epoch` has a will that is pending or was
     /// published recently. A will whose delay has not elapsed is ignored, because it may never be
-    /// published.
+    /// published. A pending fan-out of the client may be a will, and counts as one.
     #[must_use]
     pub fn former_will(&self, client_id: &ClientId, epoch: Epoch) -> Option<FormerWill> {
         let earlier = (client_id.clone(), Epoch(0))..(client_id.clone(), epoch);
@@ -211,7 +211,7 @@ impl Machine {
             return Some(FormerWill::Waits);
         }
         let is_new = self.wills.published.contains(client_id, self.time);
-        is_new.then_some(FormerWill::Published)
+        (is_new || self.is_fanning_out(client_id)).then_some(FormerWill::Published)
     }
 
     /// Returns up to `max` wills that are due at `now`, earliest first.

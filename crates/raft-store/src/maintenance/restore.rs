@@ -222,7 +222,7 @@ fn apply_rest(log: &LogDb, shard: ShardId, replica: &Replica) -> Result<Option<L
         };
         applied = Some(last.log_id);
         for entry in entries {
-            replica.apply(entry);
+            replica.apply(entry)?;
         }
     }
 }

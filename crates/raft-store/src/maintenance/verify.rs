@@ -6,10 +6,10 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 
-use crate::model::encoding::{BODIES_FROM, decode_body};
 use crate::model::ids::ShardId;
-use crate::replica::{check_log, load_machine};
+use crate::replica::{SlotTables, check_log, load_machine};
 use crate::storage::db::{self, Budget, Live, LogDb, Owner, StateDb};
 use crate::storage::error::StoreError;
 use crate::storage::log_store::Ends;
@@ -44,6 +44,7 @@ pub struct VerifiedShard {
 /// The first [`StoreError`] found.
 pub fn verify(data_dir: &Path, owner: &Owner) -> Result<Vec<VerifiedShard>, StoreError> {
     let (log, state) = db::open(data_dir, Budget::new(CACHE_BYTES), owner)?;
+    let state = Arc::new(state);
     let shards = (0..owner.shards).map(ShardId);
     let verified = shards
         .map(|shard| verify_shard(&log, &state, shard))
@@ -53,18 +54,28 @@ pub fn verify(data_dir: &Path, owner: &Owner) -> Result<Vec<VerifiedShard>, Stor
     verified
 }
 
-fn verify_shard(log: &LogDb, state: &StateDb, shard: ShardId) -> Result<VerifiedShard, StoreError> {
+fn verify_shard(
+    log: &LogDb,
+    state: &Arc<StateDb>,
+    shard: ShardId,
+) -> Result<VerifiedShard, StoreError> {
     let saved = state.applied(shard)?;
     let applied = saved.as_ref().map(|saved| saved.applied);
     let ends = Ends::read(log, shard, applied)?;
     check_log(state, shard, saved.as_ref(), ends)?;
     let slot = saved.map(|saved| saved.slot);
-    let (machine, _) = load_machine(state, shard, slot.unwrap_or_default())?;
+    let tables = SlotTables::new(state, shard, slot.unwrap_or_default());
+    let machine = load_machine(shard, &tables)?;
+    machine
+        .verify()
+        .map_err(|error| tables.store_error(error))?;
     let (rows, row_bytes) = read_rows(state, shard)?;
     Ok(VerifiedShard {
         shard,
         applied_index: applied.map(|applied| applied.index),
-        digest: machine.digest(),
+        digest: machine
+            .digest()
+            .map_err(|error| tables.store_error(error))?,
         sessions: machine.session_count(),
         rows,
         row_bytes,
@@ -72,33 +83,18 @@ fn verify_shard(log: &LogDb, state: &StateDb, shard: ShardId) -> Result<Verified
     })
 }
 
-/// Reads every row of the live tables, and decodes the message bodies, which loading skips.
+/// Counts the rows of the live tables and their bytes.
 fn read_rows(state: &StateDb, shard: ShardId) -> Result<(u64, u64), StoreError> {
     let (mut rows, mut bytes) = (0_u64, 0_u64);
-    let mut invalid = None;
     state.visit_live(shard, |live| {
         if let Live::Row(key, value) = live {
             rows = rows.saturating_add(1);
             let size = u64::try_from(key.len().saturating_add(value.len())).unwrap_or(u64::MAX);
             bytes = bytes.saturating_add(size);
-            if key >= BODIES_FROM.as_slice() {
-                let content = bytes::Bytes::copy_from_slice(value);
-                if let Err(error) = decode_body(0, content) {
-                    invalid = Some(error.to_string());
-                    return ControlFlow::Break(());
-                }
-            }
         }
         ControlFlow::Continue(())
     })?;
-    match invalid {
-        None => Ok((rows, bytes)),
-        Some(reason) => Err(StoreError::State {
-            path: state.path().to_owned(),
-            shard,
-            reason,
-        }),
-    }
+    Ok((rows, bytes))
 }
 
 /// Reads every entry that the log must contain. The last index is known, so any gap is detected.

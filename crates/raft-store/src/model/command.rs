@@ -9,6 +9,7 @@ use session::{Body, StoredMessage};
 
 use crate::model::ids::{Epoch, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::member_table::Member;
+use crate::model::paging::Layout;
 
 mod effect;
 mod messages;
@@ -137,6 +138,10 @@ pub enum Command {
     },
     /// Changes the in-flight window of a connection. Requires cluster version 6.
     SetWindow(SetWindow),
+    /// Enables paged queues and bounded entries, or changes their sizes. Requires cluster version 6.
+    SetLayout(Layout),
+    /// Continues work that earlier entries left, such as a large fan-out.
+    Step,
     /// Refuses further commands from older connections of a client whose session is hosted
     /// elsewhere.
     Fence {
@@ -283,6 +288,12 @@ pub enum Response {
         matched: u32,
         /// A queue was full and its policy is to reject (v5 0x97).
         rejected: bool,
+    },
+    /// Response to `Publish` and a first `ReceiveExactlyOnce`: the message is stored, and steps
+    /// deliver it. [`Effect::FannedOut`] reports the outcome.
+    Deferred {
+        /// Number of the fan-out.
+        number: u64,
     },
     /// Response to `ReceiveExactlyOnce`: the packet ID is recorded.
     Received {

@@ -16,8 +16,8 @@
 //! | file | converts |
 //! |---|---|
 //! | `batch`, `command`, `responses` | Raft log entries, and the responses to the proposer |
-//! | `import`, `members`, `outbox`, `retained`, `settings` | parts of commands and records |
-//! | `key`, `record` | the rows of the state tables |
+//! | `import`, `members`, `outbox`, `paging`, `retained`, `settings` | parts of commands and records |
+//! | `key`, `record`, `segment` | the rows of the state tables |
 //! | `message`, `session_parts` | the types of `codec` and `session` |
 //! | `field` | validated numbers and names |
 //! | `proto` | the generated messages |
@@ -31,10 +31,12 @@ mod key;
 mod members;
 mod message;
 mod outbox;
+mod paging;
 pub mod proto;
 mod record;
 mod responses;
 mod retained;
+mod segment;
 mod session_parts;
 mod settings;
 
@@ -44,12 +46,13 @@ mod tests;
 use bytes::Bytes;
 use prost::Message;
 
-pub use batch::{BATCH_FORMAT, decode_batch, encode_batch};
+pub use batch::{BATCH_FORMAT, decode_batch, encode_batch, is_step};
 pub use command::{decode_command, encode_command};
-pub use key::{BODIES_FROM, body_key, decode_key, encode_key};
+pub use key::{KeyRange, body_key, decode_key, encode_key, retained_key};
 pub use message::{decode_message, encode_message, message_from_proto, message_to_proto};
 pub use record::{decode_body, decode_record, encode_record};
 pub use responses::{decode_responses, encode_responses};
+pub use segment::{decode_segment, encode_segment, queued_record};
 
 /// A decoding failure, caused by a peer of another version, corruption or a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

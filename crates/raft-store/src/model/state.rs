@@ -1,18 +1,19 @@
 //! The keys and records of a shard's state, so that an apply writes only what it changed.
 //!
-//! `encoding` converts both to bytes. Keys sort by kind, so that loading reads each body's index
-//! record before the deliveries that refer to it, and each session before its parts. Body contents
-//! sort last and are left on disk.
+//! `encoding` converts both to bytes. Keys sort by kind, so that loading reads each session before
+//! its parts. Segments and bodies are read on demand.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, Message, PacketId, Qos, Timestamp, TopicFilter, TopicName, Utf8, Will};
-use session::{DeliveryRecord, SessionMeta, Subscription};
+use session::{Delivery, DeliveryRecord, SessionMeta, Subscription};
 
 use crate::model::command::{OutboxTarget, Responses, RetainedRest};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::member_table::MemberTable;
+use crate::model::paging::{EndedQueue, FanOut, PagedQueue, Paging, Pass, SegmentId};
 use crate::model::settings::Setting;
 
 /// Identifies one stored part of a shard's state. The order of the variants is the order on disk.
@@ -28,11 +29,13 @@ pub enum StateKey {
     Members,
     /// A value that operators have set, by name.
     Setting(Utf8),
+    /// The layout, once the log has set one.
+    Paging,
     /// A node's newest incarnation and the state of its batch stream.
     Node(NodeId),
     /// How far this shard has taken another shard's outbox.
     Taken(ShardId),
-    /// The in-memory metadata of a message body.
+    /// The reference count and metadata of a message body.
     BodyIndex(u64),
     /// A fence against older connections of a client.
     Fence(ClientId),
@@ -42,7 +45,7 @@ pub enum StateKey {
     Inbound(ClientId),
     /// One subscription of a client, by topic filter.
     Subscription(ClientId, TopicFilter),
-    /// One queued or in-flight delivery, by position.
+    /// One delivery that is in flight, or queued outside the segments, by position.
     Delivery(ClientId, u64),
     /// The versions that a session received live during a read of retained messages.
     RetainedRead(ClientId),
@@ -52,10 +55,18 @@ pub enum StateKey {
     Outbox(OutboxTarget),
     /// One outbox item, by number.
     OutboxItem(OutboxTarget, u64),
+    /// A message that has not reached all matching sessions yet, by number.
+    FanOut(u64),
+    /// The progress of a publisher's oldest fan-outs.
+    Pass(ClientId),
+    /// The paged queue of an ended session, by its ID.
+    EndedQueue(u64),
     /// The will that a connection set.
     Will(Epoch),
     /// The retained message of a topic.
     Retained(TopicName),
+    /// Consecutive deliveries of a paged queue.
+    Segment(SegmentId),
     /// The content of a message body, stored once whatever the fan-out.
     Body(u64),
 }
@@ -89,6 +100,16 @@ pub enum StateRecord {
     Members(Arc<MemberTable>),
     /// A value that operators have set.
     Setting(Setting),
+    /// The layout and its counters.
+    Paging(Paging),
+    /// A message that has not reached all matching sessions yet.
+    FanOut(FanOut),
+    /// The progress of a publisher's oldest fan-outs.
+    Pass(Pass),
+    /// The paged queue of an ended session.
+    EndedQueue(EndedQueue),
+    /// Consecutive deliveries of a paged queue, oldest first.
+    Segment(VecDeque<Delivery>),
     /// A node's newest incarnation.
     Node {
         /// Number of the node's newest incarnation.
@@ -107,9 +128,9 @@ pub enum StateRecord {
         /// Items refused that the source has not settled, ascending.
         refused: Vec<u64>,
     },
-    /// The in-memory metadata of a message body.
+    /// The reference count and metadata of a message body.
     BodyIndex {
-        /// Deliveries and outbox items that refer to it; at least 1.
+        /// Deliveries, outbox items and fan-outs that refer to it; at least 1.
         references: u64,
         /// Size of topic, payload and properties in bytes, as `Message::size` counts it.
         size_bytes: u32,
@@ -140,6 +161,8 @@ pub enum StateRecord {
         /// The session was restored and may be behind its client, so the next CONNACK has Session
         /// Present 0.
         restored: bool,
+        /// The deliveries from the session's next position on.
+        queue: Option<PagedQueue>,
     },
     /// Unreleased QoS 2 packet IDs, ascending.
     Inbound(Vec<PacketId>),

@@ -5,6 +5,7 @@
 //! decides how long a batch may wait to grow. A batch is resent, unchanged, until the local replica
 //! has applied it. The shard stores the last batch of each stream and its responses.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::machine::Applied;
 use crate::model::batch::{Batch, ProposerId, weight};
-use crate::model::command::{Command, Response};
+use crate::model::command::{Command, Effect, Response};
 use crate::model::encoding::encode_command;
 use crate::model::ids::ShardId;
 use crate::propose::forward::Forwarder;
@@ -34,6 +35,20 @@ pub trait Waiter: Send + 'static {
     /// `index` is that of the entry, or of a later entry that repeated it.
     fn answered(self, index: u64, response: Response);
 
+    /// Reports, in place of [`Self::answered`], that the command's message is stored and that steps
+    /// deliver it. [`Self::fanned_out`] follows.
+    fn deferred(&self) {}
+
+    /// Reports that a deferred message has reached all sessions, and whether a full queue rejected
+    /// it. Later commands of the stream may have had their responses.
+    fn fanned_out(self, index: u64, rejected: bool)
+    where
+        Self: Sized,
+    {
+        let matched = 1;
+        self.answered(index, Response::Published { matched, rejected });
+    }
+
     /// Returns when the command's data reached this node, if its latency is measured.
     fn since(&self) -> Option<Instant> {
         None
@@ -46,6 +61,8 @@ pub struct Proposer<W> {
     shard: ShardId,
     id: ProposerId,
     queue: Mutex<Queue<W>>,
+    /// The waiters of deferred messages, by the number of their fan-out.
+    deferred: Mutex<BTreeMap<u64, W>>,
     /// The queued weight at which the driver is notified.
     enough: AtomicUsize,
     /// Wakes the driver when the first command is queued, or enough for a batch.
@@ -77,6 +94,7 @@ impl<W: Waiter> Proposer<W> {
                 core: ProposerCore::new(id),
                 due: None,
             }),
+            deferred: Mutex::default(),
             enough: AtomicUsize::new(1),
             submitted: Notify::new(),
             answered: Notify::new(),
@@ -142,6 +160,22 @@ impl<W: Waiter> Proposer<W> {
     /// entry completes this stream's batch in flight, returns [`Waiter::since`] of each of its
     /// commands.
     pub fn on_applied(&self, index: u64, applied: &Applied) -> Vec<Option<Instant>> {
+        let since = self.deliver_responses(index, applied);
+        let mut deferred = self.deferred.lock();
+        if deferred.is_empty() {
+            return since;
+        }
+        for effect in &applied.effects {
+            if let Effect::FannedOut { numbers, rejected } = effect {
+                for (_, waiter) in deferred.extract_if(numbers.clone(), |_, _| true) {
+                    waiter.fanned_out(index, *rejected);
+                }
+            }
+        }
+        since
+    }
+
+    fn deliver_responses(&self, index: u64, applied: &Applied) -> Vec<Option<Instant>> {
         if applied.proposer != self.id {
             return Vec::new();
         }
@@ -155,7 +189,12 @@ impl<W: Waiter> Proposer<W> {
         self.answered.notify_one();
         let answered = answered.into_iter().map(|(waiter, response)| {
             let since = waiter.since();
-            waiter.answered(index, response);
+            if let Response::Deferred { number } = response {
+                waiter.deferred();
+                self.deferred.lock().insert(number, waiter);
+            } else {
+                waiter.answered(index, response);
+            }
             since
         });
         answered.collect()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use codec::{TopicFilter, TopicName};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
@@ -14,15 +15,15 @@ use session::{Body, StoredMessage};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::machine::Machine;
+use crate::machine::{Machine, RetainedPage};
 use crate::model::batch::Batch;
 use crate::model::command::{OutboxItem, OutboxTarget, Responses, WaitingItem};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::membership::Members;
 use crate::raft::group_commit::GroupCommit;
-use crate::replica::Replica;
 use crate::replica::clock::since_boot;
 use crate::replica::state_machine::StateMachine;
+use crate::replica::{Overview, Replica};
 use crate::storage::entry::EncodedBatch;
 use crate::storage::error::WriteError;
 use crate::storage::type_config::{LeaderId, Membership, TypeConfig};
@@ -272,9 +273,34 @@ impl Shard {
     }
 
     /// Reads the replica's state. No entries are applied meanwhile, so `read` must be quick; it
-    /// must not call back into this shard.
+    /// must not call back into this shard. Waits while an entry or a snapshot is applied.
     pub fn with_machine<R>(&self, read: impl FnOnce(&Machine) -> R) -> R {
         self.replica.with_machine(read)
+    }
+
+    /// Returns the part of the replica's state that heartbeats need, without waiting.
+    #[must_use]
+    pub fn overview(&self) -> Arc<Overview> {
+        self.replica.watches().overview()
+    }
+
+    /// Watches whether the leader must propose `Step`.
+    #[must_use]
+    pub fn steps_watch(&self) -> watch::Receiver<bool> {
+        self.replica.watches().steps()
+    }
+
+    /// Returns one page of the retained messages that match a filter: at most `max_items`, and about
+    /// `max_bytes`. May read from disk. `None` if the disk failed, which is final.
+    #[must_use]
+    pub fn retained(
+        &self,
+        filter: &TopicFilter,
+        after: Option<&TopicName>,
+        max_items: usize,
+        max_bytes: u64,
+    ) -> Option<RetainedPage> {
+        self.replica.retained(filter, after, max_items, max_bytes)
     }
 
     /// Returns the content of a body, from memory or from disk, which blocks briefly. `None` if it

@@ -307,6 +307,9 @@ impl Shards {
             }
         }
         self.tasks.wait().await;
+        for shard in self.iter() {
+            shard.replica().finish_background_work().await;
+        }
         self.adopt_committed_history().await;
         // A replica is saved only once its last applied entry is durable in the local log.
         self.writer.stop().await;

@@ -1,8 +1,13 @@
-//! Change notifications of a replica, which wake the tasks that have work to do.
+//! Change notifications of a replica, which wake the tasks that have work to do, and a copy of
+//! the state that heartbeats need.
 
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::machine::Machine;
+use crate::model::ids::{Incarnation, NodeId};
 
 /// Counters that change when there is work to do.
 #[derive(Default)]
@@ -10,6 +15,17 @@ pub(crate) struct Watches {
     outbox_pushes: watch::Sender<u64>,
     will_changes: watch::Sender<u64>,
     installs: watch::Sender<u64>,
+    needs_step: watch::Sender<bool>,
+    overview: RwLock<Arc<Overview>>,
+}
+
+/// The part of a shard's state that can be read without waiting for an entry or a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Overview {
+    /// [`Machine::incarnations`].
+    pub incarnations: Vec<(NodeId, Incarnation, bool)>,
+    /// [`Machine::cluster_version`].
+    pub cluster_version: u32,
 }
 
 /// The counters of a state machine at one entry.
@@ -17,6 +33,7 @@ pub(crate) struct Watches {
 pub(super) struct Counters {
     outbox_pushes: u64,
     will_changes: u64,
+    needs_step: bool,
 }
 
 impl Counters {
@@ -24,6 +41,7 @@ impl Counters {
         Self {
             outbox_pushes: machine.outbox_pushes(),
             will_changes: machine.will_changes(),
+            needs_step: machine.needs_step(),
         }
     }
 }
@@ -44,11 +62,38 @@ impl Watches {
         self.installs.subscribe()
     }
 
+    /// Watches [`Machine::needs_step`].
+    pub(crate) fn steps(&self) -> watch::Receiver<bool> {
+        self.needs_step.subscribe()
+    }
+
+    pub(crate) fn overview(&self) -> Arc<Overview> {
+        Arc::clone(&self.overview.read())
+    }
+
+    /// Updates the overview. Call this under the state machine's lock, so that it is never older.
+    pub(super) fn update_overview(&self, machine: &Machine) {
+        let is_current = {
+            let known = self.overview.read();
+            known.cluster_version == machine.cluster_version()
+                && machine
+                    .incarnations()
+                    .eq(known.incarnations.iter().copied())
+        };
+        if !is_current {
+            *self.overview.write() = Arc::new(Overview {
+                incarnations: machine.incarnations().collect(),
+                cluster_version: machine.cluster_version(),
+            });
+        }
+    }
+
     /// Publishes the counters after an entry was applied. Do not call this under a lock that
     /// watchers need.
     pub(super) fn applied(&self, counters: Counters) {
         notify(&self.outbox_pushes, counters.outbox_pushes);
         notify(&self.will_changes, counters.will_changes);
+        notify(&self.needs_step, counters.needs_step);
     }
 
     pub(super) fn installed(&self) {
@@ -56,6 +101,6 @@ impl Watches {
     }
 }
 
-fn notify(followed: &watch::Sender<u64>, counter: u64) {
+fn notify<T: Copy + PartialEq>(followed: &watch::Sender<T>, counter: T) {
     followed.send_if_modified(|known| std::mem::replace(known, counter) != counter);
 }

@@ -1,8 +1,11 @@
 //! Saves the state machine's changes to the state tables, as far as the local log is durable.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::task::JoinError;
 
 use super::{Replica, State, write_error};
 use crate::storage::db::Changes;
@@ -13,15 +16,13 @@ use crate::storage::history::Lineage;
 /// Entries applied between saves. A higher value means fewer table writes, since short-lived keys
 /// never reach the tables, but a longer replay.
 const SAVE_AFTER_ENTRIES: u64 = 4096;
-/// Bytes of entries applied between saves. Bounds the memory that a save uses, and how long it
-/// delays later entries.
+/// Bytes of entries and changed rows between saves. Bounds the memory that a save uses, and how long
+/// encoding it delays later entries.
 const SAVE_AFTER_BYTES: u64 = 8 << 20;
+/// Applying waits for the save in progress once this much is unsaved.
+const UNSAVED_BYTES_MAX: u64 = 2 * SAVE_AFTER_BYTES;
 /// A replica that applies little is saved at least this often.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Bytes of message content that remain in memory after a save: those most likely to be sent next.
-/// With four shards that is 32 MiB; the rest is read from disk when it is sent.
-const RESIDENT_BYTES_MAX: u64 = 8 << 20;
 
 /// What was applied since the last save.
 pub(super) struct Unsaved {
@@ -38,18 +39,26 @@ impl Unsaved {
             since: Instant::now(),
         }
     }
-
-    fn is_due(&self) -> bool {
-        self.entries > 0
-            && (self.entries >= SAVE_AFTER_ENTRIES
-                || self.bytes >= SAVE_AFTER_BYTES
-                || self.since.elapsed() >= SAVE_INTERVAL)
-    }
 }
 
 impl State {
-    /// Takes the changes since the last call; `None` before the first entry.
+    fn unsaved_bytes(&self) -> u64 {
+        self.unsaved.bytes.max(self.machine.unsaved_bytes())
+    }
+
+    fn is_save_due(&self) -> bool {
+        self.unsaved.entries > 0
+            && (self.unsaved.entries >= SAVE_AFTER_ENTRIES
+                || self.unsaved_bytes() >= SAVE_AFTER_BYTES
+                || self.unsaved.since.elapsed() >= SAVE_INTERVAL)
+    }
+
+    /// Takes the changes since the last call; `None` before the first entry, and after a failure
+    /// that left the state invalid.
     pub(super) fn take_changes(&mut self, lineage: &Mutex<Lineage>) -> Option<PendingChanges> {
+        if self.is_invalid {
+            return None;
+        }
         let applied = self.applied?;
         self.unsaved = Unsaved::nothing();
         let lineage = lineage.lock().clone();
@@ -57,7 +66,7 @@ impl State {
             state: AppliedState {
                 applied,
                 membership: self.membership.clone(),
-                slot: self.slot,
+                slot: self.tables.slot(),
                 installed: self.installed,
                 leaders: lineage.leaders().to_vec(),
                 marks: lineage.marks().clone(),
@@ -74,30 +83,50 @@ pub(super) struct PendingChanges {
 }
 
 impl Replica {
-    /// Returns whether a save is due and can write something. Does not wait for a save in progress.
-    pub(crate) fn is_save_due(&self) -> bool {
-        let Some(saving) = self.saving.try_lock() else {
-            return false;
+    /// Starts a save in the background if one is due. Waits only if the saves cannot keep up.
+    pub(super) async fn save_in_background(self: &Arc<Self>) -> Result<(), JoinError> {
+        let (is_due, is_overdue) = {
+            let state = self.state();
+            let is_overdue = state.unsaved_bytes() >= UNSAVED_BYTES_MAX;
+            (state.is_save_due(), is_overdue)
         };
-        match saving.as_ref() {
-            Some(taken) => self.log.is_durable(taken.state.applied.index),
-            None => self.state().unsaved.is_due(),
+        let can_start = || match self.saving.try_lock().as_deref() {
+            None => false,
+            Some(None) => is_due,
+            Some(Some(taken)) => self.log.is_durable(taken.state.applied.index),
+        };
+        if !is_overdue && (!can_start() || self.is_saving.swap(true, Ordering::AcqRel)) {
+            return Ok(());
+        }
+        let replica = Arc::clone(self);
+        let save = self.background.spawn_blocking(move || {
+            replica.save_if_due();
+            replica.is_saving.store(false, Ordering::Release);
+        });
+        match is_overdue {
+            true => save.await,
+            false => Ok(()),
         }
     }
 
     /// Saves if a save is due. Does not wait for the disk unless it has fallen far behind.
     pub(crate) fn save_if_due(&self) {
-        self.save_when(Unsaved::is_due);
+        self.save_when(State::is_save_due);
     }
 
     /// Brings the tables up to date, as far as this node's own log is durable.
     pub(crate) fn save(&self) {
-        self.save_when(|unsaved| unsaved.entries > 0);
+        self.save_when(|state| state.unsaved.entries > 0);
     }
 
     /// Changes that are not durable yet are still taken from the state machine, and written by the
     /// next save. Otherwise a node whose disk is slower than the quorum's would never save.
-    fn save_when(&self, due: impl Fn(&Unsaved) -> bool) {
+    fn save_when(&self, due: impl Fn(&State) -> bool) {
+        // Reads for operators report no failure themselves.
+        let error = self.state().tables.take_error();
+        if let Some(error) = error {
+            self.fail(error.to_string());
+        }
         let mut saving = self.saving();
         for _ in 0..2 {
             if self.failure.get().is_some() {
@@ -114,9 +143,9 @@ impl Replica {
         }
     }
 
-    fn take_changes(&self, due: impl Fn(&Unsaved) -> bool) -> Option<PendingChanges> {
+    fn take_changes(&self, due: impl Fn(&State) -> bool) -> Option<PendingChanges> {
         let mut state = self.state();
-        if due(&state.unsaved) {
+        if due(&state) {
             state.take_changes(&self.lineage)
         } else {
             None
@@ -126,7 +155,13 @@ impl Replica {
     /// Writes changes that are already durable in the log. Does not sync.
     pub(super) fn write(&self, taken: PendingChanges) {
         match self.db.save(self.shard, &taken.state, taken.changes) {
-            Ok(()) => self.state().machine.evict(RESIDENT_BYTES_MAX),
+            Ok(()) => {
+                let mut state = self.state();
+                let tables = state.tables.as_tables();
+                state
+                    .machine
+                    .evict(&tables, self.db.cache_bytes_per_shard());
+            }
             Err(error) => self.fail(error.into_string()),
         }
     }

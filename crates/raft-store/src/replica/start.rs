@@ -1,12 +1,13 @@
 //! Replica startup: loads the state from the tables, and determines which log entries to replay.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::tables::SlotTables;
 use crate::machine::Machine;
-use crate::model::encoding::BODIES_FROM;
 use crate::model::ids::ShardId;
 use crate::storage::db::StateDb;
-use crate::storage::entry::{AppliedState, Slot};
+use crate::storage::entry::AppliedState;
 use crate::storage::error::StoreError;
 use crate::storage::log_store::{Ends, LogStore};
 use crate::storage::type_config::LogId;
@@ -18,34 +19,12 @@ pub(super) struct Replay {
     pub(super) began: Instant,
 }
 
-/// The number of keys and bytes that were loaded.
-#[derive(Default)]
-pub(crate) struct Loaded {
-    keys: u64,
-    bytes: u64,
-}
-
-/// Builds a state machine from the tables in a slot, without message bodies. Blocks; O(size of the
-/// state without bodies).
+/// Builds a state machine from its tables. Blocks; O(sessions and retained messages).
 pub(crate) fn load_machine(
-    db: &StateDb,
     shard: ShardId,
-    slot: Slot,
-) -> Result<(Machine, Loaded), StoreError> {
-    let mut loaded = Loaded::default();
-    let machine = db.load(shard, slot, Some(&BODIES_FROM), |items| {
-        let mut counted = items.inspect(|(key, value)| {
-            loaded.keys += 1;
-            loaded.bytes += u64::try_from(key.len() + value.len()).unwrap_or(0);
-        });
-        Machine::load(shard, &mut counted)
-    })?;
-    let machine = machine.map_err(|error| StoreError::State {
-        path: db.path().to_owned(),
-        shard,
-        reason: error.to_string(),
-    })?;
-    Ok((machine, loaded))
+    tables: &Arc<SlotTables>,
+) -> Result<Machine, StoreError> {
+    Machine::load(shard, &tables.as_tables()).map_err(|error| tables.store_error(error))
 }
 
 /// Checks that the log continues where the tables end, and does not end before them; see the
@@ -90,15 +69,15 @@ pub(super) fn replay_of(applied: Option<LogId>, log: &LogStore) -> Option<Replay
 
 pub(super) fn log_load(
     shard: ShardId,
-    loaded: &Loaded,
+    (keys, bytes): (u64, u64),
     took: Duration,
     applied: Option<LogId>,
     replay: Option<&Replay>,
 ) {
     tracing::info!(
         shard = shard.0,
-        keys = loaded.keys,
-        bytes = loaded.bytes,
+        keys,
+        bytes,
         milliseconds = took.as_millis(),
         applied = applied.map(|applied| applied.index),
         entries_to_replay = replay.map_or(0, |replay| replay.entries),

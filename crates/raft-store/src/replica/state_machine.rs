@@ -31,17 +31,25 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            let answers = self.0.apply(entry);
+            let answers = if self.0.may_be_slow(&entry) {
+                let replica = Arc::clone(&self.0);
+                let apply = self
+                    .0
+                    .background
+                    .spawn_blocking(move || replica.apply(entry));
+                apply.await.map_err(io::Error::other)??
+            } else {
+                self.0.apply(entry)?
+            };
             if let Some(responder) = responder {
                 responder.send(answers);
             }
+            self.0.prefetch();
             self.0.hash_if_due().await;
-            if self.0.is_save_due() {
-                let replica = Arc::clone(&self.0);
-                spawn_blocking(move || replica.save_if_due())
-                    .await
-                    .map_err(io::Error::other)?;
-            }
+            let saving = self.0.save_in_background().await;
+            saving.map_err(io::Error::other)?;
+            // A run of entries that are all ready must not keep the worker from other tasks.
+            tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }
@@ -325,7 +333,7 @@ pub(crate) mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut storage = open(directory.path());
         let replica = load(&storage).unwrap();
-        replica.apply(blank(0));
+        replica.apply(blank(0)).unwrap();
         replica.save();
         assert_eq!(storage.state.applied(SHARD).unwrap(), None);
 
@@ -345,10 +353,10 @@ pub(crate) mod tests {
             consistent_view(&storage.state, &replicas, std::time::Duration::ZERO).map(drop)
         };
         append(&mut storage.log.clone(), blank(0)).await;
-        replica.apply(blank(0));
+        replica.apply(blank(0)).unwrap();
         take_view().unwrap();
         append(&mut storage.log.clone(), blank(1)).await;
-        replica.apply(blank(1));
+        replica.apply(blank(1)).unwrap();
         replica.fail("the disk was full".to_owned());
         assert!(take_view().is_err());
         let saved = storage.state.applied(SHARD).unwrap().unwrap();
@@ -501,14 +509,14 @@ pub(crate) mod tests {
             let mut entry = blank(index);
             entry.payload = EntryPayload::Normal(proposal);
             append(&mut storage.log, entry.clone()).await;
-            replica.apply(entry);
+            replica.apply(entry).unwrap();
         }
         replica.make_durable().unwrap();
         replica
     }
 
     fn digest(replica: &Replica) -> u64 {
-        replica.with_machine(|machine| machine.digest())
+        replica.with_machine(|machine| machine.digest().unwrap())
     }
 
     /// Simulates a crash at two points: while a snapshot is being received, and when it is complete
@@ -605,12 +613,12 @@ pub(crate) mod tests {
         let mut storage = open(directory.path());
         let replica = load(&storage).unwrap();
         append(&mut storage.log, blank(0)).await;
-        replica.apply(blank(0));
+        replica.apply(blank(0)).unwrap();
         // Committed by a quorum and applied before it is in the local log.
-        replica.apply(blank(1));
+        replica.apply(blank(1)).unwrap();
         replica.save();
         assert_eq!(storage.state.applied(SHARD).unwrap(), None);
-        replica.apply(blank(2));
+        replica.apply(blank(2)).unwrap();
         append(&mut storage.log, blank(1)).await;
         replica.save();
         let saved = storage.state.applied(SHARD).unwrap().unwrap();

@@ -1,5 +1,6 @@
 //! Effects: the actions that nodes execute as a result of applied commands.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use codec::{ClientId, PacketId, ReasonCode, TopicFilter, TopicName, Utf8};
@@ -50,7 +51,8 @@ pub enum Effect {
         /// Position in PUBREC order; `None` for an id that is not in flight.
         pubrec_position: Option<u64>,
     },
-    /// A snapshot was installed. The connection sends any packets it has not sent yet, with DUP=0.
+    /// A snapshot was installed, or a step emptied the queue. The connection sends any packets it
+    /// has not sent yet, with DUP=0.
     Resync {
         /// The connection to resynchronize.
         holder: Holder,
@@ -83,6 +85,13 @@ pub enum Effect {
         number: u64,
         /// The message. A shared one must be claimed before it is delivered to a member.
         item: WaitingItem,
+    },
+    /// Deferred messages have reached all matching sessions. May be repeated.
+    FannedOut {
+        /// The numbers of [`Response::Deferred`](super::Response::Deferred).
+        numbers: RangeInclusive<u64>,
+        /// A full queue rejected them, or may have if this node did not apply their steps.
+        rejected: bool,
     },
     /// Adds one reference to the route from `filter` to `target`.
     RouteAdded {

@@ -16,7 +16,7 @@ use crate::model::command::Command;
 pub const BATCH_FORMAT: u32 = 6;
 /// A batch uses the oldest format that can express it, so that older nodes can read it: 3 for a
 /// client with a username, 4 for raising the cluster version and for replacement replicas, 5 for
-/// membership changes and settings, 6 for changing a window. From 6 on, the entry that raises the
+/// membership changes and settings, 6 for windows, layouts and steps. From 6 on, the entry that raises the
 /// cluster version uses that version as its format.
 const FORMAT_WITH_OWNERS: u32 = 3;
 const FORMAT_WITHOUT_OWNERS: u32 = 2;
@@ -37,8 +37,16 @@ const TAGS_OF_5: [[u8; 2]; 5] = [
     [0xEA, 0x01],
     [0xF2, 0x01],
 ];
-/// The first bytes of an encoded `Command::SetWindow`: field 31, length-delimited.
-const SET_WINDOW_TAG: [u8; 2] = [0xFA, 0x01];
+/// The first bytes of an encoded `Command::SetWindow`, `Command::SetLayout` and `Command::Step`:
+/// fields 31 to 33, length-delimited.
+const TAGS_OF_6: [[u8; 2]; 3] = [[0xFA, 0x01], [0x82, 0x02], STEP_TAG];
+const STEP_TAG: [u8; 2] = [0x8A, 0x02];
+
+/// Returns whether an encoded command is `Command::Step`.
+#[must_use]
+pub fn is_step(command: &[u8]) -> bool {
+    command.starts_with(&STEP_TAG)
+}
 
 /// Encodes `batch` as a Raft entry. Copies each command once.
 #[must_use]
@@ -72,7 +80,7 @@ fn format_of(commands: &[Bytes]) -> u32 {
             Some(Ok(Command::RaiseVersion { version })) => version.min(BATCH_FORMAT),
             Some(_) | None => 0,
         };
-    let is_of_6 = |command: &Bytes| command.starts_with(&SET_WINDOW_TAG);
+    let is_of_6 = |command: &Bytes| TAGS_OF_6.iter().any(|tag| command.starts_with(tag));
     let raised_to = commands.iter().map(raised_to).max().unwrap_or(0);
     if raised_to > FORMAT_WITH_SETTINGS {
         raised_to

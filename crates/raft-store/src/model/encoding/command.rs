@@ -24,6 +24,7 @@ use super::outbox::{
     outbox_target_to_proto, shards_from_proto, shards_to_proto, shared_from_proto, shared_to_proto,
     take_outbox_from_proto,
 };
+use super::paging::{layout_from_proto, layout_to_proto};
 use super::proto::{acknowledgement, command::Kind};
 use super::retained::{
     deliver_retained_from_proto, filter_rest_to_proto, retained_copy_to_proto,
@@ -163,6 +164,8 @@ fn command_to_proto(command: &Command) -> Kind {
         }),
         Command::Barrier => Kind::Barrier(proto::Nothing {}),
         Command::Compare => Kind::Compare(proto::Nothing {}),
+        Command::SetLayout(layout) => Kind::SetLayout(layout_to_proto(*layout)),
+        Command::Step => Kind::Step(proto::Nothing {}),
         Command::Admit {
             instead_of,
             replica,
@@ -297,6 +300,8 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::DeliverRetained(deliver) => deliver_retained_from_proto(deliver)?,
         Kind::Barrier(proto::Nothing {}) => Command::Barrier,
         Kind::Compare(proto::Nothing {}) => Command::Compare,
+        Kind::SetLayout(layout) => Command::SetLayout(layout_from_proto(layout)?),
+        Kind::Step(proto::Nothing {}) => Command::Step,
         Kind::Admit(admit) => admit_from_proto(admit)?,
         Kind::SetMembers(set) => set_members_from_proto(set)?,
         Kind::SetSettings(set) => set_settings_from_proto(set)?,

@@ -10,6 +10,7 @@
 //! | `19` | replica | node ID: 2 bytes |
 //! | `1A` | members | nothing |
 //! | `1B` | setting | name to the end |
+//! | `1C` | paging | nothing |
 //! | `20` | node | node ID: 2 bytes |
 //! | `30` | taken | shard id: 2 bytes |
 //! | `45` | body index | body id: 8 bytes |
@@ -22,8 +23,12 @@
 //! | `99` | retained rest | client ID, `00`, topic filter to the end |
 //! | `A0` | outbox | target |
 //! | `B0` | outbox item | target, number: 8 bytes |
+//! | `B4` | fan-out | number: 8 bytes |
+//! | `B8` | pass | client ID, `00` |
+//! | `BC` | ended queue | queue ID: 8 bytes |
 //! | `C0` | will | epoch: 8 bytes |
 //! | `D0` | retained | topic name to the end |
+//! | `E0` | segment | queue ID: 8 bytes, index: 8 bytes |
 //! | `F0` | body | body id: 8 bytes |
 //!
 //! `40` is retired (a body with its reference count). A target is `01` and a 2-byte shard id; `02`,
@@ -41,6 +46,7 @@ use super::EncodingError;
 use super::field::{client_id_from_proto, text_error};
 use crate::model::command::OutboxTarget;
 use crate::model::ids::{Epoch, Incarnation, NodeId, ShardId};
+use crate::model::paging::SegmentId;
 use crate::model::state::StateKey;
 
 const COUNTERS: u8 = 0x10;
@@ -48,6 +54,7 @@ const CLUSTER_VERSION: u8 = 0x18;
 const REPLICA: u8 = 0x19;
 const MEMBERS: u8 = 0x1A;
 const SETTING: u8 = 0x1B;
+const PAGING: u8 = 0x1C;
 const NODE: u8 = 0x20;
 const TAKEN: u8 = 0x30;
 const BODY_INDEX: u8 = 0x45;
@@ -60,8 +67,12 @@ const RETAINED_READ: u8 = 0x98;
 const RETAINED_REST: u8 = 0x99;
 const OUTBOX: u8 = 0xA0;
 const OUTBOX_ITEM: u8 = 0xB0;
+const FAN_OUT: u8 = 0xB4;
+const PASS: u8 = 0xB8;
+const ENDED_QUEUE: u8 = 0xBC;
 const WILL: u8 = 0xC0;
 const RETAINED: u8 = 0xD0;
+const SEGMENT: u8 = 0xE0;
 const BODY: u8 = 0xF0;
 
 const TARGET_SHARD: u8 = 0x01;
@@ -71,8 +82,38 @@ const TARGET_UNPLACED: u8 = 0x03;
 /// Terminates a client ID, which cannot contain this byte.
 const END: u8 = 0x00;
 
-/// Lower bound of the body content keys, which sort after all other keys. Loading skips them.
-pub const BODIES_FROM: [u8; 1] = [BODY];
+/// The keys of consecutive kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyRange {
+    /// The lowest key in the range.
+    pub start: [u8; 1],
+    /// The lowest key after the range.
+    pub end: [u8; 1],
+}
+
+impl KeyRange {
+    /// The rows that a replica reads at startup, in order.
+    pub const LOADED: [Self; 2] = [Self::of(0, BODY_INDEX), Self::of(BODY_INDEX + 1, SEGMENT)];
+    /// The reference counts and metadata of bodies.
+    pub const BODY_INDEXES: Self = Self::of(BODY_INDEX, BODY_INDEX + 1);
+    /// The segments of paged queues.
+    pub const SEGMENTS: Self = Self::of(SEGMENT, BODY);
+    /// The contents of bodies.
+    pub const BODIES: Self = Self::of(BODY, u8::MAX);
+
+    const fn of(start: u8, end: u8) -> Self {
+        Self {
+            start: [start],
+            end: [end],
+        }
+    }
+}
+
+/// Returns the key of a topic's retained message.
+#[must_use]
+pub fn retained_key(topic: &TopicName) -> Vec<u8> {
+    join(RETAINED, &[topic.as_bytes()])
+}
 
 /// Returns the key of a body's content.
 #[must_use]
@@ -110,7 +151,14 @@ pub fn encode_key(key: &StateKey) -> Vec<u8> {
             client_key(RETAINED_REST, client_id, filter.as_bytes())
         }
         StateKey::Will(epoch) => join(WILL, &[&epoch.0.to_be_bytes()]),
-        StateKey::Retained(topic) => join(RETAINED, &[topic.as_bytes()]),
+        StateKey::Retained(topic) => retained_key(topic),
+        StateKey::Paging => vec![PAGING],
+        StateKey::FanOut(number) => join(FAN_OUT, &[&number.to_be_bytes()]),
+        StateKey::Pass(publisher) => client_key(PASS, publisher, &[]),
+        StateKey::EndedQueue(id) => join(ENDED_QUEUE, &[&id.to_be_bytes()]),
+        StateKey::Segment(SegmentId { queue, index }) => {
+            join(SEGMENT, &[&queue.to_be_bytes(), &index.to_be_bytes()])
+        }
         StateKey::Body(id) => body_key(*id),
     }
 }
@@ -172,6 +220,14 @@ pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
         RETAINED_REST => StateKey::RetainedRest(rest.client_id()?, rest.filter_to_end()?),
         WILL => StateKey::Will(Epoch(rest.u64("epoch")?)),
         RETAINED => StateKey::Retained(rest.topic_to_end()?),
+        PAGING => StateKey::Paging,
+        FAN_OUT => StateKey::FanOut(rest.u64("fan-out number")?),
+        PASS => StateKey::Pass(rest.client_id()?),
+        ENDED_QUEUE => StateKey::EndedQueue(rest.u64("queue ID")?),
+        SEGMENT => StateKey::Segment(SegmentId {
+            queue: rest.u64("queue ID")?,
+            index: rest.u64("segment index")?,
+        }),
         BODY => StateKey::Body(rest.u64("body id")?),
         kind => return Err(EncodingError::KeyKindUnknown { kind }),
     };

@@ -14,8 +14,14 @@ use super::message::{
     filter_from_proto, message_from_proto, message_to_proto, qos_from_proto, topic_from_proto,
     will_from_proto, will_to_proto,
 };
+use super::paging::{
+    ended_queue_from_proto, ended_queue_to_proto, fan_out_from_proto, fan_out_to_proto,
+    paging_from_proto, paging_to_proto, pass_from_proto, pass_to_proto, queue_from_proto,
+    queue_to_proto,
+};
 use super::responses::{responses_from_proto, responses_to_proto};
 use super::retained::{retained_rest_from_proto, retained_rest_to_proto};
+use super::segment::{decode_segment, encode_segment};
 use super::session_parts::{
     delivery_record_from_proto, delivery_record_to_proto, meta_from_proto, meta_to_proto,
     subscription_from_proto, subscription_to_proto,
@@ -57,6 +63,11 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
         .encode_to_vec(),
         StateRecord::Members(table) => members_to_proto(table).encode_to_vec(),
         StateRecord::Setting(setting) => setting_to_proto(setting).encode_to_vec(),
+        StateRecord::Paging(paging) => paging_to_proto(paging).encode_to_vec(),
+        StateRecord::FanOut(fan_out) => fan_out_to_proto(fan_out).encode_to_vec(),
+        StateRecord::Pass(pass) => pass_to_proto(pass).encode_to_vec(),
+        StateRecord::EndedQueue(ended) => ended_queue_to_proto(ended).encode_to_vec(),
+        StateRecord::Segment(deliveries) => encode_segment(deliveries),
         StateRecord::Node {
             incarnation,
             down,
@@ -96,7 +107,9 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             hosted,
             owner,
             restored,
+            queue,
         } => proto::SessionRecord {
+            queue: queue.as_ref().map(queue_to_proto),
             restored: *restored,
             epoch: epoch.0,
             holder: holder.map(holder_to_proto),
@@ -230,6 +243,18 @@ pub fn decode_record(key: &StateKey, bytes: Bytes) -> Result<StateRecord, Encodi
             .map(StateRecord::RetainedRest),
         StateKey::Will(_) => will_record_from_proto(from_bytes("WillRecord", bytes)?),
         StateKey::Retained(_) => retained_from_proto(from_bytes("RetainedRecord", bytes)?),
+        StateKey::Paging => {
+            paging_from_proto(&from_bytes("PagingRecord", bytes)?).map(StateRecord::Paging)
+        }
+        StateKey::FanOut(_) => {
+            fan_out_from_proto(from_bytes("FanOutRecord", bytes)?).map(StateRecord::FanOut)
+        }
+        StateKey::Pass(_) => {
+            pass_from_proto(&from_bytes("PassRecord", bytes)?).map(StateRecord::Pass)
+        }
+        StateKey::EndedQueue(_) => ended_queue_from_proto(&from_bytes("EndedQueueRecord", bytes)?)
+            .map(StateRecord::EndedQueue),
+        StateKey::Segment(_) => decode_segment(bytes).map(StateRecord::Segment),
         StateKey::Body(_) => body_from_proto(from_bytes("BodyRecord", bytes)?),
     }
 }
@@ -329,6 +354,7 @@ fn retained_from_proto(retained: proto::RetainedRecord) -> Result<StateRecord, E
 fn session_from_proto(session: proto::SessionRecord) -> Result<StateRecord, EncodingError> {
     Ok(StateRecord::Session {
         restored: session.restored,
+        queue: session.queue.map(queue_from_proto).transpose()?,
         epoch: Epoch(session.epoch),
         holder: session.holder.map(holder_from_proto).transpose()?,
         formers: session

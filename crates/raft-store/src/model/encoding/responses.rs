@@ -63,6 +63,7 @@ fn response_to_proto(response: &Response) -> proto::Response {
             matched: *matched,
             rejected: *rejected,
         }),
+        Response::Deferred { number } => Kind::Deferred(*number),
         Response::Received { first } => Kind::Received(*first),
         Response::ReceiveMaximumExceeded => Kind::ReceiveMaximumExceeded(proto::Nothing {}),
         Response::Released { reason_code } => Kind::Released(reason_code.as_u8().into()),
@@ -96,6 +97,7 @@ fn response_from_proto(response: proto::Response) -> Result<Response, EncodingEr
             matched: published.matched,
             rejected: published.rejected,
         },
+        Kind::Deferred(number) => Response::Deferred { number },
         Kind::Received(first) => Response::Received { first },
         Kind::ReceiveMaximumExceeded(proto::Nothing {}) => Response::ReceiveMaximumExceeded,
         Kind::Released(code) => Response::Released {

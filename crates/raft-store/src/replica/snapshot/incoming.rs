@@ -7,11 +7,10 @@ use tokio::sync::OwnedMutexGuard;
 use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use crate::machine::Machine;
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
-use crate::replica::{Replica, load_machine};
+use crate::replica::Replica;
 use crate::storage::db::StateDb;
 use crate::storage::entry::{
     AppliedState, EntryError, Slot, check_format, log_id_from_wire, membership_from_wire,
@@ -251,7 +250,6 @@ impl ChunkVerifier {
 pub(crate) struct ReceivedTables {
     slot: FillingSlot,
     pub(crate) state: AppliedState,
-    pub(crate) machine: Machine,
     pub(crate) rows: u64,
 }
 
@@ -313,21 +311,13 @@ impl Reception {
         filled.map_err(|error| self.slot.write_error(error))
     }
 
-    /// Verifies that the snapshot is complete and loads it as a state. Blocks; O(size of the
-    /// state).
+    /// Verifies that the snapshot is complete.
     pub(crate) fn finish(self, end: &wire::SnapshotEnd) -> Result<ReceivedTables, ReceptionError> {
         self.arrived.finish(end)?;
-        let FillingSlot {
-            ref db,
-            shard,
-            slot,
-            ..
-        } = self.slot;
-        let (machine, _) = load_machine(db, shard, slot)?;
         let state = AppliedState {
             applied: self.head.applied,
             membership: self.head.membership,
-            slot,
+            slot: self.slot.slot,
             installed: Some(self.head.applied),
             leaders: self.head.lineage.leaders().to_vec(),
             marks: self.head.lineage.marks().clone(),
@@ -335,7 +325,6 @@ impl Reception {
         Ok(ReceivedTables {
             slot: self.slot,
             state,
-            machine,
             rows: self.arrived.rows,
         })
     }
@@ -353,9 +342,9 @@ impl FillingSlot {
 impl ReceivedTables {
     /// Keeps the slot, which is now live. Returns its state, and a guard for the other slot that
     /// must be held until that slot is cleared.
-    pub(crate) fn keep(mut self) -> (AppliedState, Machine, impl Send) {
+    pub(crate) fn keep(mut self) -> (AppliedState, impl Send) {
         self.slot.live = true;
-        (self.state, self.machine, self.slot)
+        (self.state, self.slot)
     }
 }
 

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Direction, FlushOptions,
-    IteratorMode, Options, ReadOptions, Snapshot, WriteBatch, WriteOptions,
+    IteratorMode, Options, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
 
-use super::{Item, WritePressure, create_directory, open_error, size_property, write_pressure};
+use super::{WritePressure, create_directory, open_error, size_property, write_pressure};
 use crate::model::ids::ShardId;
 use crate::storage::entry::{AppliedState, Slot, decode_applied, encode_applied};
 use crate::storage::error::StoreError;
@@ -82,50 +82,52 @@ impl StateDb {
         })
     }
 
-    /// Passes the rows of a slot to `load` in key order, without the key prefix. Stops before `end`
-    /// if it is given.
-    pub(crate) fn load<T>(
+    /// Passes the rows of a slot from `start` on to `visit`, in key order and without the key prefix,
+    /// until it breaks. Stops before `end` if it is given.
+    pub(crate) fn scan(
         &self,
         shard: ShardId,
         slot: Slot,
+        start: &[u8],
         end: Option<&[u8]>,
-        load: impl FnOnce(&mut dyn Iterator<Item = Item>) -> T,
-    ) -> Result<T, StoreError> {
-        let prefix = slot_prefix(shard, slot);
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let prefix_len = slot_prefix(shard, slot).len();
         let mut options = scan_options();
         options.set_iterate_upper_bound(match end {
             Some(end) => state_key(shard, slot_kind(slot), end),
             None => slot_end(shard, slot),
         });
-        let mut items = self
-            .db
-            .iterator_opt(IteratorMode::From(&prefix, Direction::Forward), options);
-        let mut failure = None;
-        let loaded = load(&mut std::iter::from_fn(|| match items.next()? {
-            Ok((key, value)) => Some((key.get(prefix.len()..)?.into(), value)),
-            Err(source) => {
-                failure = Some(source);
-                None
-            }
-        }));
-        match failure {
-            None => Ok(loaded),
-            Some(source) => Err(self.read_error(shard, source)),
+        let mut rows = self.db.raw_iterator_opt(options);
+        rows.seek(state_key(shard, slot_kind(slot), start));
+        while let Some((key, value)) = rows.item()
+            && visit(key.get(prefix_len..).unwrap_or_default(), value).is_continue()
+        {
+            rows.next();
         }
+        rows.status()
+            .map_err(|source| self.read_error(shard, source))
     }
 
-    /// Reads one value from a slot without filling the block cache.
+    /// Reads one value from a slot, and caches its block. May block on the disk.
     pub(crate) fn get(
         &self,
         shard: ShardId,
         slot: Slot,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
         self.db
-            .get_opt(state_key(shard, slot_kind(slot), key), &options)
+            .get(state_key(shard, slot_kind(slot), key))
             .map_err(|source| self.read_error(shard, source))
+    }
+
+    /// Reads one value from the write buffers and the block cache only. `None` does not mean that
+    /// the row is absent.
+    pub(crate) fn get_cached(&self, shard: ShardId, slot: Slot, key: &[u8]) -> Option<Vec<u8>> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        let key = state_key(shard, slot_kind(slot), key);
+        self.db.get_opt(key, &options).ok().flatten()
     }
 
     /// Passes a consistent view of a shard's live tables to `visit`, until it breaks. Returns
@@ -206,7 +208,12 @@ impl StateDb {
 
     /// Returns whether a slot is empty.
     pub(crate) fn is_clear(&self, shard: ShardId, slot: Slot) -> Result<bool, StoreError> {
-        self.load(shard, slot, None, |items| items.next().is_none())
+        let mut is_clear = true;
+        self.scan(shard, slot, &[], None, |_, _| {
+            is_clear = false;
+            ControlFlow::Break(())
+        })?;
+        Ok(is_clear)
     }
 
     /// Frees the disk space of rows deleted from a slot. Blocks until the compaction finishes.

@@ -1,0 +1,75 @@
+//! PURE. Small queries that the node makes while it serves clients.
+
+use codec::{ClientId, Timestamp};
+use session::Session;
+
+use super::{Machine, SessionRecord};
+use crate::model::ids::Epoch;
+
+/// The average number of subscriptions per session that one round of expiries may remove.
+const SUBSCRIPTIONS_PER_EXPIRY: usize = 8;
+
+/// A session that may be past its deadline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DueSession {
+    /// Client that the session belongs to.
+    pub client_id: ClientId,
+    /// Epoch of the session's last connection.
+    pub epoch: Epoch,
+}
+
+impl Machine {
+    /// Returns disconnected sessions whose deadline is at or before `now`: at most `max`, and fewer
+    /// if they have many subscriptions to remove.
+    #[must_use]
+    pub fn due(&self, now: Timestamp, max: usize) -> Vec<DueSession> {
+        let mut subscriptions_left = max.saturating_mul(SUBSCRIPTIONS_PER_EXPIRY);
+        self.deadlines
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now)
+            .take(max)
+            .map_while(|(_, client_id)| {
+                let record = self.sessions.get(client_id)?;
+                let count = record.session.as_deref().map(Session::subscription_count);
+                let left = subscriptions_left.saturating_sub(count.unwrap_or(0));
+                (std::mem::replace(&mut subscriptions_left, left) > 0).then(|| DueSession {
+                    client_id: client_id.clone(),
+                    epoch: record.epoch,
+                })
+            })
+            .collect()
+    }
+
+    /// Returns whether this client has a session or an open connection.
+    #[must_use]
+    pub fn knows(&self, client_id: &ClientId) -> bool {
+        self.sessions.contains_key(client_id)
+    }
+
+    /// Returns the epoch of the newest connection opened in this shard; 0 before the first.
+    #[must_use]
+    pub fn newest_epoch(&self) -> Epoch {
+        Epoch(self.next_epoch.saturating_sub(1))
+    }
+
+    /// Returns the number of messages queued behind a session's in-flight window.
+    #[must_use]
+    pub fn queue_len(&self, client_id: &ClientId) -> usize {
+        let len = self.sessions.get(client_id).map(SessionRecord::queue_len);
+        usize::try_from(len.unwrap_or(0)).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the position of a hosted session's next delivery.
+    #[must_use]
+    pub fn next_position(&self, client_id: &ClientId) -> Option<u64> {
+        let record = self.sessions.get(client_id)?;
+        let held = record.session.as_ref()?.meta().next_position;
+        Some(record.queue.as_ref().map_or(held, |queue| queue.end()))
+    }
+
+    /// Returns the newest retained message version in this shard; 0 before the first.
+    #[must_use]
+    pub fn newest_retained_version(&self) -> u64 {
+        self.next_version.saturating_sub(1)
+    }
+}

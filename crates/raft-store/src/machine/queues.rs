@@ -1,0 +1,269 @@
+//! PURE. The paged queues of sessions: connecting them to their sessions, deleting them after the
+//! session has ended, and migrating queues that predate the layout (decision 0061).
+
+use std::ops::Bound;
+
+use codec::ClientId;
+use session::{Backlog, BacklogExtent, Delivery, DropCause, Input, Output, Session};
+
+use super::segments::Segments;
+use super::{Machine, SessionRecord};
+use crate::model::command::{Effect, OutboxTarget};
+use crate::model::paging::{EndedQueue, PagedQueue, Paging};
+use crate::model::state::StateKey;
+
+/// Deleting queues pauses while this many shared messages wait for a new member, because those are
+/// in memory.
+const UNPLACED_MAX: usize = 4096;
+/// Units of work that one session gets in a step before the next one has its turn.
+const FILL_TURN: u64 = 256;
+
+/// The paged queue of one session during one command.
+struct SessionBacklog<'a> {
+    queue: &'a mut Option<Box<PagedQueue>>,
+    segments: &'a mut Segments,
+    paging: &'a mut Paging,
+    /// Deliveries that the session may still remove.
+    pops_left: u64,
+    popped: u64,
+}
+
+/// Creates an empty queue whose first delivery gets position `first`.
+fn new_queue(paging: &mut Paging, first: u64) -> Box<PagedQueue> {
+    let id = paging.next_queue;
+    paging.next_queue = id.saturating_add(1);
+    Box::new(PagedQueue {
+        id,
+        segment_messages: paging.layout.segment_messages,
+        first,
+        len: 0,
+        bytes: 0,
+        oldest_expires_at: None,
+    })
+}
+
+impl Backlog for SessionBacklog<'_> {
+    fn extent(&self) -> BacklogExtent {
+        let extent = self.queue.as_ref().map(|queue| BacklogExtent {
+            len: queue.len,
+            bytes: queue.bytes,
+            oldest_expires_at: queue.oldest_expires_at,
+        });
+        extent.unwrap_or_default()
+    }
+
+    fn push(&mut self, position: u64, delivery: Delivery) {
+        let queue = self
+            .queue
+            .get_or_insert_with(|| new_queue(self.paging, position));
+        self.segments.push_back(queue, delivery);
+    }
+
+    fn pop(&mut self) -> Option<Delivery> {
+        let queue = self.queue.as_mut()?;
+        self.pops_left = self.pops_left.checked_sub(1)?;
+        self.popped = self.popped.saturating_add(1);
+        let delivery = self.segments.pop_front(queue);
+        self.queue.take_if(|queue| queue.len == 0);
+        delivery
+    }
+}
+
+impl SessionRecord {
+    /// Returns the number of queued deliveries, in the session and in segments.
+    pub(super) fn queue_len(&self) -> u64 {
+        let held = self.session.as_deref().map_or(0, Session::queue_len);
+        let paged = self.queue.as_ref().map_or(0, |queue| queue.len);
+        paged.saturating_add(u64::try_from(held).unwrap_or(u64::MAX))
+    }
+
+    /// Returns the size of the queued deliveries, in the session and in segments.
+    pub(super) fn queue_bytes(&self) -> u64 {
+        let held = self.session.as_deref().map_or(0, Session::queue_bytes);
+        held.saturating_add(self.queue.as_ref().map_or(0, |queue| queue.bytes))
+    }
+
+    /// Returns whether queued deliveries wait although the window has capacity.
+    pub(super) fn is_unfilled(&self) -> bool {
+        let session = self.session.as_deref();
+        self.queue.is_some() && session.is_some_and(Session::has_window_capacity)
+    }
+
+    /// Returns whether the session holds queued deliveries outside the segments.
+    pub(super) fn is_unpaged(&self) -> bool {
+        let session = self.session.as_deref();
+        session.is_some_and(|session| session.queue_len() > 0)
+    }
+}
+
+impl Machine {
+    /// Applies inputs to a hosted session, and fills its window as far as the budget allows. Each
+    /// input may take one delivery from the queue in addition. Returns false if there is no session.
+    pub(super) fn apply_inputs(
+        &mut self,
+        client_id: &ClientId,
+        inputs: impl IntoIterator<Item = Input>,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
+        let now = self.time;
+        let Some(record) = self.sessions.get_mut(client_id) else {
+            return false;
+        };
+        let Some(session) = record.session.as_deref_mut() else {
+            return false;
+        };
+        let Some(paging) = &mut self.paging else {
+            for input in inputs {
+                session.apply(now, input, outputs);
+            }
+            return true;
+        };
+        let mut backlog = SessionBacklog {
+            queue: &mut record.queue,
+            segments: &mut self.segments,
+            paging,
+            pops_left: self.budget.allowance(),
+            popped: 0,
+        };
+        for input in inputs {
+            backlog.pops_left = backlog.pops_left.saturating_add(1);
+            session.apply_with(now, input, Some(&mut backlog), outputs);
+        }
+        if backlog.queue.is_some() {
+            session.fill_window(now, Some(&mut backlog), outputs);
+        }
+        self.budget.spend(backlog.popped);
+        if record.is_unfilled() {
+            self.unfilled.insert(client_id.clone());
+        }
+        true
+    }
+
+    /// Returns the session whose window is filled next. Sessions take turns.
+    pub(super) fn next_unfilled(&mut self) -> Option<ClientId> {
+        loop {
+            let last = self.paging.as_ref()?.last_filled.as_ref();
+            let after = last.map_or(Bound::Unbounded, Bound::Excluded);
+            let mut later = self
+                .unfilled
+                .range::<ClientId, _>((after, Bound::Unbounded));
+            let next = later.next().or_else(|| self.unfilled.first())?.clone();
+            let record = self.sessions.get(&next);
+            if record.is_some_and(SessionRecord::is_unfilled) {
+                return Some(next);
+            }
+            self.unfilled.remove(&next);
+        }
+    }
+
+    /// Step: fills windows that earlier commands left with capacity.
+    pub(super) fn fill_windows(&mut self, effects: &mut Vec<Effect>) {
+        let mut outputs = Vec::new();
+        while self.budget.left > 0
+            && let Some(client_id) = self.next_unfilled()
+        {
+            let turn = self.budget.left.min(FILL_TURN);
+            let rest = self.budget.left.saturating_sub(turn);
+            self.budget.left = turn;
+            self.apply_inputs(&client_id, [], &mut outputs);
+            // A turn costs at least one unit, even if a read failed.
+            self.budget.left = rest.saturating_add(self.budget.left.min(turn.saturating_sub(1)));
+            self.process_outputs(&client_id, &mut outputs, effects);
+            // A connection may be waiting for its queue to become empty.
+            let record = self.sessions.get(&client_id);
+            let emptied = record.filter(|record| record.queue.is_none());
+            effects.extend(emptied.and_then(|record| record.holder).map(|holder| {
+                let in_flight = Vec::new();
+                Effect::Resync { holder, in_flight }
+            }));
+            if let Some(paging) = &mut self.paging {
+                paging.last_filled = Some(client_id);
+            }
+        }
+    }
+
+    /// Deletes the queue of a session that has ended, as far as the budget allows. Steps delete the
+    /// rest.
+    pub(super) fn end_queue(&mut self, mut ended: EndedQueue, effects: &mut Vec<Effect>) {
+        for _ in 0..self.budget.allowance() {
+            if self.is_deletion_paused() {
+                break;
+            }
+            let Some(delivery) = self.segments.pop_front(&mut ended.queue) else {
+                break;
+            };
+            self.budget.spend(1);
+            if delivery.share.is_some() {
+                self.reassign(&ended.client_id, delivery);
+            } else {
+                self.bodies.release(delivery.body.id());
+                let cause = DropCause::SessionEnded;
+                effects.push(Effect::Dropped { cause });
+            }
+        }
+        if ended.queue.len > 0 {
+            self.changes.insert(StateKey::EndedQueue(ended.queue.id));
+            self.ended_queues.insert(ended.queue.id, ended);
+        }
+    }
+
+    fn is_deletion_paused(&self) -> bool {
+        let unplaced = self.outbox.target(OutboxTarget::Unplaced);
+        unplaced.is_some_and(|unplaced| unplaced.items.len() >= UNPLACED_MAX)
+    }
+
+    /// Returns whether a step can delete deliveries of ended sessions.
+    pub(super) fn has_queues_to_delete(&self) -> bool {
+        !self.ended_queues.is_empty() && !self.is_deletion_paused()
+    }
+
+    /// Step: deletes the queues of ended sessions.
+    pub(super) fn delete_queues(&mut self, effects: &mut Vec<Effect>) {
+        while self.budget.left > 0
+            && !self.is_deletion_paused()
+            && let Some((id, ended)) = self.ended_queues.pop_first()
+        {
+            self.changes.insert(StateKey::EndedQueue(id));
+            self.end_queue(ended, effects);
+            self.budget.spend(1);
+        }
+    }
+
+    /// Returns the session whose queue is migrated next.
+    pub(super) fn next_unpaged(&mut self) -> Option<ClientId> {
+        loop {
+            let next = self.unpaged.first()?;
+            let record = self.sessions.get(next);
+            if record.is_some_and(SessionRecord::is_unpaged) {
+                return Some(next.clone());
+            }
+            self.unpaged.pop_first();
+        }
+    }
+
+    /// Step: moves queued deliveries from their sessions to segments, newest first.
+    pub(super) fn migrate_queues(&mut self) {
+        while self.budget.left > 0
+            && let Some(client_id) = self.next_unpaged()
+        {
+            let record = self.sessions.get_mut(&client_id);
+            let (Some(record), Some(paging)) = (record, &mut self.paging) else {
+                return;
+            };
+            while self.budget.left > 0
+                && let Some(session) = &mut record.session
+                && let Some((position, delivery)) = session.take_newest_queued()
+            {
+                let end = position.saturating_add(1);
+                let queue = record.queue.get_or_insert_with(|| new_queue(paging, end));
+                self.segments.push_front(queue, delivery);
+                self.changes
+                    .insert(StateKey::Delivery(client_id.clone(), position));
+                // The position is saved again once its delivery is in flight.
+                record.unsaved_from = record.unsaved_from.min(position);
+                self.budget.spend(1);
+            }
+            self.changes.insert(StateKey::Session(client_id));
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! PURE. The segments of all paged queues: a cache over the tables, and the queue operations.
+//!
+//! Invariants:
+//! - A segment exists if and only if its queue has a delivery in it, so a new segment needs no read.
+//! - A changed segment stays cached until it has been written.
+//! - A segment that is created and emptied between two saves is never written.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use session::Delivery;
+
+use super::tables::{ReadError, Reader};
+use crate::model::encoding::{encode_key, encode_segment};
+use crate::model::paging::{PagedQueue, SegmentId};
+use crate::model::state::{StateKey, StateRecord};
+
+/// Memory of a cached delivery, including unused capacity.
+const DELIVERY_BYTES: u64 = 112;
+/// Memory of a cached segment without its deliveries.
+const SEGMENT_BYTES: u64 = 256;
+
+/// The cached segments of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Segments {
+    pub(super) reader: Reader,
+    cached: BTreeMap<SegmentId, Segment>,
+    /// Segments whose stored value is out of date. Those that are not cached were deleted.
+    changed: BTreeSet<SegmentId>,
+    /// Number of cached deliveries.
+    deliveries: u64,
+    /// [`Self::bytes`] when the changes were last taken, less what has been evicted since.
+    saved_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Segment {
+    deliveries: VecDeque<Delivery>,
+    /// Whether the tables may have a row for it.
+    is_stored: bool,
+    /// Whether it is in `changed`.
+    is_changed: bool,
+    /// Whether it was changed since the last eviction.
+    is_recent: bool,
+}
+
+fn count(len: usize) -> u64 {
+    u64::try_from(len).unwrap_or(u64::MAX)
+}
+
+/// Reads a segment of `queue` from the tables.
+fn read(
+    reader: &Reader,
+    queue: &PagedQueue,
+    id: SegmentId,
+) -> Result<VecDeque<Delivery>, ReadError> {
+    let key = StateKey::Segment(id);
+    let positions = queue.positions_in(id);
+    let expected = positions.end.saturating_sub(positions.start);
+    let StateRecord::Segment(deliveries) = reader.record(&key)? else {
+        return Err(ReadError::Inconsistent(key));
+    };
+    let is_whole = count(deliveries.len()) == expected;
+    is_whole
+        .then_some(deliveries)
+        .ok_or(ReadError::Inconsistent(key))
+}
+
+impl Segments {
+    /// Appends a delivery to a queue.
+    pub(super) fn push_back(&mut self, queue: &mut PagedQueue, delivery: Delivery) {
+        let body = delivery.body.reference();
+        let Some(segment) = self.change(queue, queue.end()) else {
+            return;
+        };
+        segment.deliveries.push_back(delivery);
+        if queue.len == 0 {
+            queue.oldest_expires_at = body.expires_at;
+        }
+        self.added(queue, body.size_bytes);
+    }
+
+    /// Inserts a delivery before the oldest one of a queue.
+    pub(super) fn push_front(&mut self, queue: &mut PagedQueue, delivery: Delivery) {
+        let body = delivery.body.reference();
+        let position = queue.first.saturating_sub(1);
+        let Some(segment) = self.change(queue, position) else {
+            return;
+        };
+        segment.deliveries.push_front(delivery);
+        queue.first = position;
+        queue.oldest_expires_at = body.expires_at;
+        self.added(queue, body.size_bytes);
+    }
+
+    fn added(&mut self, queue: &mut PagedQueue, size_bytes: u32) {
+        self.deliveries = self.deliveries.saturating_add(1);
+        queue.len = queue.len.saturating_add(1);
+        queue.bytes = queue.bytes.saturating_add(u64::from(size_bytes));
+    }
+
+    /// Removes the oldest delivery of a queue. Returns `None` if it is empty or a read failed.
+    pub(super) fn pop_front(&mut self, queue: &mut PagedQueue) -> Option<Delivery> {
+        if queue.len == 0 {
+            return None;
+        }
+        let id = queue.segment_of(queue.first);
+        let segment = self.change(queue, queue.first)?;
+        let delivery = segment.deliveries.pop_front()?;
+        let next = segment.deliveries.front();
+        let next = next.map(|next| next.body.expires_at());
+        self.deliveries = self.deliveries.saturating_sub(1);
+        queue.first = queue.first.saturating_add(1);
+        queue.len = queue.len.saturating_sub(1);
+        let size_bytes = u64::from(delivery.body.size_bytes());
+        queue.bytes = queue.bytes.saturating_sub(size_bytes);
+        queue.oldest_expires_at = next.unwrap_or_else(|| {
+            self.remove(id);
+            self.enter_first_segment(queue)?.body.expires_at()
+        });
+        Some(delivery)
+    }
+
+    /// Loads the first segment of a queue, and asks to prefetch the second. Returns the oldest
+    /// delivery.
+    fn enter_first_segment(&mut self, queue: &PagedQueue) -> Option<&Delivery> {
+        if queue.len == 0 {
+            return None;
+        }
+        let second = queue.segments_from(queue.first).nth(1);
+        if let Some(second) = second.filter(|second| !self.cached.contains_key(second)) {
+            self.reader.want(&StateKey::Segment(second));
+        }
+        self.change(queue, queue.first)?.deliveries.front()
+    }
+
+    /// Returns the segment for a position and marks it as changed. Loads or creates it if necessary.
+    fn change(&mut self, queue: &PagedQueue, position: u64) -> Option<&mut Segment> {
+        let id = queue.segment_of(position);
+        let segment = match self.cached.entry(id) {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(vacant) => {
+                let exists = !queue.positions_in(id).is_empty();
+                let mut deliveries = VecDeque::new();
+                if exists {
+                    let stored = read(&self.reader, queue, id);
+                    deliveries = self.reader.checked(stored)?;
+                }
+                self.deliveries = self.deliveries.saturating_add(count(deliveries.len()));
+                vacant.insert(Segment {
+                    deliveries,
+                    is_stored: exists || self.changed.contains(&id),
+                    is_changed: false,
+                    is_recent: true,
+                })
+            }
+        };
+        segment.is_recent = true;
+        if !std::mem::replace(&mut segment.is_changed, true) {
+            self.changed.insert(id);
+        }
+        Some(segment)
+    }
+
+    /// Removes an emptied segment, which is marked as changed.
+    fn remove(&mut self, id: SegmentId) {
+        if self.cached.remove(&id).is_some_and(|gone| !gone.is_stored) {
+            self.changed.remove(&id);
+        }
+    }
+
+    /// Passes a segment of `queue` to `look`, without caching it.
+    pub(super) fn with<R>(
+        &self,
+        queue: &PagedQueue,
+        id: SegmentId,
+        look: impl FnOnce(&VecDeque<Delivery>) -> R,
+    ) -> Result<R, ReadError> {
+        Ok(match self.cached.get(&id) {
+            Some(segment) => look(&segment.deliveries),
+            None => look(&read(&self.reader, queue, id)?),
+        })
+    }
+
+    /// Appends the changed keys with their encoded values, and marks them as saved.
+    pub(super) fn take_changes(&mut self, rows: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+        for id in std::mem::take(&mut self.changed) {
+            let value = self.cached.get_mut(&id).map(|segment| {
+                segment.is_stored = true;
+                segment.is_changed = false;
+                encode_segment(&segment.deliveries)
+            });
+            rows.push((encode_key(&StateKey::Segment(id)), value));
+        }
+        self.saved_bytes = self.bytes();
+    }
+
+    /// Evicts written segments if more than `bytes_max` are cached: first those that were not
+    /// changed since the last eviction, then all.
+    pub(super) fn evict(&mut self, bytes_max: u64) {
+        let before = self.bytes();
+        for _ in 0..2 {
+            if self.bytes() <= bytes_max {
+                break;
+            }
+            self.cached.retain(|_, segment| {
+                let is_kept = std::mem::take(&mut segment.is_recent) || segment.is_changed;
+                if !is_kept {
+                    let evicted = count(segment.deliveries.len());
+                    self.deliveries = self.deliveries.saturating_sub(evicted);
+                }
+                is_kept
+            });
+        }
+        let evicted = before.saturating_sub(self.bytes());
+        self.saved_bytes = self.saved_bytes.saturating_sub(evicted);
+    }
+
+    /// Returns the approximate memory of the cached segments.
+    pub(super) fn bytes(&self) -> u64 {
+        let segments = count(self.cached.len()).saturating_mul(SEGMENT_BYTES);
+        let deliveries = self.deliveries.saturating_mul(DELIVERY_BYTES);
+        segments.saturating_add(deliveries)
+    }
+
+    /// Returns the approximate memory that only a save can free.
+    pub(super) fn unsaved_bytes(&self) -> u64 {
+        let changed = count(self.changed.len()).saturating_mul(SEGMENT_BYTES);
+        changed.max(self.bytes().saturating_sub(self.saved_bytes))
+    }
+}

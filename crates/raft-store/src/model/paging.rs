@@ -1,0 +1,130 @@
+//! The records of paged queues and of work that takes several entries (decisions 0061 and 0062).
+
+use std::num::NonZeroU32;
+use std::ops::{Range, RangeInclusive};
+
+use codec::{ClientId, Qos, Timestamp, TopicName};
+
+/// How a shard stores queues and divides its work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// Deliveries per segment of a new queue.
+    pub segment_messages: NonZeroU32,
+    /// Units of work per batch, about one per delivery.
+    pub entry_work: NonZeroU32,
+}
+
+/// The layout of a shard, and the counters that exist once it has one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Paging {
+    /// The layout that the log last set.
+    pub layout: Layout,
+    /// The ID of the next paged queue.
+    pub next_queue: u64,
+    /// The number of the next fan-out.
+    pub next_fan_out: u64,
+    /// The highest finished fan-out that a full queue rejected; 0 if there is none.
+    pub last_rejected: u64,
+    /// The number of bodies with an expiry time.
+    pub expiring_bodies: u64,
+    /// The publisher whose fan-outs had the last turn.
+    pub last_publisher: Option<ClientId>,
+    /// The session whose window had the last turn.
+    pub last_filled: Option<ClientId>,
+}
+
+/// The part of a queue that is stored in segments. Never empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PagedQueue {
+    /// Identifies its segments.
+    pub id: u64,
+    /// Deliveries per segment.
+    pub segment_messages: NonZeroU32,
+    /// Position of the oldest delivery.
+    pub first: u64,
+    /// Number of deliveries.
+    pub len: u64,
+    /// Total size of their messages (`Message::size`).
+    pub bytes: u64,
+    /// When the oldest delivery expires.
+    pub oldest_expires_at: Option<Timestamp>,
+}
+
+/// Identifies a segment of a paged queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentId {
+    /// [`PagedQueue::id`].
+    pub queue: u64,
+    /// A position in the segment, divided by [`PagedQueue::segment_messages`].
+    pub index: u64,
+}
+
+impl PagedQueue {
+    /// Returns the position after the newest delivery.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.first.saturating_add(self.len)
+    }
+
+    /// Returns the segment for a position.
+    #[must_use]
+    pub fn segment_of(&self, position: u64) -> SegmentId {
+        SegmentId {
+            queue: self.id,
+            index: position / u64::from(self.segment_messages.get()),
+        }
+    }
+
+    /// Returns the positions that a segment holds; empty if it does not exist.
+    #[must_use]
+    pub fn positions_in(&self, segment: SegmentId) -> Range<u64> {
+        let length = u64::from(self.segment_messages.get());
+        let start = segment.index.saturating_mul(length);
+        start.max(self.first)..start.saturating_add(length).min(self.end())
+    }
+
+    /// Returns the segments in order, starting with the one for position `from`.
+    pub fn segments_from(&self, from: u64) -> impl Iterator<Item = SegmentId> + use<> {
+        let first = self.segment_of(from.max(self.first)).index;
+        let last = self.segment_of(self.end().saturating_sub(1)).index;
+        let queue = self.id;
+        RangeInclusive::new(first, last).map(move |index| SegmentId { queue, index })
+    }
+}
+
+/// The paged queue of a session that has ended, until it is deleted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndedQueue {
+    /// The client of that session.
+    pub client_id: ClientId,
+    /// What remains of the queue.
+    pub queue: PagedQueue,
+}
+
+/// A message that has not reached all matching sessions yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FanOut {
+    /// The publisher, for ordering and No Local.
+    pub publisher: ClientId,
+    /// ID of the body. The fan-out holds one reference.
+    pub body: u64,
+    /// The topic of the message.
+    pub topic: TopicName,
+    /// The QoS it was published with.
+    pub qos: Qos,
+    /// The RETAIN flag it was published with.
+    pub retain: bool,
+    /// Its version, if it is retained.
+    pub retained_version: Option<u64>,
+    /// Whether a full queue has rejected it.
+    pub rejected: bool,
+}
+
+/// The progress of a publisher's oldest fan-outs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pass {
+    /// The number of fan-outs in the pass.
+    pub messages: u32,
+    /// The last session that has received them.
+    pub after: ClientId,
+}

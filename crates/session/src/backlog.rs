@@ -1,0 +1,37 @@
+//! The part of a queue that the session's owner stores, so that it need not be in memory.
+//!
+//! A session's queue consists of the deliveries that the session holds, followed by the backlog.
+//! The backlog's positions start at [`SessionMeta::next_position`](crate::SessionMeta), which
+//! advances as deliveries leave the backlog. Queue limits apply to both parts together.
+
+use codec::Timestamp;
+
+use crate::delivery::Delivery;
+
+/// What a session needs to know about a backlog without reading it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BacklogExtent {
+    /// Number of deliveries.
+    pub len: u64,
+    /// Total size of their messages (`Message::size`).
+    pub bytes: u64,
+    /// When the oldest delivery expires; `None` if it never does, or the backlog is empty.
+    pub oldest_expires_at: Option<Timestamp>,
+}
+
+/// A FIFO store for the queued deliveries of one session.
+pub trait Backlog {
+    /// Returns the size of the backlog.
+    fn extent(&self) -> BacklogExtent;
+
+    /// Appends a delivery. Positions are consecutive while the backlog is not empty.
+    fn push(&mut self, position: u64, delivery: Delivery);
+
+    /// Removes and returns the oldest delivery.
+    ///
+    /// To bound its work, the owner may return `None` although the backlog is not empty. It must
+    /// then call [`Session::fill_window`](crate::Session::fill_window) later. Until then, the
+    /// window may have capacity, and the queue may exceed its limits by deliveries that are about
+    /// to be dropped.
+    fn pop(&mut self) -> Option<Delivery>;
+}
