@@ -26,6 +26,7 @@
 //! | `storage`, `load`, `digest` | the state to and from keys and records; its hash |
 //! | `applied`, `catch_up` | the result of an entry; the effects of an installed snapshot |
 //! | `view`, `tally` | paginated session listings for operators; totals for gauges |
+//! | `growth` | queries that show whether a request would grow the state |
 //! | `members`, `settings` | cluster members and their replicas; replicated settings |
 //! | `recover` | recovery from one node's data |
 //! | `version` | the cluster version and the behavior that it enables |
@@ -49,6 +50,7 @@ mod applied;
 mod bodies;
 mod catch_up;
 mod digest;
+mod growth;
 mod handover;
 mod import;
 mod incarnations;

@@ -106,6 +106,10 @@ impl RetainedMessages {
         self.topics.iter().map(|(topic, _)| topic)
     }
 
+    pub(super) fn size_of(&self, topic: &TopicName) -> Option<u64> {
+        Some(size_bytes(&self.topics.get(topic)?.message))
+    }
+
     pub(super) fn record(&self, topic: &TopicName) -> Option<StateRecord> {
         self.topics.get(topic).map(|stored| StateRecord::Retained {
             message: stored.message.clone(),

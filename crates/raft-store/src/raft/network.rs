@@ -573,6 +573,9 @@ mod tests {
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(500), Duration::from_secs(1)),
             block_cache_bytes: 0,
+            state_cache_bytes: 1 << 20,
+            write_buffer_bytes: 16 << 20,
+            log_tail_bytes: 16 << 20,
             snapshot_after: 0,
             security: PeerSecurity::Open,
         };

@@ -446,6 +446,9 @@ mod tests {
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(500), Duration::from_millis(1000)),
             block_cache_bytes: 1 << 20,
+            state_cache_bytes: 1 << 20,
+            write_buffer_bytes: 16 << 20,
+            log_tail_bytes: 16 << 20,
             snapshot_after: 100_000,
             security: crate::PeerSecurity::Open,
         };

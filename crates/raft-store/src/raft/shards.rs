@@ -76,6 +76,8 @@ pub struct Shards {
     stop: CancellationToken,
     tasks: TaskTracker,
     pub(crate) declines_leadership: AtomicBool,
+    /// The free bytes on the disk, while they are too few.
+    disk_shortage: Mutex<Option<u64>>,
 }
 
 impl fmt::Debug for Shards {
@@ -172,6 +174,7 @@ impl Shards {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             declines_leadership: AtomicBool::new(false),
+            disk_shortage: Mutex::default(),
         });
         this.spawn_tasks();
         Ok(this)

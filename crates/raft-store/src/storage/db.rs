@@ -27,7 +27,8 @@ use std::fs;
 use std::path::Path;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, LogLevel, Options, properties,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, Env, ErrorKind, LogLevel,
+    Options, properties,
 };
 
 use crate::model::ids::NodeId;
@@ -51,6 +52,14 @@ type Item = (Box<[u8]>, Box<[u8]>);
 /// Table files are synced in increments of this size, so that a log fsync does not wait for a whole
 /// file.
 const SYNCED_BYTES: u64 = 1 << 20;
+
+/// Bloom filter bits per row of the state database, for 1% false positives.
+const FILTER_BITS_PER_KEY: f64 = 10.0;
+/// Threads that flush. The pool belongs to the process, and each database runs one flush at a time.
+/// With a single thread, the state's flush would wait while the log's rate limiter sleeps.
+const FLUSH_THREADS: i32 = 2;
+/// Threads that compact: one for each database, and one for a manual compaction.
+const COMPACTION_THREADS: i32 = 3;
 
 /// Memory limits and file sizes of the databases.
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +99,22 @@ impl Budget {
             log_files_before_merge: 16,
         }
     }
+
+    /// Returns this budget with another write buffer size, and files to match.
+    ///
+    /// Smaller buffers flush smaller files. Level 1 shrinks with them, or each compaction would
+    /// rewrite much more than it adds. More log files accumulate before a compaction, so that their
+    /// entries are still purged by then.
+    #[must_use]
+    pub(crate) fn with_write_buffer(self, bytes: u64) -> Self {
+        let log_files = ((256_u64 << 20) / bytes.max(1)).clamp(16, 48);
+        Self {
+            write_buffer_bytes: usize::try_from(bytes).unwrap_or(usize::MAX),
+            table_file_bytes: bytes.saturating_mul(4).clamp(16 << 20, 64 << 20),
+            log_files_before_merge: i32::try_from(log_files).unwrap_or(i32::MAX),
+            ..self
+        }
+    }
 }
 
 /// The node and cluster that a data directory belongs to.
@@ -114,19 +139,40 @@ pub fn open(
 ) -> Result<(LogDb, StateDb), StoreError> {
     let cache =
         Cache::new_lru_cache(usize::try_from(budget.block_cache_bytes).unwrap_or(usize::MAX));
-    let options = options(budget, &cache);
-    let log = LogDb::open(data_dir.join("log"), &options, budget, owner)?;
-    let state = StateDb::open(data_dir.join("state"), &options)?;
+    let mut env = Env::new().map_err(|source| open_error(data_dir, source))?;
+    env.set_high_priority_background_threads(FLUSH_THREADS);
+    env.set_low_priority_background_threads(COMPACTION_THREADS);
+    let log_options = options(budget, &env, &blocks(&cache));
+    let log = LogDb::open(data_dir.join("log"), &log_options, budget, owner)?;
+    let state_options = options(budget, &env, &filtered_blocks(&cache));
+    let state = StateDb::open(data_dir.join("state"), &state_options)?;
     Ok((log, state))
 }
 
-fn options(budget: Budget, cache: &Cache) -> Options {
+fn blocks(cache: &Cache) -> BlockBasedOptions {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_cache_index_and_filter_blocks(true);
+    blocks
+}
+
+/// Returns the table format for point reads. The index and filter of a whole file would exceed a
+/// shard of a small cache, and be read again for each row, so both are partitioned.
+fn filtered_blocks(cache: &Cache) -> BlockBasedOptions {
+    let mut blocks = blocks(cache);
+    let is_block_based = false;
+    blocks.set_bloom_filter(FILTER_BITS_PER_KEY, is_block_based);
+    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    blocks.set_partition_filters(true);
+    blocks.set_pin_top_level_index_and_filter(true);
+    blocks
+}
+
+fn options(budget: Budget, env: &Env, blocks: &BlockBasedOptions) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
-    options.set_block_based_table_factory(&blocks);
+    options.set_env(env);
+    options.set_block_based_table_factory(blocks);
     options.set_write_buffer_size(budget.write_buffer_bytes);
     options.set_max_write_buffer_number(3);
     options.set_bytes_per_sync(SYNCED_BYTES);

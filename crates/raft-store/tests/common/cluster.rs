@@ -118,6 +118,9 @@ impl Cluster {
             heartbeat: Duration::from_millis(50),
             election_timeout: (Duration::from_millis(500), Duration::from_millis(1000)),
             block_cache_bytes: 1 << 20,
+            state_cache_bytes: 1 << 20,
+            write_buffer_bytes: 16 << 20,
+            log_tail_bytes: 16 << 20,
             snapshot_after: self.snapshot_after,
             security: PeerSecurity::Open,
         }

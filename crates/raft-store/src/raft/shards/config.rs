@@ -38,6 +38,13 @@ pub struct StoreConfig {
     pub election_timeout: (Duration, Duration),
     /// Size of RocksDB's block cache in bytes, from the setting `storage.block_cache`.
     pub block_cache_bytes: u64,
+    /// `storage.state_cache`: bytes of queue segments, bodies and retained payloads that are cached
+    /// over all shards.
+    pub state_cache_bytes: u64,
+    /// Size of each write buffer of the databases in bytes.
+    pub write_buffer_bytes: u64,
+    /// Memory for the newest log entries of all shards in bytes.
+    pub log_tail_bytes: u64,
     /// `storage.snapshot_after`: the number of log entries of a shard after which its state is made
     /// durable and its log is compacted.
     pub snapshot_after: u64,
@@ -109,6 +116,9 @@ mod tests {
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(500), Duration::from_secs(1)),
             block_cache_bytes: 0,
+            state_cache_bytes: 1 << 20,
+            write_buffer_bytes: 16 << 20,
+            log_tail_bytes: 16 << 20,
             snapshot_after: 100_000,
             security: PeerSecurity::Open,
         }

@@ -28,6 +28,20 @@ const RECLAIM_INTERVAL: Duration = Duration::from_secs(60);
 /// Disk space that the log database may use beyond twice the size of the logs: about what normally
 /// awaits compaction.
 const RECLAIM_SLACK_BYTES: u64 = 128 << 20;
+/// Writes have paused when fewer than [`PAUSE_BYTES_MAX`] are applied in this time. A compaction
+/// then delays few fsyncs.
+const PAUSE_DURATION: Duration = Duration::from_secs(10);
+const PAUSE_BYTES_MAX: u64 = 1 << 20;
+/// Purged bytes that are worth a compaction when writes have paused.
+const PAUSE_SLACK_BYTES: u64 = 8 << 20;
+/// Minimum interval between the purges, and between the compactions, while disk space is low.
+const SHORTAGE_INTERVAL: Duration = Duration::from_secs(2);
+/// A log below this size is not worth purging while disk space is low.
+const SHORTAGE_LOG_BYTES_MIN: u64 = 512 << 10;
+/// The largest state database that is compacted in full while disk space is low.
+const SHORTAGE_STATE_BYTES_MAX: u64 = 256 << 20;
+/// A full compaction is followed by a pause of this many times its duration.
+const SHORTAGE_PAUSE_FACTOR: u32 = 10;
 
 /// Runs the periodic maintenance of a node's shards until they stop.
 pub(super) struct Housekeeping {
@@ -46,11 +60,7 @@ pub(super) struct Housekeeping {
 impl Housekeeping {
     pub(super) fn new(shards: Arc<Shards>) -> Self {
         let retention = Retention::new(shards.config.snapshot_after);
-        let reclaimer = Reclaimer {
-            shards: Arc::clone(&shards),
-            reclaimed_at: Instant::now(),
-            dropped: BTreeMap::new(),
-        };
+        let reclaimer = Reclaimer::new(Arc::clone(&shards));
         let clocks = ClockFile::new(&shards.config.data_dir);
         let balancer = LeaderBalancer::new(shards.config.heartbeat);
         Self {
@@ -196,6 +206,7 @@ impl Housekeeping {
             self.reclaimer = freeing.await.ok();
         }
         if let Some(mut reclaimer) = self.reclaimer.take() {
+            reclaimer.shorten_logs().await;
             self.freeing = Some(spawn_blocking(move || {
                 reclaimer.free();
                 reclaimer
@@ -223,15 +234,75 @@ impl Housekeeping {
     }
 }
 
+impl Shards {
+    /// Reports the free bytes on the disk while they are too few, and otherwise `None`. During a
+    /// shortage, the shards spend I/O and the tails of their logs to free space.
+    pub fn set_disk_shortage(&self, free_bytes: Option<u64>) {
+        *self.disk_shortage.lock() = free_bytes;
+    }
+}
+
 /// Frees disk space that the logs and the state no longer need.
 struct Reclaimer {
     shards: Arc<Shards>,
     reclaimed_at: Instant,
     /// Per shard, the last purged entry whose files were deleted.
     dropped: BTreeMap<ShardId, u64>,
+    /// Whether entries were purged since the log was last compacted.
+    has_purged: bool,
+    /// When the last burst of writes was seen, and the bytes applied until then.
+    written: (Instant, u64),
+    shortened_at: Instant,
+    /// When the state may be compacted again, and the bytes applied before its last compaction.
+    state_compaction: (Instant, Option<u64>),
 }
 
 impl Reclaimer {
+    fn new(shards: Arc<Shards>) -> Self {
+        let now = Instant::now();
+        Self {
+            shards,
+            reclaimed_at: now,
+            dropped: BTreeMap::new(),
+            has_purged: false,
+            written: (now, 0),
+            shortened_at: now,
+            state_compaction: (now, None),
+        }
+    }
+
+    /// While disk space is low, purges each log up to its durable state, and makes the state
+    /// durable for the next call. Normal retention waits for more writes, which are being rejected.
+    async fn shorten_logs(&mut self) {
+        let is_short = self.shards.disk_shortage.lock().is_some();
+        if !is_short || self.shortened_at.elapsed() < SHORTAGE_INTERVAL {
+            return;
+        }
+        self.shortened_at = Instant::now();
+        for shard in self.shards.iter() {
+            if shard.replica().log().length().bytes() < SHORTAGE_LOG_BYTES_MIN {
+                continue;
+            }
+            let metrics = shard.metrics();
+            let snapshot = metrics.snapshot.map(|log_id| log_id.index);
+            let purged = metrics.purged.map(|log_id| log_id.index);
+            // The receiver of a snapshot needs the entries after it.
+            let sending = shard.replica().sending().oldest().unwrap_or(u64::MAX);
+            let upto = snapshot.map(|snapshot| snapshot.min(sending));
+            let trigger = shard.raft().trigger();
+            let mut triggered = Ok(());
+            if let Some(upto) = upto.filter(|upto| Some(*upto) > purged) {
+                triggered = trigger.purge_log(upto).await;
+            }
+            if snapshot < Some(shard.applied_index()) {
+                triggered = triggered.and(trigger.snapshot().await);
+            }
+            if let Err(error) = triggered {
+                tracing::debug!(shard = shard.id().0, %error, "the shard has stopped");
+            }
+        }
+    }
+
     fn free(&mut self) {
         for shard in self.shards.iter() {
             shard.replica().reclaim();
@@ -242,22 +313,60 @@ impl Reclaimer {
             if self.dropped.insert(shard.id(), purged) == Some(purged) {
                 continue;
             }
+            self.has_purged = true;
             if let Err(error) = log.drop_purged_files() {
                 tracing::warn!(shard = shard.id().0, %error, "failed to delete purged log files");
             }
         }
-        let logs = self
-            .shards
-            .iter()
-            .map(|shard| shard.replica().log().length().bytes());
-        let logs: u64 = logs.sum();
-        let wanted = logs.saturating_mul(2).saturating_add(RECLAIM_SLACK_BYTES);
-        if self.shards.log.disk_bytes() > wanted && self.reclaimed_at.elapsed() >= RECLAIM_INTERVAL
-        {
+        let shards = self.shards.iter();
+        let applied: u64 = shards.map(|shard| shard.replica().applied_bytes()).sum();
+        if applied.saturating_sub(self.written.1) >= PAUSE_BYTES_MAX {
+            self.written = (Instant::now(), applied);
+        }
+        let shortage = *self.shards.disk_shortage.lock();
+        if self.is_log_compaction_due() || (self.has_purged && shortage.is_some()) {
             for shard in self.shards.iter() {
                 shard.replica().log().reclaim();
             }
             self.reclaimed_at = Instant::now();
+            self.has_purged = false;
         }
+        if let Some(free_bytes) = shortage {
+            self.compact_state(free_bytes, applied);
+        }
+    }
+
+    /// Returns whether the purged entries on disk are worth a compaction. Those in level 0 are
+    /// freed only by one, and RocksDB starts none until more files are written.
+    fn is_log_compaction_due(&self) -> bool {
+        let shards = self.shards.iter();
+        let logs: u64 = shards
+            .map(|shard| shard.replica().log().length().bytes())
+            .sum();
+        let purged = self.shards.log.disk_bytes().saturating_sub(logs);
+        let has_paused = self.written.0.elapsed() >= PAUSE_DURATION;
+        if self.has_purged && has_paused && purged >= PAUSE_SLACK_BYTES {
+            return true;
+        }
+        purged > logs.saturating_add(RECLAIM_SLACK_BYTES)
+            && self.reclaimed_at.elapsed() >= RECLAIM_INTERVAL
+    }
+
+    /// Compacts a small state database that has changed, if the disk can hold a second copy. A few
+    /// deletions of large rows do not trigger a compaction, and may be most of such a database.
+    fn compact_state(&mut self, free_bytes: u64, applied: u64) {
+        let (due, compacted) = self.state_compaction;
+        let started = Instant::now();
+        let bytes_max = SHORTAGE_STATE_BYTES_MAX.min(free_bytes / 2);
+        let state = &self.shards.state;
+        if started < due || compacted == Some(applied) || state.disk_bytes() > bytes_max {
+            return;
+        }
+        for shard in self.shards.iter() {
+            shard.replica().save();
+            state.reclaim(shard.id(), shard.replica().live_slot());
+        }
+        let pause = SHORTAGE_INTERVAL.max(started.elapsed() * SHORTAGE_PAUSE_FACTOR);
+        self.state_compaction = (Instant::now() + pause, Some(applied));
     }
 }

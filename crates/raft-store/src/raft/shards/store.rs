@@ -46,7 +46,10 @@ impl Store {
             node: config.node,
             shards: config.shards,
         };
-        let budget = Budget::new(config.block_cache_bytes);
+        let budget = Budget {
+            log_tail_bytes: usize::try_from(config.log_tail_bytes).unwrap_or(usize::MAX),
+            ..Budget::new(config.block_cache_bytes).with_write_buffer(config.write_buffer_bytes)
+        };
         let (log, state) = db::open(&config.data_dir, budget, &owner)?;
         let (log, state) = (Arc::new(log), Arc::new(state));
         let provenance = match log.provenance()? {
@@ -274,6 +277,9 @@ mod tests {
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(500), Duration::from_secs(1)),
             block_cache_bytes: 1 << 20,
+            state_cache_bytes: 1 << 20,
+            write_buffer_bytes: 16 << 20,
+            log_tail_bytes: 16 << 20,
             snapshot_after: 100_000,
             security: PeerSecurity::Open,
         }

@@ -260,7 +260,7 @@ impl LogDb {
     }
 
     /// Deletes the files that contain only entries up to and including `upto`. Call this once their
-    /// purge is durable. Blocks briefly.
+    /// purge is durable. Blocks briefly. RocksDB skips level 0, whose files need [`Self::reclaim`].
     ///
     /// Unlike in `delete_range`, the end of this range is inclusive, so the range must not cover a
     /// file whose last key is the first retained entry.
@@ -452,5 +452,33 @@ mod tests {
         }
         let left = log.disk_bytes();
         assert!(left < 200_000, "{left} bytes of a million");
+    }
+
+    #[test]
+    fn a_compaction_frees_the_purged_files_of_level_0() {
+        let directory = tempfile::tempdir().unwrap();
+        let owner = Owner {
+            cluster: "test".to_owned(),
+            node: NodeId(1),
+            shards: 1,
+        };
+        let budget = Budget::new(1 << 20);
+        let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
+        for index in 0..10 {
+            let mut batch = LogBatch::default();
+            batch.put_entry(SHARD, index, &encode_entry(&entry(index, 100_000)));
+            log.write_synced(batch).unwrap();
+            log.db.flush().unwrap();
+        }
+        let mut batch = LogBatch::default();
+        batch.purge(SHARD, &entry(8, 0).log_id);
+        log.write_synced(batch).unwrap();
+        log.drop_purged_files(SHARD, 8).unwrap();
+        assert!(log.disk_bytes() > 1_000_000);
+        log.reclaim(SHARD, 8);
+        let files = log.db.live_files().unwrap();
+        let left: usize = files.iter().map(|file| file.size).sum();
+        assert!(left < 200_000, "{left} bytes of a million");
+        assert_eq!(log.first_entry(SHARD, 0).unwrap(), Some(entry(9, 100_000)));
     }
 }
