@@ -3,4 +3,5 @@
 mod limits;
 mod memory;
 mod open_files;
+mod overload;
 mod sockets;

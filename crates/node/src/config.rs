@@ -16,6 +16,7 @@ mod admin;
 mod auth;
 mod auth_http;
 mod bridge;
+mod caches;
 mod client_rule;
 mod cluster;
 mod error;
@@ -48,7 +49,7 @@ pub(crate) use bridge::{BridgeConfig, BridgeTopic, Direction};
 pub(crate) use client_rule::{ClientRule, QosSet, RuleTopic};
 pub(crate) use cluster::{ClusterConfig, Peer, peer};
 pub(crate) use error::ConfigError;
-pub(crate) use limits::{LimitsConfig, MemoryHigh, QueueOverflow};
+pub(crate) use limits::{LimitsConfig, QueueOverflow, QueueStorage};
 pub(crate) use listener::{Bind, ClientCertificate, IdentityFrom, ListenerConfig, ListenerKind};
 pub(crate) use log::{LogConfig, LogFormat, LogTarget};
 pub(crate) use mqtt::MqttConfig;
@@ -129,6 +130,7 @@ impl Loaded {
         let known = known_keys();
         let is_key = |key: &str| known.contains(&normalize_indices(key));
         let mut reader = Reader::default();
+        reader.memory_bytes = sources.memory_bytes;
         let table = sources.merge(is_key, &mut reader.problems)?;
         let config = read(&mut reader, table);
         if reader.problems.is_empty() {
@@ -169,7 +171,7 @@ fn read(reader: &mut Reader, mut root: Table) -> Config {
     let listeners = listener::read(reader, &mut root);
     let mqtt = mqtt::read(reader, &mut root);
     let limits = limits::read(reader, &mut root, &mqtt);
-    let storage = storage::read(reader, &mut root);
+    let storage = storage::read(reader, &mut root, &limits);
     let auth = auth::read(reader, &mut root);
     let acl = acl::read(reader, &mut root);
     let admin = admin::read(reader, &mut root);

@@ -48,7 +48,7 @@ use crate::cluster::leader_duties;
 use crate::cluster::lease::Lease;
 use crate::cluster::members as membership;
 use crate::cluster::outbox;
-use crate::cluster::overload::Overload;
+use crate::cluster::overload::{self, Overload};
 use crate::cluster::partitions::{self, Partitions};
 use crate::cluster::peer_probe;
 use crate::cluster::peer_reports::PeerReports;
@@ -288,6 +288,9 @@ impl Server {
             .spawn(readiness::watch_health(Arc::clone(broker)));
         self.tasks
             .spawn(slow_subscribers::relieve(Arc::clone(broker)));
+        self.tasks.spawn(overload::watch_memory(Arc::clone(broker)));
+        self.tasks
+            .spawn(overload::pace_connects(Arc::clone(broker)));
         self.tasks.spawn(gauges::run(Arc::clone(broker)));
         self.tasks.spawn(disk::watch(Arc::clone(broker)));
         self.tasks.spawn(sys_topics::run(Arc::clone(broker)));
@@ -392,7 +395,7 @@ fn broker(
         let shards = Arc::clone(&shards);
         health.watch_fsyncs(move || shards.storage_health().oldest_pending);
     }
-    let overload = Overload::new(&config.limits);
+    let overload = Overload::new(&config.limits, config.mqtt.connect_timeout);
     let limits = watch::Sender::new(Arc::new(config.limits.clone()));
     Arc::new(Broker {
         config,

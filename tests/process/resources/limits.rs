@@ -9,9 +9,8 @@ use codec::{
     Connack, Connect, Disconnect, Message, MessageProperties, Packet, PayloadFormat,
     ProtocolVersion, Publish, Qos, ReasonCode, Suback, TopicName, Will,
 };
-use testkit::{
-    Client, Cluster, ClusterOptions, ConnectOptions, Outgoing, VERSIONS, let_pass, wait_until,
-};
+use futures::future::join_all;
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Outgoing, VERSIONS, wait_until};
 use tokio::time::Instant;
 
 use crate::harness::scene::{options, tag};
@@ -403,42 +402,54 @@ async fn each_violation_is_logged_once_and_counted() {
 
 /// [MQTT-3.14.0-1]: a refusal is a CONNACK or, before 5.0, the end of the connection.
 #[tokio::test]
-async fn connections_beyond_the_rate_are_refused() {
-    let name = "connections_beyond_the_rate_are_refused";
-    let cluster = node(name, "connect_rate = 3").await;
+async fn connections_beyond_the_rate_wait_and_are_rejected_only_if_too_many_do() {
+    let name = "connections_beyond_the_rate_wait_and_are_rejected_only_if_too_many_do";
+    // A burst of 10, and 20 that can be admitted in half of the timeout.
+    let cluster = node(name, "connect_rate = 10\n[mqtt]\nconnect_timeout = \"4s\"").await;
     for version in VERSIONS {
-        // A second's worth is there at once, after a second without connections.
-        let_pass(Duration::from_millis(1_100)).await;
-        let mut open = Vec::new();
-        for index in 0..3 {
-            let id = format!("first-{index}");
-            open.push(connect(&cluster, transient(&id, version)).await.0);
-        }
-        let mut refusals = 0;
-        for index in 0..30 {
-            let id = format!("more-{index}");
-            let (mut client, connack) = try_connect(&cluster, transient(&id, version)).await;
-            match connack.map(|connack| connack.reason_code) {
-                Some(ReasonCode::Success) => open.push(client),
-                Some(ReasonCode::ConnectionRateExceeded) if version == V5 => refusals += 1,
-                None if version != V5 => refusals += 1,
+        let attempts = (0..100).map(|index| transient(&format!("c-{index}"), version));
+        let attempts = join_all(attempts.map(|connect| try_connect(&cluster, connect))).await;
+        let mut admitted = 0;
+        for (_, connack) in &attempts {
+            match connack.as_ref().map(|connack| connack.reason_code) {
+                Some(ReasonCode::Success) => admitted += 1,
+                Some(ReasonCode::ConnectionRateExceeded) if version == V5 => {}
+                None if version != V5 => {}
                 other => panic!("{other:?}"),
             }
-            if open.len() > 3 + refusals {
-                client = open.remove(0);
-                client.abandon();
-            }
         }
-        assert!(refusals > 20, "{refusals}");
-        // Who is connected goes on.
-        open.last_mut().unwrap().ping_barrier().await;
-        wait_until("the rate allows another", IN_TIME, async || {
-            let (_, connack) = try_connect(&cluster, transient("later", version)).await;
-            connack.is_some_and(|connack| connack.reason_code == ReasonCode::Success)
-        })
-        .await;
+        assert!((20..100).contains(&admitted), "{admitted}");
     }
-    assert!(counted(&cluster, "connections_rejected", "connect_rate").await > 40.5);
+    assert!(counted(&cluster, "connections_rejected", "connect_rate").await > 1.5);
+    assert!(counted(&cluster, "clients_throttled", "connect_rate").await > 39.5);
+}
+
+#[tokio::test]
+async fn a_delayed_connect_is_dropped_with_its_client_unless_packets_follow_it() {
+    let name = "a_delayed_connect_is_dropped_with_its_client_unless_packets_follow_it";
+    let cluster = node(name, "connect_rate = 1").await;
+    let (mut subscriber, _) = connect(&cluster, transient("subscriber", V5)).await;
+    subscriber.subscribe("t", Qos::AtMostOnce).await;
+    let start = async |client_id: &str| {
+        let opened = Client::open(cluster.mqtt(1), client_id, V5, cluster.history()).await;
+        let mut client = opened.unwrap();
+        let connect = Packet::Connect(Box::new(transient(client_id, V5)));
+        client.send(&connect).await;
+        client
+    };
+    // These use the tokens that may have accrued since.
+    let _ahead = [start("first").await, start("second").await];
+    wait_until("a CONNECT waits", IN_TIME, async || {
+        counted(&cluster, "clients_throttled", "connect_rate").await > 0.5
+    })
+    .await;
+    let mut impatient = start("impatient").await;
+    impatient.half_close().await;
+    let mut sensor = start("sensor").await;
+    sensor.send(&publish(Qos::AtMostOnce, b"last", None)).await;
+    sensor.half_close().await;
+    assert!(impatient.expect_closed(IN_TIME).await.is_empty());
+    assert_eq!(subscriber.expect_publish().await.payload, "last");
 }
 
 /// Publishes `count` messages of `bytes` at once, and waits until all are acknowledged.
@@ -528,19 +539,9 @@ async fn a_paused_client_is_served() {
 }
 
 #[tokio::test]
-async fn without_memory_new_connections_are_refused() {
-    let name = "without_memory_new_connections_are_refused";
-    let options = ClusterOptions {
-        nodes: 1,
-        limits: "memory_high = \"1MiB\"",
-        unready: true,
-        ..options()
-    };
-    let cluster = Cluster::start(name, options).await;
-    wait_until("unready for its memory", IN_TIME, async || {
-        matches!(cluster.get(1, "/readyz").await, Some((503, text)) if text == "memory: memory usage exceeds limits.memory_high: new connections are refused\n")
-    })
-    .await;
+async fn without_memory_new_sessions_are_rejected() {
+    let name = "without_memory_new_sessions_are_rejected";
+    let cluster = node(name, "memory_high = \"1MiB\"").await;
     for version in VERSIONS {
         let connack = refused(&cluster, transient("c", version)).await;
         let expected = match version {

@@ -9,9 +9,10 @@ use crate::harness::scene::{options, tag};
 
 const IN_TIME: Duration = Duration::from_secs(30);
 
-async fn unready_for_its_disk(cluster: &Cluster) {
+async fn wait_for_shortage(cluster: &Cluster) {
     wait_until("the disk is found short", IN_TIME, async || {
-        matches!(cluster.get(1, "/readyz").await, Some((503, text)) if text.contains("disk: "))
+        let label = ("resource", "disk");
+        cluster.metric(1, "holdfast_overload_state", label).await > 0.5
     })
     .await;
 }
@@ -23,15 +24,22 @@ async fn nothing_is_stored_when_the_disk_is_short() {
     for storage in ["min_free_disk = \"1048576GiB\"", "disk_max = \"1KiB\""] {
         let options = ClusterOptions {
             nodes: 1,
-            storage,
-            unready: true,
             ..options()
         };
-        let cluster = Cluster::start(name, options).await;
-        unready_for_its_disk(&cluster).await;
+        let mut cluster = Cluster::start(name, options).await;
+        let address = [cluster.mqtt(1)];
+        let stored = ConnectOptions::persistent("stored", ProtocolVersion::V5);
+        let mut client = Client::connect_any(&address, &stored, cluster.history()).await;
+        client.subscribe("t", Qos::AtLeastOnce).await;
+        client.disconnect().await;
+        cluster.terminate_and_wait(1).await;
+        let section = format!("[storage]\n{storage}");
+        cluster.configure(1, |text| text.replacen("[storage]", &section, 1));
+        cluster.restart(1);
+        cluster.wait_node_ready(1).await;
+        wait_for_shortage(&cluster).await;
         for version in VERSIONS {
-            let options = ConnectOptions::persistent(format!("c-{}", tag(version)), version);
-            let address = [cluster.mqtt(1)];
+            let options = ConnectOptions::transient(format!("c-{}", tag(version)), version);
             let mut client = Client::connect_any(&address, &options, cluster.history()).await;
             client.subscribe("t", Qos::AtLeastOnce).await;
             let message = |qos, id, payload| Outgoing {

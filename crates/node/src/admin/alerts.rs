@@ -155,7 +155,12 @@ fn replica_alerts(cluster: &Cluster, nodes: &Nodes) -> Vec<Alert> {
 fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
     let mut alerts = Vec::new();
     for check in report.checks.iter().filter(|check| !check.ok) {
-        alerts.extend(check_alerts(node, &check.name, &check.reason));
+        let mut raised = check_alerts(node, &check.name, &check.reason);
+        // An overloaded node remains ready while no peer can take its clients.
+        if report.ready && RESOURCE_CHECKS.contains(&check.name.as_str()) {
+            raised.retain(|alert| alert.name != AlertName::NodeNotReady);
+        }
+        alerts.extend(raised);
     }
     if let Some(reason) = &report.quorum_critical {
         let detail = quorum_summary(node, reason, voters);
@@ -197,8 +202,8 @@ fn quorum_summary(node: u16, reason: &str, voters: &Voters) -> String {
     format!("{down} of {total} nodes {verb} down. {consequence}")
 }
 
-/// Returns the alerts for a failing readiness check. A node that lacks a resource is not only
-/// unready, but also refuses new connections or publishes.
+/// Returns the alerts for a failing readiness check. A node that lacks a resource also rejects
+/// requests that grow the state.
 fn check_alerts(node: u16, check: &str, reason: &str) -> Vec<Alert> {
     let mut alerts = Vec::new();
     if check == MEMBERSHIP {
@@ -437,8 +442,11 @@ mod tests {
     /// The conditions match HoldfastOverload and HoldfastDiskLow in the Prometheus rules.
     #[test]
     fn a_node_that_lacks_a_resource_is_overloaded() {
-        let failing = |name: &str| alerts(json!({ "checks": [check(name, "exhausted")] }));
+        let failing =
+            |name: &str| alerts(json!({ "ready": false, "checks": [check(name, "exhausted")] }));
         for resource in RESOURCE_CHECKS {
+            let ready = json!({ "ready": true, "checks": [check(resource, "exhausted")] });
+            assert_eq!(alerts(ready), ["overload critical"], "{resource}");
             let expected = ["overload critical", "node_not_ready warning"];
             assert_eq!(failing(resource), expected, "{resource}");
         }

@@ -19,6 +19,7 @@ use super::{AdminState, publish};
 use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::cluster::broker::Broker;
+use crate::cluster::overload::{self, SessionKind};
 use crate::cluster::proposal::propose;
 use crate::cluster::upgrade::WITH_SETTINGS;
 
@@ -77,7 +78,10 @@ fn validate(
         )));
     }
     let mqtt = &broker.config.mqtt;
-    let limits = broker.limits().of_session(mqtt.receive_maximum, false);
+    let storage = broker.queue_storage(&client_id);
+    let limits = broker
+        .limits()
+        .of_session(storage, mqtt.receive_maximum, false);
     let filters = body
         .subscriptions
         .iter()
@@ -105,10 +109,9 @@ fn validate(
             )));
         }
     }
-    if broker.disk.is_short() {
-        return Err(Problem::conflict(
-            "not enough free disk space: see storage.min_free_disk and storage.disk_max",
-        ));
+    if let Some(resource) = broker.shortage(SessionKind::Hosted) {
+        resource.count_rejection(overload::Request::Import);
+        return Err(Problem::conflict(resource.advice()));
     }
     if broker.admit_session(&client_id).is_err() {
         return Err(Problem::conflict(

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use super::AdminState;
 use super::response::JsonResponse;
 use crate::api::probes::{BuildInfo, Check, Readiness};
+use crate::cluster::health::CheckReport;
 
 pub(super) async fn live(State(state): State<Arc<AdminState>>) -> Response {
     match state.health.live() {
@@ -27,7 +28,7 @@ pub(super) async fn ready(
     RawQuery(query): RawQuery,
 ) -> Response {
     let reports = state.health.reports();
-    let ok = reports.iter().all(|report| report.ok);
+    let ok = !reports.iter().any(CheckReport::blocks_readiness);
     let is_verbose = query.is_some_and(|query| {
         query
             .split('&')

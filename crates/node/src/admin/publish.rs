@@ -26,12 +26,14 @@ use crate::base::clock;
 use crate::base::proto::LivePublish;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::cluster::broker::Broker;
+use crate::cluster::overload::is_stored;
 use crate::cluster::proposal::propose;
 use crate::delivery::backlog::LiveLimits;
 use crate::delivery::delayed_acks::Hold;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::registry::LiveMessage;
+use crate::delivery::routes::Routes;
 use crate::delivery::shared::{ShareResult, SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::SharedRoute;
 use crate::delivery::waiter::{CommandWaiter, LiveWaiter};
@@ -180,11 +182,20 @@ async fn forward(
     let name = format!("{PUBLISHER}/{:016x}", rand::random::<u64>());
     let publisher = ClientId::new(&name)
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
+    let route = || local.routes.route(&publisher, message);
+    // Routing advances the turn of a shared subscription, so the result is reused.
+    let mut routes = None;
+    if let Err(resource) = broker.admit_message(message, || is_stored(routes.insert(route()))) {
+        let detail = format!("the message was not published: {}", resource.advice());
+        return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
+    }
     let retained_version = if message.retain {
         Some(store(broker, local, &publisher, message).await?)
     } else {
         None
     };
+    // A subscription made while the message was stored must receive it live.
+    let routes = routes.filter(|_| !message.retain).unwrap_or_else(route);
     // The mailbox only receives one response per destination, and never a message.
     let limits = LiveLimits {
         messages_max: 1,
@@ -199,7 +210,7 @@ async fn forward(
         awaited: 0,
         outcome: Outcome::default(),
     };
-    sending.send(message, retained_version);
+    sending.send(message, routes, retained_version);
     let settled = local
         .ended
         .run_until_cancelled(timeout(DELIVERY_TIMEOUT, sending.settle()))
@@ -255,8 +266,7 @@ struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    fn send(&mut self, message: &Message, retained_version: Option<u64>) {
-        let routes = self.local.routes.route(&self.publisher, message);
+    fn send(&mut self, message: &Message, routes: Routes, retained_version: Option<u64>) {
         for shard in routes.shards {
             let command = Command::Publish(command::Publish {
                 client_id: self.publisher.clone(),

@@ -190,6 +190,7 @@ mod tests {
             file: Some(file.clone()),
             environment: Vec::new(),
             overrides: Vec::new(),
+            memory_bytes: None,
         });
         let mut expected = Config::default();
         expected.auth.acl_default = AclDefault::Deny;

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_store::{
-    Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses, ShardId,
-    Shards, WriteError, encode_command,
+    Batch, Command, Forwarder, Machine, MemberTable, NodeId, ProposerId, Response, Responses,
+    ShardId, Shards, WriteError, encode_command,
 };
 
 use tokio::sync::watch;
@@ -28,11 +28,18 @@ use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::reachability::Reachability;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
-use crate::config::{AclRule, AuthConfig, Config, IdentityFrom, LimitsConfig, QueueOverflow};
+use crate::config::{
+    AclRule, AuthConfig, Config, IdentityFrom, LimitsConfig, QueueOverflow, QueueStorage,
+};
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::transport::TlsStore;
+
+/// The cluster version from which the queues of hosted sessions are on disk.
+const WITH_PAGED_QUEUES: u32 = 6;
+/// How long the applied index that a peer has reported counts.
+const APPLIED_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The state shared by all tasks of a node.
 #[derive(Debug)]
@@ -71,7 +78,7 @@ pub(crate) struct Broker {
     pub(crate) pressure: Arc<Pressure>,
     /// `[limits]`, which can change while the node runs.
     pub(crate) limits: watch::Sender<Arc<LimitsConfig>>,
-    /// Decides when new connections are refused.
+    /// The memory pressure of this node, and the CONNECT packets that wait.
     pub(crate) overload: Overload,
     /// Set while an outbox of this node's replicas exceeds its size limit.
     pub(crate) outbox_full: watch::Sender<bool>,
@@ -100,6 +107,24 @@ impl Broker {
     /// Returns the current `[limits]`.
     pub(crate) fn limits(&self) -> Arc<LimitsConfig> {
         Arc::clone(&self.limits.borrow())
+    }
+
+    /// Returns where the shard of a client keeps the queue of a hosted session.
+    pub(crate) fn queue_storage(&self, client_id: &codec::ClientId) -> QueueStorage {
+        let shard = self.shards.shard(self.shard_of(client_id));
+        let version = shard.map(|shard| shard.with_machine(Machine::cluster_version));
+        if version >= Some(WITH_PAGED_QUEUES) {
+            QueueStorage::Disk
+        } else {
+            QueueStorage::Memory
+        }
+    }
+
+    /// Returns the lowest applied index of a shard that a serving peer has reported within the last
+    /// second. Peers of earlier releases report none.
+    #[expect(dead_code, reason = "background steps will be paced by it")]
+    pub(crate) fn slowest_peer_applied(&self, shard: ShardId) -> Option<u64> {
+        self.reports.lowest_applied(shard, APPLIED_AGE_MAX)
     }
 
     /// Returns whether a publisher is notified that a full queue rejected its message.

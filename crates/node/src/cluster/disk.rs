@@ -1,5 +1,6 @@
-//! Monitors disk space in the data directory. While space is low, this node rejects publishes that
-//! would have to be stored. Everything else continues, so that clients can empty their queues.
+//! Monitors disk space in the data directory. While space is low, this node rejects requests that
+//! would grow the stored state, and its shards free what they can. Everything else continues, so
+//! that clients can empty their queues.
 
 use std::fs;
 use std::io;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
+use crate::cluster::overload::Resource;
 use crate::config::StorageConfig;
 use crate::metrics::count;
 
@@ -136,16 +138,17 @@ impl Broker {
         ] {
             count::storage_size(kind, bytes);
         }
-        count::overload("disk", shortage.is_some());
-        self.disk
-            .is_short
-            .store(shortage.is_some(), Ordering::Relaxed);
+        let is_short = shortage.is_some();
+        self.disk.is_short.store(is_short, Ordering::Relaxed);
+        self.shards
+            .set_disk_shortage(is_short.then_some(usage.free));
+        count::overload(Resource::Disk.label(), is_short);
         match shortage {
             Some(reason) => {
                 if !was_low {
                     tracing::error!(
                         reason,
-                        "disk space is low; rejecting QoS 1 and 2 publishes on this node"
+                        "disk space is low; rejecting requests that grow the stored state"
                     );
                 }
                 self.health.fail(Check::Disk, &reason);
@@ -166,10 +169,9 @@ mod tests {
 
     fn config(min_free_disk: u64, disk_max: u64) -> StorageConfig {
         StorageConfig {
-            block_cache_bytes: 0,
-            snapshot_after: 10,
             min_free_disk,
             disk_max,
+            ..crate::config::Config::default().storage
         }
     }
 

@@ -2,10 +2,10 @@
 
 use raft_store::storage::history::{DirectoryId, EntryId, Provenance};
 use raft_store::transport::identify::PROCESS;
-use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, ShardId};
+use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, Shard, ShardId};
 use tonic::Status;
 
-use crate::base::proto::{CommittedEntry, Gossip};
+use crate::base::proto::{CommittedEntry, Gossip, Serving};
 use crate::cluster::broker::Broker;
 
 /// Builds the gossip that this node sends to a peer.
@@ -30,6 +30,10 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
         },
         committed: committed.collect(),
         reports: broker.reachability.reports(),
+        serving: broker.serving().map(|_| Serving {
+            has_capacity: !broker.is_under_pressure() && broker.health.is_ready(),
+            applied_index: broker.shards.iter().map(Shard::applied_index).collect(),
+        }),
     }
 }
 
@@ -68,6 +72,7 @@ pub(crate) fn receive(broker: &Broker, peer: NodeId, gossip: Gossip) {
     broker
         .reports
         .record_format(peer, gossip.batch_format, directory);
+    broker.reports.record_serving(peer, gossip.serving);
     let members = broker.members();
     let is_member = |node| members.members.contains_key(&node);
     broker

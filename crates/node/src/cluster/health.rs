@@ -2,7 +2,8 @@
 //!
 //! Setters are cheap (a mutex held for a comparison) and may be called from any task at any rate.
 //! The checks that startup must complete fail until they are set, so a node is never ready by
-//! default.
+//! default. The checks for memory and disk space make a node unready only while a peer can take its
+//! clients, because all replicas may be short together (decision 0064).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -65,6 +66,11 @@ impl Check {
         )
     }
 
+    /// Returns whether the check is about a resource that all replicas may lack together.
+    fn is_resource(self) -> bool {
+        matches!(self, Self::Disk | Self::Memory)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Startup => "startup",
@@ -96,6 +102,15 @@ pub(crate) struct CheckReport {
     pub(crate) since: SystemTime,
     /// Why it fails; empty when it passes.
     pub(crate) reason: String,
+    /// Whether the node is ready even if the check fails.
+    is_waived: bool,
+}
+
+impl CheckReport {
+    /// Returns whether this check makes the node unready.
+    pub(crate) fn blocks_readiness(&self) -> bool {
+        !self.ok && !self.is_waived
+    }
 }
 
 /// Why the liveness probe fails.
@@ -155,6 +170,7 @@ impl Health {
             } else {
                 "starting".to_owned()
             },
+            is_waived: check.is_resource(),
         });
         Self {
             checks: Mutex::new(checks),
@@ -172,6 +188,14 @@ impl Health {
     /// Marks the check as failing. `reason` is shown to operators and should not be empty.
     pub(crate) fn fail(&self, check: Check, reason: &str) {
         self.set(check, if reason.is_empty() { "failed" } else { reason });
+    }
+
+    /// Records whether a peer without pressure can take this node's clients. Only then does a lack
+    /// of memory or disk space make this node unready.
+    pub(crate) fn set_has_alternative(&self, has_alternative: bool) {
+        for (check, report) in Check::ALL.iter().zip(self.checks().iter_mut()) {
+            report.is_waived = check.is_resource() && !has_alternative;
+        }
     }
 
     /// Records that the log is replayed and the listeners are bound: `/startupz` now returns 200.
@@ -251,9 +275,9 @@ impl Health {
         membership.map(|report| report.reason.clone())
     }
 
-    /// Returns whether every check passes.
+    /// Returns whether every check passes or is waived.
     pub(crate) fn is_ready(&self) -> bool {
-        self.checks().iter().all(|report| report.ok)
+        !self.checks().iter().any(CheckReport::blocks_readiness)
     }
 
     /// Returns all checks, in a fixed order.
@@ -338,6 +362,23 @@ mod tests {
             (lease.ok, lease.reason.as_str()),
             (false, "2 of 3 nodes are silent")
         );
+    }
+
+    #[test]
+    fn a_short_resource_makes_a_node_unready_only_while_it_has_an_alternative() {
+        let health = Health::new();
+        for check in Check::ALL {
+            health.pass(check);
+        }
+        for resource in [Check::Memory, Check::Disk] {
+            health.fail(resource, "short");
+            assert!(health.is_ready());
+            health.set_has_alternative(true);
+            assert!(!health.is_ready());
+            health.set_has_alternative(false);
+            assert!(health.is_ready() && health.reports().iter().any(|report| !report.ok));
+            health.pass(resource);
+        }
     }
 
     #[test]

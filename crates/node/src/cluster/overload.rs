@@ -1,44 +1,64 @@
-//! Overload protection: refuses valid new connections when the connect rate, memory use or session
-//! count reaches its limit.
+//! Overload protection (decision 0064): tracks the memory of this node, paces CONNECT packets, and
+//! rejects the requests that would grow the state while memory or disk space is short.
 //!
-//! Established connections are not affected; the resources that they hold have separate limits.
+//! Invariants:
+//! - A request is rejected before it is proposed. Apply never depends on local pressure.
+//! - Acknowledgements, unsubscriptions and deletions are never rejected.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+mod admission;
+mod connect_queue;
+mod level;
 
-use codec::ClientId;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use crate::access::refused::Refused;
+use self::admission::Reserve;
+pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
+use self::connect_queue::ConnectQueue;
+pub(crate) use self::connect_queue::Ticket;
+use self::level::{Level, Thresholds, Usage};
 use crate::base::memory;
-use crate::base::token_bucket::TokenBucket;
+use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::config::{LimitsConfig, MemoryHigh};
+use crate::config::LimitsConfig;
 use crate::metrics;
-use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
+use crate::metrics::sums::SUMS;
 
-/// Memory counts as low until usage is 1/20 (5%) below the limit. Otherwise each allocator purge
-/// would admit a few clients, only for the limit to be reached again.
-const HYSTERESIS_DIVISOR: u64 = 20;
+/// Interval between samples while memory is far from the limit.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between samples near the limit, in which clients can add only a few MiB.
+const NEAR_SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+/// Minimum interval at which unused pages are returned to the kernel above the limit.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
+/// The kernel's structures for a socket. A cgroup is charged for them, but they are not resident.
+const SOCKET_BYTES: u64 = 4096;
 
-/// Admission control for new connections.
+/// The state of overload protection.
 #[derive(Debug)]
 pub(crate) struct Overload {
-    /// CONNECTs per second; `None`: no limit.
-    connects: Mutex<Option<TokenBucket>>,
-    /// Resident bytes at which new connections are refused; `u64::MAX`: no limit.
-    memory_high: AtomicU64,
-    is_memory_low: AtomicBool,
+    /// The CONNECT packets that wait for `limits.connect_rate`.
+    pub(crate) connects: ConnectQueue,
+    /// Locked while the level changes.
+    thresholds: Mutex<Thresholds>,
+    /// The current [`Level`], which every PUBLISH reads.
+    level: AtomicU8,
+    reserve: Reserve,
 }
 
 impl Overload {
-    /// Creates the admission control for these limits.
-    pub(crate) fn new(limits: &LimitsConfig) -> Self {
+    /// Creates the overload protection for these limits and `mqtt.connect_timeout`.
+    pub(crate) fn new(limits: &LimitsConfig, connect_timeout: Duration) -> Self {
         let overload = Self {
-            connects: Mutex::new(None),
-            memory_high: AtomicU64::new(u64::MAX),
-            is_memory_low: AtomicBool::new(false),
+            connects: ConnectQueue::new(connect_timeout / 2),
+            thresholds: Mutex::new(Thresholds::new(None, None)),
+            level: AtomicU8::new(Level::Normal as u8),
+            reserve: Reserve::default(),
         };
         overload.set_limits(limits);
         overload
@@ -46,133 +66,102 @@ impl Overload {
 
     /// Applies new limits. A percentage refers to the memory available on this machine.
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
-        let memory_high = match limits.memory_high {
-            MemoryHigh::Off => None,
-            MemoryHigh::Bytes(bytes) => Some(bytes),
-            MemoryHigh::Percent(percent) => {
-                memory::available_bytes().map(|bytes| bytes / 100 * u64::from(percent))
-            }
-        };
-        let connect_rate = u64::from(limits.connect_rate);
-        let connects = TokenBucket::full(connect_rate, Instant::now());
-        *self.connects.lock() = connects;
-        let high = memory_high.unwrap_or(u64::MAX);
-        self.memory_high.store(high, Ordering::Relaxed);
-        tracing::info!(memory_high, "memory limit for new connections set");
+        self.connects.set_limits(limits);
+        let available = memory::available_bytes();
+        let memory_high = limits.memory_high.bytes(available);
+        *self.thresholds.lock() = Thresholds::new(memory_high, available);
+        tracing::info!(memory_high, "memory limit set");
         count::memory_limit(memory_high);
-        self.check_memory();
+        self.update_level(charged_bytes());
     }
 
-    /// Samples memory usage and updates the overload state.
-    pub(crate) fn check_memory(&self) {
-        let high = self.memory_high.load(Ordering::Relaxed);
-        // If usage is unknown, assume that memory is sufficient.
-        let used = metrics::resident_bytes().unwrap_or(0);
-        let was_short = self.is_memory_low.load(Ordering::Relaxed);
-        let is_short = is_short(used, high, was_short);
-        self.is_memory_low.store(is_short, Ordering::Relaxed);
-        count::overload("memory", is_short);
-        if is_short && !was_short {
-            tracing::warn!(
-                used,
-                high,
-                "memory usage reached limits.memory_high; refusing new connections"
-            );
-        }
-        if was_short && !is_short {
-            tracing::info!(
-                used,
-                high,
-                "memory usage is below limits.memory_high; accepting new connections"
-            );
-        }
-    }
-
-    /// Returns whether new connections are refused because memory is low.
+    /// Returns whether memory has reached `limits.memory_high`.
     pub(crate) fn is_memory_low(&self) -> bool {
-        self.is_memory_low.load(Ordering::Relaxed)
+        self.level() >= Level::High
     }
 
-    /// Checks the connect rate and the memory limit before a CONNECT is processed. This is cheap.
-    pub(crate) fn admit(&self) -> Result<(), Refused> {
-        let mut connects = self.connects.lock();
-        if let Some(connects) = connects.as_mut()
-            && !connects.take_one(Instant::now())
-        {
-            return Err(Refused::of(RejectCause::ConnectRate));
-        }
-        drop(connects);
-        if self.is_memory_low.load(Ordering::Relaxed) {
-            return Err(Refused::of(RejectCause::MemoryHigh));
-        }
-        Ok(())
+    fn level(&self) -> Level {
+        Level::from_repr(self.level.load(Ordering::Relaxed))
     }
-}
 
-/// Returns whether memory is low: from `high` upward, and then until usage is clearly below it.
-fn is_short(used: u64, high: u64, was_short: bool) -> bool {
-    let until = if was_short {
-        high - high / HYSTERESIS_DIVISOR
-    } else {
-        high
-    };
-    used >= until
-}
-
-impl Broker {
-    /// Checks `limits.sessions_max` against the local replicas. A client with an existing session
-    /// is always admitted.
-    pub(crate) fn admit_session(&self, client_id: &ClientId) -> Result<(), Refused> {
-        let max = self.limits().sessions_max;
-        if max == 0 {
-            return Ok(());
+    fn update_level(&self, charged: u64) {
+        let thresholds = self.thresholds.lock();
+        let unused = if thresholds.is_near(charged) {
+            socket_bytes().saturating_add(memory::reusable_bytes().unwrap_or(0))
+        } else {
+            0
+        };
+        let used = charged.saturating_sub(unused);
+        let previous = self.level();
+        let level = thresholds.level(Usage { used, charged }, previous);
+        self.level.store(level as u8, Ordering::Relaxed);
+        count::overload(Resource::Memory.label(), level >= Level::High);
+        let high = thresholds.high;
+        match level {
+            _ if level == previous => {}
+            Level::Normal => {
+                tracing::info!(used, high, "memory usage is below limits.memory_high");
+            }
+            Level::High => tracing::warn!(
+                used,
+                charged,
+                high,
+                "memory is low; rejecting new sessions, subscriptions and retained messages"
+            ),
+            Level::Critical => tracing::warn!(
+                used,
+                charged,
+                high,
+                "memory is very low; also rejecting messages for persistent sessions"
+            ),
+            Level::Exhausted => tracing::error!(
+                used,
+                charged,
+                high,
+                "memory is exhausted; also rejecting clients that have no queued messages"
+            ),
         }
-        if self.knows(client_id) {
-            return Ok(());
-        }
-        let counts = self.shards.iter();
-        let counts = counts.map(|shard| shard.with_machine(raft_store::Machine::session_count));
-        let sessions = u64::try_from(counts.sum::<usize>()).unwrap_or(u64::MAX);
-        if sessions < max {
-            return Ok(());
-        }
-        Err(Refused::of(RejectCause::SessionsMax))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use codec::ReasonCode;
-
-    use super::*;
-    use crate::config::Config;
-
-    #[test]
-    fn memory_stays_short_until_clearly_less_is_used() {
-        let mut short = false;
-        for (used, expected) in [(999, false), (1_000, true), (951, true), (950, true)] {
-            short = is_short(used, 1_000, short);
-            assert_eq!(short, expected, "{used}");
+/// Samples the memory until the node stops.
+pub(crate) async fn watch_memory(broker: Arc<Broker>) {
+    let overload = &broker.overload;
+    let mut release_due = Instant::now();
+    loop {
+        let thresholds = *overload.thresholds.lock();
+        let mut charged = charged_bytes();
+        if charged >= thresholds.high && Instant::now() >= release_due {
+            if spawn_blocking(memory::release_unused).await.is_err() {
+                return;
+            }
+            release_due = Instant::now() + RELEASE_INTERVAL;
+            charged = charged_bytes();
         }
-        for (used, expected) in [(949, false), (999, false), (1_000, true)] {
-            short = is_short(used, 1_000, short);
-            assert_eq!(short, expected, "{used}");
-        }
+        overload.update_level(charged);
+        let interval = if thresholds.is_near(charged) {
+            NEAR_SAMPLE_INTERVAL
+        } else {
+            SAMPLE_INTERVAL
+        };
+        ticks::pause(interval).await;
     }
+}
 
-    #[test]
-    fn beyond_the_rate_connections_are_refused_and_beyond_the_memory_too() {
-        let mut limits = Config::default().limits;
-        limits.connect_rate = 2;
-        let overload = Overload::new(&limits);
-        let codes: Vec<_> = (0..3)
-            .map(|_| overload.admit().err().map(|refused| refused.reason_code))
-            .collect();
-        let expected = [None, None, Some(ReasonCode::ConnectionRateExceeded)];
-        assert_eq!(codes, expected);
-        limits.connect_rate = 0;
-        limits.memory_high = MemoryHigh::Bytes(1);
-        let refused = Overload::new(&limits).admit().unwrap_err();
-        assert_eq!(refused.reason_code, ReasonCode::ServerBusy);
-    }
+/// Admits waiting CONNECT packets at `limits.connect_rate` until the node stops.
+pub(crate) async fn pace_connects(broker: Arc<Broker>) {
+    broker.overload.connects.run().await;
+}
+
+/// Returns the memory that counts toward a cgroup limit and that the kernel cannot reclaim. If the
+/// resident size is unknown, memory is assumed to be sufficient.
+fn charged_bytes() -> u64 {
+    let resident = metrics::resident_bytes().unwrap_or(0);
+    resident.saturating_add(socket_bytes())
+}
+
+fn socket_bytes() -> u64 {
+    let closed = SUMS.connections_closed.get();
+    let open = SUMS.connections_opened.get().saturating_sub(closed);
+    open.saturating_mul(SOCKET_BYTES)
 }

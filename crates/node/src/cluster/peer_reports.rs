@@ -1,12 +1,14 @@
-//! The state that each peer reports in its heartbeats: whether it is draining or still catching up,
-//! and which log format it supports.
+//! The state that each peer reports in its heartbeats: whether it is serving, draining or still
+//! catching up, and which log format it supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_store::storage::history::DirectoryId;
-use raft_store::{BATCH_FORMAT, Incarnation, NodeId};
+use raft_store::{BATCH_FORMAT, Incarnation, NodeId, ShardId};
+
+use crate::base::proto::Serving;
 
 /// The newest reports of the peers.
 #[derive(Debug, Default)]
@@ -17,6 +19,8 @@ pub(crate) struct PeerReports {
     drain_confirmed: Mutex<BTreeMap<NodeId, Duration>>,
     /// The peers that last reported that they have not caught up.
     starting: Mutex<BTreeSet<NodeId>>,
+    /// The peers that last reported that they serve clients, and when they did.
+    serving: Mutex<BTreeMap<NodeId, (Instant, Serving)>>,
     /// The newest batch format that each peer supports, and when it was reported.
     formats: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
     /// The directory id that each last reported, until the cluster has an id.
@@ -61,6 +65,31 @@ impl PeerReports {
     pub(crate) fn is_starting(&self, peer: NodeId) -> bool {
         let all = self.starting.lock();
         all.contains(&peer)
+    }
+
+    /// Records the state of a peer; `None` if it does not serve clients or does not report it.
+    pub(crate) fn record_serving(&self, peer: NodeId, serving: Option<Serving>) {
+        let mut all = self.serving.lock();
+        match serving {
+            Some(serving) => all.insert(peer, (Instant::now(), serving)),
+            None => all.remove(&peer),
+        };
+    }
+
+    /// Returns whether a peer has reported within `fresh` that it is ready and under no pressure.
+    pub(crate) fn has_peer_with_capacity(&self, fresh: Duration) -> bool {
+        let all = self.serving.lock();
+        all.values()
+            .any(|(since, serving)| since.elapsed() < fresh && serving.has_capacity)
+    }
+
+    /// Returns the lowest applied index of a shard that a serving peer has reported within `fresh`.
+    pub(crate) fn lowest_applied(&self, shard: ShardId, fresh: Duration) -> Option<u64> {
+        let all = self.serving.lock();
+        all.values()
+            .filter(|(since, _)| since.elapsed() < fresh)
+            .filter_map(|(_, serving)| serving.applied_index.get(usize::from(shard.0)).copied())
+            .min()
     }
 
     /// Records the newest batch format that a peer supports, and its directory id if it has one.
@@ -118,6 +147,27 @@ impl PeerReports {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_recent_reports_of_serving_peers_count() {
+        let (reports, fresh) = (PeerReports::default(), Duration::from_secs(60));
+        let serving = |has_capacity, applied| {
+            Some(Serving {
+                has_capacity,
+                applied_index: vec![1, applied],
+            })
+        };
+        let known = |fresh| {
+            let applied = reports.lowest_applied(ShardId(1), fresh);
+            (reports.has_peer_with_capacity(fresh), applied)
+        };
+        reports.record_serving(NodeId(2), serving(false, 9));
+        reports.record_serving(NodeId(3), serving(true, 7));
+        assert_eq!(known(fresh), (true, Some(7)));
+        assert_eq!(known(Duration::ZERO), (false, None));
+        reports.record_serving(NodeId(3), None);
+        assert_eq!(known(fresh), (false, Some(9)));
+    }
 
     #[test]
     fn a_format_is_common_when_each_peer_has_recently_reported_it() {

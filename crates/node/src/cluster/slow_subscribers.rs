@@ -27,7 +27,6 @@ pub(crate) async fn relieve(broker: Arc<Broker>) {
         let pressure = &broker.pressure;
         pressure.look();
         count::buffers(pressure.budget.used());
-        broker.overload.check_memory();
         let is_full = pressure.budget.is_full();
         // Require two consecutive checks: data that is being sent may be gone by the second.
         if is_full && was_full {

@@ -55,6 +55,10 @@ pub(crate) struct ClusterConfig {
     /// `upgrade_grace`: how long a cluster can still be rolled back after its last node was
     /// upgraded. Default 1h.
     pub(crate) upgrade_grace: Duration,
+    /// `entry_work`, 1..1000000: the work that one batch may do, in units of about one delivery.
+    /// The rest is done in later steps. The leader's value applies to the whole cluster. Default
+    /// 8192.
+    pub(crate) entry_work: u32,
     /// `secret_file`: the shared secret that authenticates peers, at least 16 bytes excluding the
     /// line ending. Ignored if `[cluster.tls]` is set. By default there is none, and any caller
     /// that reaches the port is trusted as a peer.
@@ -195,6 +199,7 @@ fn keys(section: &mut Section<'_>) -> ClusterConfig {
             Duration::from_hours(1),
             Duration::ZERO..=UPGRADE_GRACE_MAX,
         ),
+        entry_work: section.integer("entry_work", 8_192, 1..=1_000_000),
         secret_file: file(section, "secret_file"),
         tls: None,
     }

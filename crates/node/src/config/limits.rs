@@ -4,6 +4,7 @@
 use codec::TopicFilter;
 use session::SessionLimits;
 
+use super::caches::CacheSizes;
 use super::error::ValueError;
 use super::mqtt::MqttConfig;
 use super::reader::Reader;
@@ -12,22 +13,35 @@ use super::value::{Kind, Table, Value};
 
 /// The maximum duration in `retained_expiry`: 100 years.
 const EXPIRY_MAX_S: u32 = 36_500 * 86_400;
+/// The default of `queue_max_messages` for a queue in memory.
+const MEMORY_QUEUE_MESSAGES: u64 = 100_000;
+/// The default of `queue_max_bytes` for a queue in memory.
+const MEMORY_QUEUE_BYTES: u64 = 256 << 20;
+/// The default of `queue_max_messages` for a queue on disk: nearly three hours at 1,000 messages
+/// per second.
+const DISK_QUEUE_MESSAGES: u64 = 10_000_000;
+/// The default of `queue_max_bytes` for a queue on disk.
+const DISK_QUEUE_BYTES: u64 = 1 << 30;
 
 /// `[limits]`: limits on the resources that clients can consume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LimitsConfig {
-    /// `queue_max_messages`, 1..1000000000: the maximum number of queued messages per session.
-    /// Default 100000.
+    /// `queue_max_messages`, 1..1000000000: the maximum number of messages in a session's queue in
+    /// memory. Default `auto`, which is 100000.
     pub(crate) queue_max_messages: u64,
-    /// `queue_max_bytes`, 1KiB..1TiB: the maximum queued bytes per session. Default 256MiB, or
-    /// about 2.6 KiB per message at the default `queue_max_messages`.
+    /// `queue_max_bytes`, 1KiB..1TiB: the maximum bytes in a session's queue in memory. Default
+    /// `auto`, which is 256MiB.
     pub(crate) queue_max_bytes: u64,
+    /// `queue_max_messages` for a queue on disk, where `auto` is 10000000.
+    disk_queue_max_messages: u64,
+    /// `queue_max_bytes` for a queue on disk, where `auto` is 1GiB.
+    disk_queue_max_bytes: u64,
     /// `queue_overflow`: the policy for a full queue. Default `drop_newest`, so that an abandoned
     /// session affects no other client.
     pub(crate) queue_overflow: QueueOverflow,
     /// `buffers_max_bytes`, 1MiB..1TiB: the memory per node for data in transit to and from all
-    /// clients, that is, queued live-plane messages and socket buffers. Default 256MiB, which lets
-    /// one subscriber, but not several, lag by `queue_max_bytes`.
+    /// clients, that is, queued live-plane messages and socket buffers. Default 1/16 of the memory,
+    /// up to 256MiB, which lets one subscriber, but not several, lag by `queue_max_bytes`.
     pub(crate) buffers_max_bytes: u64,
     /// `inflight_max`, 1..65535: the maximum number of unacknowledged QoS 1 and 2 messages sent to
     /// one client. The client's Receive Maximum may be lower. Default 100, the same as
@@ -37,8 +51,7 @@ pub(crate) struct LimitsConfig {
     /// divided among the shards. Default 1000000, or 1 KiB each at the default
     /// `retained_max_bytes`.
     pub(crate) retained_max: u64,
-    /// `retained_max_bytes`, 1KiB..1TiB: the maximum total size of retained messages, which every
-    /// node keeps in memory. Default 1GiB.
+    /// `retained_max_bytes`, 1KiB..1TiB: the maximum total size of retained messages. Default 1GiB.
     pub(crate) retained_max_bytes: u64,
     /// `retained_expiry`, a list of `"FILTER DURATION"`, 1s..100 years: the maximum lifetime of
     /// retained messages by topic. The first matching filter applies. By default the list is empty,
@@ -49,8 +62,8 @@ pub(crate) struct LimitsConfig {
     /// knows the number of clients.
     pub(crate) sessions_max: u64,
     /// `connect_rate`, 0..1000000: the CONNECT packets that a node processes per second, and the
-    /// burst size. Further ones are rejected (0x9F). 0 means unlimited. Default 1000, because each
-    /// costs a Raft log entry.
+    /// burst size. Further ones wait, and are rejected (0x9F) if too many do. 0 means unlimited.
+    /// Default 5000, so that the clients of a failed node are back within seconds.
     pub(crate) connect_rate: u32,
     /// `publish_rate`, 0..1000000: the PUBLISH packets that a client may send per second, and the
     /// burst size. Above it, the node pauses reading from the client. Default 0 (unlimited).
@@ -58,21 +71,39 @@ pub(crate) struct LimitsConfig {
     /// `byte_rate`, 0..1TiB: like `publish_rate`, but for the bytes of all packets. Default 0
     /// (unlimited).
     pub(crate) byte_rate: u64,
-    /// `memory_high`: the resident memory above which new connections are rejected (0x89), until
-    /// usage is 5% below it. Default 80% of the available memory, which leaves the rest for
-    /// connected clients.
+    /// `memory_high`: the memory in use above which requests that grow the state are rejected,
+    /// until usage is 5% below it. Default 80% of the available memory, which leaves the rest for
+    /// existing sessions.
     pub(crate) memory_high: MemoryHigh,
+}
+
+/// Where the queue of a session is kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueStorage {
+    /// A transient session, or a hosted one before its cluster pages queues.
+    Memory,
+    /// A hosted session whose queue is paged.
+    Disk,
 }
 
 impl LimitsConfig {
     /// Returns the limits for a new session. `v5` is true if its client uses MQTT 5.0.
-    pub(crate) fn of_session(&self, receive_maximum: u16, v5: bool) -> SessionLimits {
+    pub(crate) fn of_session(
+        &self,
+        storage: QueueStorage,
+        receive_maximum: u16,
+        v5: bool,
+    ) -> SessionLimits {
+        let (messages_max, bytes_max) = match storage {
+            QueueStorage::Memory => (self.queue_max_messages, self.queue_max_bytes),
+            QueueStorage::Disk => (self.disk_queue_max_messages, self.disk_queue_max_bytes),
+        };
         SessionLimits {
             inflight_max: self.inflight_max,
             // An MQTT 3.1.1 client cannot learn the Receive Maximum, so only TCP limits it.
             receive_maximum: if v5 { receive_maximum } else { u16::MAX },
-            queue_messages_max: u32::try_from(self.queue_max_messages).unwrap_or(u32::MAX),
-            queue_bytes_max: self.queue_max_bytes,
+            queue_messages_max: u32::try_from(messages_max).unwrap_or(u32::MAX),
+            queue_bytes_max: bytes_max,
             queue_overflow: match self.queue_overflow {
                 QueueOverflow::Reject => session::QueueOverflow::Reject,
                 QueueOverflow::DropNewest => session::QueueOverflow::DropNewest,
@@ -103,6 +134,18 @@ pub(crate) enum MemoryHigh {
     Bytes(u64),
 }
 
+impl MemoryHigh {
+    /// Returns the limit in bytes. `None` if there is none, or if it is a percentage of an unknown
+    /// amount.
+    pub(crate) fn bytes(self, available_bytes: Option<u64>) -> Option<u64> {
+        match self {
+            Self::Off => None,
+            Self::Bytes(bytes) => Some(bytes),
+            Self::Percent(percent) => available_bytes.map(|bytes| bytes / 100 * u64::from(percent)),
+        }
+    }
+}
+
 /// The policy for a message whose queue is full. Every dropped message is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueOverflow {
@@ -125,29 +168,37 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table, mqtt: &MqttConfig) -> 
         ("drop_oldest", QueueOverflow::DropOldest),
         ("disconnect", QueueOverflow::Disconnect),
     ];
+    let queue_messages = section.unless_auto("queue_max_messages", |section, key| {
+        section.integer(key, MEMORY_QUEUE_MESSAGES, 1..=1_000_000_000)
+    });
+    let queue_bytes = section.unless_auto("queue_max_bytes", |section, key| {
+        section.size(key, MEMORY_QUEUE_BYTES, 1 << 10..=1 << 40)
+    });
+    let default_high = (MemoryHigh::Percent(80), "\"80%\"".to_owned());
+    let memory_high = section.read("memory_high", default_high, memory_high);
+    let sizes = CacheSizes::new(section.reader.memory_bytes, memory_high);
+    let buffers = sizes.client_buffers().max(mqtt.max_packet_size.into());
     let config = LimitsConfig {
-        queue_max_messages: section.integer("queue_max_messages", 100_000, 1..=1_000_000_000),
-        queue_max_bytes: section.size("queue_max_bytes", 256 << 20, 1 << 10..=1 << 40),
+        queue_max_messages: queue_messages.unwrap_or(MEMORY_QUEUE_MESSAGES),
+        queue_max_bytes: queue_bytes.unwrap_or(MEMORY_QUEUE_BYTES),
+        disk_queue_max_messages: queue_messages.unwrap_or(DISK_QUEUE_MESSAGES),
+        disk_queue_max_bytes: queue_bytes.unwrap_or(DISK_QUEUE_BYTES),
         queue_overflow: section.choice(
             "queue_overflow",
             "drop_newest",
             &overflows,
             QueueOverflow::DropNewest,
         ),
-        buffers_max_bytes: section.size("buffers_max_bytes", 256 << 20, 1 << 20..=1 << 40),
+        buffers_max_bytes: section.size("buffers_max_bytes", buffers, 1 << 20..=1 << 40),
         inflight_max: section.integer("inflight_max", 100, 1..=u16::MAX),
         retained_max: section.integer("retained_max", 1_000_000, 1..=1_000_000_000),
         retained_max_bytes: section.size("retained_max_bytes", 1 << 30, 1 << 10..=1 << 40),
         retained_expiry: section.list("retained_expiry", (Vec::new(), &[]), retained_expiry),
         sessions_max: section.integer("sessions_max", 0, 0..=1_000_000_000),
-        connect_rate: section.integer("connect_rate", 1_000, 0..=1_000_000),
+        connect_rate: section.integer("connect_rate", 5_000, 0..=1_000_000),
         publish_rate: section.integer("publish_rate", 0, 0..=1_000_000),
         byte_rate: section.size("byte_rate", 0, 0..=1 << 40),
-        memory_high: section.read(
-            "memory_high",
-            (MemoryHigh::Percent(80), "\"80%\"".to_owned()),
-            memory_high,
-        ),
+        memory_high,
     };
     section.finish();
     if config.queue_max_bytes < u64::from(mqtt.max_packet_size) {

@@ -16,6 +16,9 @@ use super::suggest::nearest;
 use super::units::{parse_duration, parse_size, show_duration, show_size};
 use super::value::{Kind, Origin, Table, Value, parse_inline, quote};
 
+/// The value of a key whose default depends on where it applies.
+const AUTO: &str = "auto";
+
 /// A key with its effective value and origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
@@ -48,6 +51,8 @@ impl Entry {
 pub(super) struct Reader {
     pub(super) entries: Vec<Entry>,
     pub(super) problems: Vec<Problem>,
+    /// The memory available to the node, if it is known.
+    pub(super) memory_bytes: Option<u64>,
     /// Keys that were not requested. They are reported last, so that any known key can be
     /// suggested.
     unknown: Vec<(String, Value)>,
@@ -239,6 +244,19 @@ impl Section<'_> {
             origin,
         });
         value
+    }
+
+    /// Reads a key with `read`, unless it is absent or `"auto"`.
+    pub(super) fn unless_auto<T>(
+        &mut self,
+        key: &'static str,
+        read: impl FnOnce(&mut Self, &'static str) -> T,
+    ) -> Option<T> {
+        let is_auto = |value: &Value| matches!(text(value, AUTO), Ok(AUTO));
+        if self.table.get(key).is_none_or(is_auto) {
+            return self.read(key, (None, quote(AUTO)), |_| Ok(None));
+        }
+        Some(read(self, key))
     }
 
     /// Reads a string and converts it with `parse`. `expected` describes the valid values.

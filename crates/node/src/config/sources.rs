@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::error::{ConfigError, Problem};
 use super::value::{Kind, Origin, Table, Value, parse_file, put};
 use crate::base::printable::printable;
-use crate::base::{redaction, text_file};
+use crate::base::{memory, redaction, text_file};
 
 /// The prefix of all configuration variables.
 const PREFIX: &str = "HOLDFAST_";
@@ -60,6 +60,9 @@ pub(crate) struct Sources {
     pub(crate) environment: Vec<(OsString, OsString)>,
     /// `--set` and the other flags. The last value of a key wins.
     pub(crate) overrides: Vec<Override>,
+    /// The memory available to the node, from which default cache sizes are derived. If it is
+    /// unknown, they are those of a large machine.
+    pub(crate) memory_bytes: Option<u64>,
 }
 
 impl Sources {
@@ -69,6 +72,7 @@ impl Sources {
             file,
             environment: std::env::vars_os().collect(),
             overrides,
+            memory_bytes: memory::available_bytes(),
         }
     }
 

@@ -36,6 +36,7 @@ fn load(
                 flag: format!("--set {key}={value}"),
             })
             .collect(),
+        memory_bytes: None,
     })
 }
 

@@ -8,10 +8,11 @@ use tokio::time::Instant;
 
 use crate::access::refused::Refused;
 use crate::access::sys_topics;
+use crate::cluster::overload::Resource;
 use crate::config::MqttConfig;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
+use crate::metrics::causes::{LossCause, RejectCause};
 
 impl MqttConfig {
     /// Checks that the configuration allows the will of a CONNECT.
@@ -116,25 +117,21 @@ impl Connection {
         self.broker.config.mqtt.accepts_payload(message)
     }
 
-    /// Returns whether a message must be rejected because it needs storage and disk space is low.
-    pub(super) fn lacks_disk_space_for(&self, qos: Qos, retain: bool) -> bool {
-        (qos != Qos::AtMostOnce || retain) && self.broker.disk.is_short()
-    }
-
-    /// Rejects a message because disk space is low. An MQTT 5.0 client gets a reason code. An older
-    /// client that expects an acknowledgement can only be disconnected (DESIGN section 7); it
-    /// resends the message, and space may be available by then.
-    pub(super) fn reject_for_low_disk_space(
+    /// Rejects a message because memory or disk space is low. An MQTT 5.0 client gets a reason
+    /// code. An older client that expects an acknowledgement can only be disconnected (DESIGN
+    /// section 7); it resends the message, and the shortage may have ended by then.
+    pub(super) fn reject_for_shortage(
         &mut self,
         packet_id: Option<PacketId>,
         message: &Message,
+        resource: Resource,
     ) -> Result<(), End> {
+        let cause = resource.loss_cause();
         if packet_id.is_some() && self.client.version < ProtocolVersion::V5 {
-            self.client.message_refused(&message.topic, LossCause::Disk);
-            return Err(End::closed(CloseCause::Disk));
+            self.client.message_refused(&message.topic, cause);
+            return Err(End::closed(resource.close_cause()));
         }
-        let refusal = LossCause::Disk;
-        self.reject_message(packet_id, message.qos, &message.topic, refusal);
+        self.reject_message(packet_id, message.qos, &message.topic, cause);
         Ok(())
     }
 }

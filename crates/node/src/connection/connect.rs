@@ -1,5 +1,7 @@
 //! Handles CONNECT: validates it, opens the session in the client's shard, and sends CONNACK.
 
+mod load;
+
 use std::sync::Arc;
 
 use codec::{ClientId, Connect, Decoder, Limits, Packet};
@@ -43,17 +45,23 @@ pub(crate) async fn accept(
     let wire = Wire::new(transport, decoder, &broker.pressure.budget);
     let (mut wire, packet) = first_packet(wire, &origin, deadline).await?;
     let connect: &Connect = &packet;
-    let admitted = broker.drain.admit().and_then(|()| broker.overload.admit());
-    let admitted = admitted.and_then(|()| check_client_id(connect, &origin));
+    let arrival = Arrival::new(&broker, connect, origin.since, deadline);
+    if let Err(failure) = load::wait_for_rate(&broker, &mut wire, connect, &origin, deadline).await
+    {
+        return fail(wire, connect, &origin, failure).await;
+    }
+    let admitted = check_client_id(connect, &origin);
     let mut negotiated = match admitted.and_then(|()| Negotiated::new(&broker, connect)) {
         Ok(negotiated) => negotiated,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
-    let arrival = Arrival::new(&broker, &negotiated.client_id, origin.since, deadline);
     let policy = arrival
         .current_policy(&broker, login::claimed(connect))
         .await;
-    let checked = policy.and_then(|policy| Ok((login::method(&policy, connect, &origin)?, policy)));
+    let checked = policy.and_then(|policy| {
+        load::check_pressure(&broker, connect, &origin)?;
+        Ok((login::method(&policy, connect, &origin)?, policy))
+    });
     let (method, policy) = match checked {
         Ok(checked) => checked,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
@@ -70,16 +78,7 @@ pub(crate) async fn accept(
             negotiated.proof = proof;
             principal
         }
-        Err(Failure::Gone) => {
-            wire.shutdown().await;
-            return None;
-        }
-        Err(Failure::Refused(refused)) => {
-            if refused.cause == RejectCause::Protocol {
-                count::violation(refused.reason_code);
-            }
-            return refuse(wire, connect, &origin, refused).await;
-        }
+        Err(failure) => return fail(wire, connect, &origin, failure).await,
     };
     if negotiated.proof.is_some()
         && let Err(refused) = negotiated.check_connack(&broker, connect)
@@ -97,6 +96,27 @@ pub(crate) async fn accept(
         policy,
     };
     open(broker, wire, request, origin, admitted).await
+}
+
+/// Ends a connection that was rejected or abandoned before CONNACK. Always returns `None`.
+async fn fail(
+    mut wire: Wire,
+    connect: &Connect,
+    origin: &Origin,
+    failure: Failure,
+) -> Option<Connection> {
+    match failure {
+        Failure::Gone => {
+            wire.shutdown().await;
+            None
+        }
+        Failure::Refused(refused) => {
+            if refused.cause == RejectCause::Protocol {
+                count::violation(refused.reason_code);
+            }
+            refuse(wire, connect, origin, refused).await
+        }
+    }
 }
 
 /// Reads the client's CONNECT. Returns `None` on any other input, and on timeout.
@@ -169,14 +189,15 @@ async fn open(
         negotiated.client_id = assigned;
     }
     let rights = admitted.rights(&negotiated.client_id);
-    if let Err(refused) = check_will(&rights, connect) {
+    let reserve = |()| load::reserve(&broker, connect, &origin, &mailbox);
+    if let Err(refused) = check_will(&rights, connect).and_then(reserve) {
         local.registry.close(connection);
         return refuse(wire, connect, &origin, refused).await;
     }
     let shard = broker.shard_of(&negotiated.client_id);
-    let is_discarded = connect.clean_start && broker.knows(&negotiated.client_id);
+    let discarded = load::discarded(&broker, connect, &negotiated.client_id);
     let (sender, mut receiver) = oneshot::channel();
-    let command = negotiated.connect_command(connect, holder, &admitted, &origin);
+    let command = negotiated.connect_command(&broker, connect, holder, &admitted, &origin);
     local.propose(shard, &command, CommandWaiter::Task(sender));
     let response = response(&broker, &local, &mut receiver).await;
     let opened = match Opened::of(response.as_ref()) {
@@ -212,7 +233,7 @@ async fn open(
         client,
         mailbox,
         opened,
-        is_discarded,
+        discarded,
     };
     begin(broker, local, wire, request, session).await
 }
@@ -233,8 +254,8 @@ struct OpenSession {
     client: Client,
     mailbox: Arc<Mailbox>,
     opened: Opened,
-    /// Whether Clean Start discarded an existing session.
-    is_discarded: bool,
+    /// The number of subscriptions of the session that Clean Start discarded, if there was one.
+    discarded: Option<usize>,
 }
 
 /// The shard's response to `Connect`.
@@ -281,7 +302,7 @@ async fn begin(
         client,
         mailbox,
         opened,
-        is_discarded,
+        discarded,
     } = session;
     let Request {
         connect,
@@ -320,7 +341,7 @@ async fn begin(
     count::connection_opened(&client.origin.listener);
     let outcome = SessionOutcome {
         is_resumed: opened.session_present,
-        is_discarded,
+        is_discarded: discarded.is_some(),
     };
     count::connected(client.origin.since.elapsed(), outcome);
     tracing::debug!(
@@ -332,6 +353,7 @@ async fn begin(
     let mut connection = Connection::new(broker, local, wire, client, mailbox, session_store);
     connection.turn = arrival.turn;
     connection.former_wills = former_wills;
+    connection.subscriptions.discarded = discarded.unwrap_or(0);
     Some(connection)
 }
 

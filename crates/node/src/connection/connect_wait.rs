@@ -1,16 +1,16 @@
 //! Delays a CONNECT until the node can serve, and detects a CONNECT that is stale.
 //!
 //! A node that has briefly lost its lease will serve again soon, so CONNECT waits. A CONNECT may
-//! also be processed long after it was sent, because the node was paused or was hashing the
-//! password. If the client has reconnected elsewhere in the meantime, the stale CONNECT must not
-//! take over its session. A half-closed socket alone does not prove this, because many devices
-//! close their side as soon as they have sent everything.
+//! also be processed long after it was sent, because the node was paused, delayed it or was
+//! hashing the password. If the client has reconnected elsewhere in the meantime, the stale CONNECT
+//! must not take over its session. A half-closed socket alone does not prove this, because many
+//! devices close their side as soon as they have sent everything.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::ClientId;
-use raft_store::{Command, Epoch};
+use codec::{ClientId, Connect};
+use raft_store::{Command, Epoch, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -57,11 +57,11 @@ impl Arrival {
     /// Records the arrival of a CONNECT on a socket that was accepted at `accepted`.
     pub(super) fn new(
         broker: &Broker,
-        client_id: &ClientId,
+        connect: &Connect,
         accepted: std::time::Instant,
         deadline: Instant,
     ) -> Self {
-        let shard = broker.shard_of(client_id);
+        let shard = ShardId::of_client(connect.client_id.as_str(), broker.shards.count());
         let newest = broker.epochs.before(accepted, shard);
         Self {
             deadline,

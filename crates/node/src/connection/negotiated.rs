@@ -15,6 +15,7 @@ use crate::access::sys_topics;
 use crate::access::will_author::WillAuthor;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
+use crate::config::QueueStorage;
 use crate::connection::admission::{Admitted, keep_alive};
 use crate::connection::enhanced_auth::{Identity, Proof};
 use crate::connection::reason_string::{self, Recipient};
@@ -30,6 +31,7 @@ pub(super) struct Negotiated {
     pub(super) keep_alive_s: u16,
     pub(super) receive_maximum: u16,
     pub(super) packet_bytes_max: usize,
+    /// The limits of the session if it is transient; a hosted one may have a longer queue.
     pub(super) limits: SessionLimits,
     /// The result of enhanced authentication, if CONNECT requested it.
     pub(super) proof: Option<Proof>,
@@ -72,7 +74,11 @@ impl Negotiated {
             keep_alive_s: keep_alive(connect, config.mqtt.keep_alive_max_s),
             receive_maximum: connect.receive_maximum.map_or(u16::MAX, NonZeroU16::get),
             packet_bytes_max: reason_string::packet_bytes_max(connect),
-            limits: broker.limits().of_session(config.mqtt.receive_maximum, v5),
+            limits: broker.limits().of_session(
+                QueueStorage::Memory,
+                config.mqtt.receive_maximum,
+                v5,
+            ),
             proof: None,
         };
         negotiated.check_connack(broker, connect)?;
@@ -142,19 +148,30 @@ impl Negotiated {
     /// Builds the command that opens the session in its shard.
     pub(super) fn connect_command(
         &self,
+        broker: &Broker,
         connect: &Connect,
         holder: Holder,
         admitted: &Admitted,
         origin: &Origin,
     ) -> Command {
         let author = |will| WillAuthor::new(&admitted.principal, origin, &admitted.policy, will);
+        let limits = broker.limits().of_session(
+            broker.queue_storage(&self.client_id),
+            broker.config.mqtt.receive_maximum,
+            connect.version == ProtocolVersion::V5,
+        );
+        let limits = SessionLimits {
+            queue_messages_max: limits.queue_messages_max,
+            queue_bytes_max: limits.queue_bytes_max,
+            ..self.limits
+        };
         Command::Connect(Box::new(raft_store::Connect {
             client_id: self.client_id.clone(),
             holder,
             clean_start: connect.clean_start,
             session_expiry_interval_s: self.session_expiry_interval_s,
             receive_maximum: self.receive_maximum,
-            limits: self.limits,
+            limits,
             will: connect.will.as_ref().map(|will| Will {
                 message: will.message.detached(),
                 delay_interval_s: will.delay_interval_s,

@@ -9,6 +9,7 @@ use session::{Input, Output};
 use crate::base::clock;
 use crate::base::proto::LivePublish;
 use crate::base::proto::live_item::Kind as ItemKind;
+use crate::cluster::overload::is_stored;
 use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
@@ -57,13 +58,17 @@ impl Connection {
             return Ok(());
         }
         trace::received(self.client.client_id.as_str(), packet_id, &message);
-        if self.lacks_disk_space_for(message.qos, message.retain) {
-            return self.reject_for_low_disk_space(packet_id, &message);
+        // Routing advances the turn of a shared subscription, so the result is reused.
+        let mut routes = None;
+        let is_queued = || is_stored(routes.insert(self.route(&message)));
+        if let Err(resource) = self.broker.admit_message(&message, is_queued) {
+            return self.reject_for_shortage(packet_id, &message, resource);
         }
         if message.retain {
             self.set_retained(packet_id, message);
         } else {
-            self.forward(packet_id, message, None);
+            let routes = routes.unwrap_or_else(|| self.route(&message));
+            self.forward_to(routes, packet_id, message, None);
         }
         Ok(())
     }
@@ -75,11 +80,21 @@ impl Connection {
         message: Message,
         retained_version: Option<u64>,
     ) {
-        let routes = self
-            .broker
-            .dispatch
-            .routes
-            .route(&self.client.client_id, &message);
+        self.forward_to(self.route(&message), packet_id, message, retained_version);
+    }
+
+    fn route(&self, message: &Message) -> Routes {
+        let routes = &self.broker.dispatch.routes;
+        routes.route(&self.client.client_id, message)
+    }
+
+    fn forward_to(
+        &mut self,
+        routes: Routes,
+        packet_id: Option<PacketId>,
+        message: Message,
+        retained_version: Option<u64>,
+    ) {
         match (message.qos, packet_id, &self.session_store) {
             (Qos::ExactlyOnce, Some(packet_id), SessionStore::Hosted(_)) => {
                 self.receive_exactly_once(packet_id, message, routes, retained_version);

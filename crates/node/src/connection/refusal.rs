@@ -46,6 +46,7 @@ fn is_flood(cause: RejectCause) -> bool {
     matches!(
         cause,
         RejectCause::ConnectRate
+            | RejectCause::Disk
             | RejectCause::MemoryHigh
             | RejectCause::SessionsMax
             | RejectCause::LoginFailures

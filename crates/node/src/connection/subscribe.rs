@@ -14,6 +14,7 @@ use session::{Input, Subscription};
 use crate::access::acl::Grant;
 use crate::access::suspended;
 use crate::base::clock;
+use crate::cluster::overload::{Request, SessionKind};
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
@@ -35,6 +36,8 @@ const PENDING_MAX: usize = 64;
 /// The remaining subscription quota while one SUBSCRIBE is processed.
 struct SubscriptionQuota {
     left: usize,
+    /// How many new subscriptions only replace those that Clean Start discarded.
+    repeatable: usize,
     /// The session's existing filters; looked up only if the quota may be insufficient.
     existing: Option<BTreeSet<TopicFilter>>,
 }
@@ -158,6 +161,7 @@ impl Connection {
         let registry = &self.local.registry;
         SubscriptionQuota {
             left,
+            repeatable: self.subscriptions.discarded.saturating_sub(known),
             existing: (requested > left).then(|| registry.filters(self.client.holder.connection)),
         }
     }
@@ -182,7 +186,7 @@ impl Connection {
             return ReasonCode::NotAuthorized;
         }
         let config = &self.broker.config.mqtt;
-        if !quota.reserve(&wanted.filter) {
+        if !self.has_resources_for(&wanted.filter, quota) || !quota.reserve(&wanted.filter) {
             return ReasonCode::QuotaExceeded;
         }
         // Never refused for its QoS [MQTT-3.2.2-10].
@@ -191,6 +195,31 @@ impl Connection {
             Qos::AtLeastOnce => ReasonCode::GrantedQos1,
             Qos::ExactlyOnce => ReasonCode::GrantedQos2,
         }
+    }
+
+    /// Returns whether memory and disk space allow a subscription. One that the session has or had
+    /// does not grow the state, and the configuration bounds those of a bridge.
+    fn has_resources_for(&self, filter: &TopicFilter, quota: &mut SubscriptionQuota) -> bool {
+        let kind = match &self.session_store {
+            SessionStore::Hosted(_) => SessionKind::Hosted,
+            SessionStore::Transient(_) => SessionKind::Transient,
+        };
+        let Some(resource) = self.broker.shortage(kind) else {
+            return true;
+        };
+        let exists = match &self.session_store {
+            SessionStore::Hosted(_) => self.broker.has_subscription(&self.client.client_id, filter),
+            SessionStore::Transient(session) => session.subscription(filter).is_some(),
+        };
+        if exists || self.client.origin.is_bridge {
+            return true;
+        }
+        let Some(repeatable) = quota.repeatable.checked_sub(1) else {
+            resource.count_rejection(Request::Subscription);
+            return false;
+        };
+        quota.repeatable = repeatable;
+        true
     }
 
     /// Checks a filter against the ACL rules. A partly allowed filter is granted, and denied topics

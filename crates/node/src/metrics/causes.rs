@@ -23,6 +23,7 @@ pub(crate) enum RejectCause {
     ClientId,
     ConnectRate,
     ConnectTimeout,
+    Disk,
     Drain,
     Internal,
     LoginFailures,
@@ -130,6 +131,11 @@ impl RejectCause {
                 "connection rate limit exceeded; try again later",
             ),
             Self::ConnectTimeout => row("connect_timeout", ReasonCode::UnspecifiedError, ""),
+            Self::Disk => row(
+                "disk",
+                ReasonCode::QuotaExceeded,
+                "this node is low on disk space, and cannot store a new session",
+            ),
             Self::Drain => row(
                 "drain",
                 ReasonCode::ServerUnavailable,
@@ -232,6 +238,7 @@ pub(crate) enum CloseCause {
     Internal,
     KeepAlive,
     Kicked,
+    MemoryHigh,
     /// This incarnation of the node was declared down.
     NodeDown,
     NoQuorum,
@@ -295,6 +302,11 @@ impl CloseCause {
                 ReasonCode::AdministrativeAction,
                 "an administrator closed this connection",
             ),
+            Self::MemoryHigh => row(
+                "memory_high",
+                ReasonCode::QuotaExceeded,
+                "this node is low on memory",
+            ),
             Self::NodeDown => row(
                 "node_down",
                 ReasonCode::UseAnotherServer,
@@ -308,7 +320,7 @@ impl CloseCause {
             Self::Overload => row(
                 "overload",
                 ReasonCode::QuotaExceeded,
-                "too many messages are queued for this client",
+                "too many messages are queued for this client, or this node is low on memory",
             ),
             Self::Owner => row(
                 "owner",
@@ -339,6 +351,7 @@ pub(crate) enum LossCause {
     BuffersFull,
     Disk,
     Expired,
+    MemoryHigh,
     /// The shared subscription has no members left.
     NoMember,
     /// The message has QoS 0, and the subscriber is offline.
@@ -373,6 +386,11 @@ impl LossCause {
                 "this node is low on disk space",
             ),
             Self::Expired => row("expired", ReasonCode::Success, ""),
+            Self::MemoryHigh => row(
+                "memory_high",
+                ReasonCode::QuotaExceeded,
+                "this node is low on memory",
+            ),
             Self::NoMember => row("no_member", ReasonCode::NoMatchingSubscribers, ""),
             Self::Offline => row("offline", ReasonCode::Success, ""),
             Self::PayloadFormat => row(

@@ -16,12 +16,12 @@ use crate::metrics::{
     CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS, CONNECT_DURATION_SECONDS, CONNECTIONS,
     CONNECTIONS_CLOSED_TOTAL, CONNECTIONS_OPENED_TOTAL, CONNECTIONS_REJECTED_TOTAL, DRAINING,
     MEMORY_LIMIT_BYTES, MESSAGES_DELIVERED_TOTAL, MESSAGES_DROPPED_TOTAL,
-    MESSAGES_REDELIVERED_TOTAL, NODE_IDLE, OVERLOAD_STATE, PACKETS_RECEIVED_TOTAL,
-    PACKETS_SENT_TOTAL, PEER_DROPPED_MESSAGES_TOTAL, PEER_RTT_SECONDS, PEER_SENT_BYTES_TOTAL,
-    PEER_UP, PROTOCOL_VIOLATIONS_TOTAL, PUBLISH_DELAYED_TOTAL, PUBLISH_RECEIVED_TOTAL,
-    PUBLISH_SENT_TOTAL, QUORUM_CRITICAL, RAFT_ROLE, REASON_CODES_SENT_TOTAL,
-    SESSIONS_CREATED_TOTAL, SESSIONS_DISCARDED_TOTAL, SESSIONS_EXPIRED_TOTAL,
-    SESSIONS_RESUMED_TOTAL, SESSIONS_TAKEN_OVER_TOTAL, STORAGE_FREE_BYTES,
+    MESSAGES_REDELIVERED_TOTAL, NODE_IDLE, OVERLOAD_REJECTIONS_TOTAL, OVERLOAD_STATE,
+    PACKETS_RECEIVED_TOTAL, PACKETS_SENT_TOTAL, PEER_DROPPED_MESSAGES_TOTAL, PEER_RTT_SECONDS,
+    PEER_SENT_BYTES_TOTAL, PEER_UP, PROTOCOL_VIOLATIONS_TOTAL, PUBLISH_DELAYED_TOTAL,
+    PUBLISH_RECEIVED_TOTAL, PUBLISH_SENT_TOTAL, QUORUM_CRITICAL, RAFT_ROLE,
+    REASON_CODES_SENT_TOTAL, SESSIONS_CREATED_TOTAL, SESSIONS_DISCARDED_TOTAL,
+    SESSIONS_EXPIRED_TOTAL, SESSIONS_RESUMED_TOTAL, SESSIONS_TAKEN_OVER_TOTAL, STORAGE_FREE_BYTES,
     STORAGE_FREE_LIMIT_BYTES, STORAGE_SIZE_BYTES, SUBSCRIBERS_STUCK_TOTAL,
     TLS_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, TLS_RELOADS_TOTAL, VIOLATION_REASONS,
 };
@@ -369,13 +369,18 @@ pub(crate) fn throttled(reason: &'static str) {
     counter!(CLIENTS_THROTTLED_TOTAL, "reason" => reason).increment(1);
 }
 
-/// Records the memory limit for new connections. `None` means unlimited.
+/// Records `limits.memory_high` in bytes. `None` means unlimited.
 pub(crate) fn memory_limit(bytes: Option<u64>) {
     // Exact up to 2^53 bytes.
     gauge!(MEMORY_LIMIT_BYTES).set(bytes.unwrap_or(0) as f64);
 }
 
-/// Records whether new connections are rejected because `resource` is exhausted.
+/// Counts a request that is rejected because `resource` is short.
+pub(crate) fn overload_rejection(request: &'static str, resource: &'static str) {
+    counter!(OVERLOAD_REJECTIONS_TOTAL, "request" => request, "resource" => resource).increment(1);
+}
+
+/// Records whether requests that grow the state are rejected because `resource` is short.
 pub(crate) fn overload(resource: &'static str, is_short: bool) {
     gauge!(OVERLOAD_STATE, "resource" => resource).set(if is_short { 1.0 } else { 0.0 });
 }

@@ -41,9 +41,11 @@ pub(crate) const SUBSCRIBERS_STUCK_TOTAL: &str = "holdfast_subscribers_stuck_tot
 pub(crate) const BUFFERS_BYTES: &str = "holdfast_buffers_bytes";
 /// Pauses in reading from a client that exceeded a rate limit. Label `reason`.
 pub(crate) const CLIENTS_THROTTLED_TOTAL: &str = "holdfast_clients_throttled_total";
-/// Resident memory above which new connections are rejected, or 0 if unlimited.
+/// Memory in use above which the state may not grow, or 0 if unlimited.
 pub(crate) const MEMORY_LIMIT_BYTES: &str = "holdfast_memory_limit_bytes";
-/// 1 while new connections are rejected because a resource is exhausted. Label `resource`.
+/// Requests rejected because a resource is short. Labels `request`, `resource`.
+pub(crate) const OVERLOAD_REJECTIONS_TOTAL: &str = "holdfast_overload_rejections_total";
+/// 1 while requests that grow the state are rejected because a resource is short. Label `resource`.
 pub(crate) const OVERLOAD_STATE: &str = "holdfast_overload_state";
 /// Unix timestamp of the last successful configuration load.
 pub(crate) const CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS: &str =

@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 94] = [
+pub(crate) const TABLE: [Metric; 95] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -38,15 +38,19 @@ pub(crate) const TABLE: [Metric; 94] = [
     ),
     counter(
         CLIENTS_THROTTLED_TOTAL,
-        "Times reading from a client was paused because it exceeded limits.publish_rate or limits.byte_rate, by reason.",
+        "Times a client was delayed because of limits.connect_rate, limits.publish_rate or limits.byte_rate, by reason.",
     ),
     gauge(
         MEMORY_LIMIT_BYTES,
-        "Resident memory above which new connections are rejected (limits.memory_high), in bytes; 0 if unlimited.",
+        "Memory in use above which requests that grow the state are rejected (limits.memory_high), in bytes; 0 if unlimited.",
+    ),
+    counter(
+        OVERLOAD_REJECTIONS_TOTAL,
+        "Requests rejected because memory or disk space is short, by request: session, connection, subscription, retained, publish or import.",
     ),
     gauge(
         OVERLOAD_STATE,
-        "1 if new connections are rejected because the resource is exhausted, otherwise 0.",
+        "1 if requests that grow the state are rejected because the resource is short, otherwise 0.",
     ),
     gauge(
         CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS,
@@ -70,7 +74,7 @@ pub(crate) const TABLE: [Metric; 94] = [
     ),
     gauge(
         STORAGE_FREE_LIMIT_BYTES,
-        "Free space below which this node rejects QoS 1, QoS 2 and retained messages (storage.min_free_disk), in bytes.",
+        "Free space below which this node rejects requests that grow the stored state (storage.min_free_disk), in bytes.",
     ),
     gauge(
         HISTORY_CONFLICTS,

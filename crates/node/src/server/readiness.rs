@@ -34,10 +34,13 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
             broker.dispatch.set_leads(shard.id(), shard.is_leader());
         }
         count::quorum_critical(broker.quorum_critical().is_some());
+        let fresh = broker.config.cluster.link_timeout();
+        let has_alternative = broker.reports.has_peer_with_capacity(fresh);
+        broker.health.set_has_alternative(has_alternative);
         if broker.overload.is_memory_low() {
             broker.health.fail(
                 Check::Memory,
-                "memory usage exceeds limits.memory_high: new connections are refused",
+                "memory usage exceeds limits.memory_high: new sessions are rejected",
             );
         } else {
             broker.health.pass(Check::Memory);

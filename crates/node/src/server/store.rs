@@ -49,6 +49,9 @@ fn store_config(
         heartbeat: cluster.heartbeat,
         election_timeout: cluster.election_timeout,
         block_cache_bytes: config.storage.block_cache_bytes,
+        state_cache_bytes: config.storage.state_cache_bytes,
+        write_buffer_bytes: config.storage.write_buffer_bytes,
+        log_tail_bytes: config.storage.log_tail_bytes,
         snapshot_after: config.storage.snapshot_after,
         security,
     }

@@ -1,6 +1,7 @@
 //! Tests of individual values in `[mqtt]`, `[limits]` and the smaller sections.
 
 use super::*;
+use crate::config::limits::MemoryHigh;
 
 #[test]
 fn response_information_contains_the_client_id_if_it_is_a_valid_topic() {
@@ -180,4 +181,44 @@ fn an_unknown_shared_strategy_is_rejected() {
             "expected",
         );
     }
+}
+
+#[test]
+fn queues_on_disk_have_larger_defaults_and_explicit_limits_apply_to_all() {
+    let limits = |lines: &str| {
+        let limits = config(&format!("[limits]\n{lines}\n")).limits;
+        [QueueStorage::Memory, QueueStorage::Disk].map(|storage| {
+            let session = limits.of_session(storage, 1, true);
+            (session.queue_messages_max, session.queue_bytes_max >> 20)
+        })
+    };
+    let defaults = [(100_000, 256), (10_000_000, 1_024)];
+    assert_eq!(limits(""), defaults);
+    assert_eq!(limits("queue_max_bytes = \"auto\""), defaults);
+    assert_eq!(
+        limits("queue_max_messages = 100000"),
+        [(100_000, 256), (100_000, 1_024)]
+    );
+    assert_eq!(
+        limits("queue_max_bytes = \"2MiB\""),
+        [(100_000, 2), (10_000_000, 2)]
+    );
+}
+
+#[test]
+fn caches_follow_the_memory_unless_they_are_set() {
+    let sources = Sources {
+        memory_bytes: Some(512 << 20),
+        ..Sources::default()
+    };
+    let small = Loaded::load(&sources).unwrap().config;
+    assert_eq!(small.limits.buffers_max_bytes, 32 << 20);
+    assert_eq!(small.storage.block_cache_bytes, 16 << 20);
+    let set = config(
+        "[limits]\nmemory_high = \"100MiB\"\n[mqtt]\nmax_packet_size = \"64MiB\"\n\
+         [storage]\nblock_cache = \"1GiB\"\n",
+    );
+    assert_eq!(set.limits.buffers_max_bytes, 64 << 20);
+    assert_eq!(set.storage.block_cache_bytes, 1 << 30);
+    assert_eq!(set.storage.state_cache_bytes, 4 << 20);
 }

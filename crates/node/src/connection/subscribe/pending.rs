@@ -11,6 +11,9 @@ use crate::connection::retained::FilterRead;
 #[derive(Debug, Default)]
 pub(crate) struct PendingSubscriptions {
     pub(super) pending: BTreeMap<u64, Pending>,
+    /// The number of subscriptions that Clean Start discarded. The session may have that many even
+    /// while memory or disk space is short.
+    pub(in crate::connection) discarded: usize,
 }
 
 #[derive(Debug)]

@@ -286,6 +286,7 @@ mod tests {
             file: Some(file),
             environment: Vec::new(),
             overrides: Vec::new(),
+            memory_bytes: None,
         });
         check(&loaded.unwrap(), now).pop().unwrap()
     }

@@ -1,0 +1,325 @@
+//! Decides which requests a node rejects while memory or disk space is short. Each decision reads
+//! the local replica, which may lag; a client that it rejects for that reason succeeds on a retry.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use codec::{ClientId, Message, Qos, TopicFilter};
+use parking_lot::Mutex;
+use raft_store::{CloseReason, Machine, ShardId};
+
+use super::level::Level;
+use crate::access::refused::Refused;
+use crate::cluster::broker::Broker;
+use crate::delivery::mailbox::{Mail, Mailbox};
+use crate::delivery::routes::Routes;
+use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
+use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
+use crate::metrics::count;
+
+/// The number of connections that are admitted while memory is exhausted.
+const RESERVE_MAX: usize = 256;
+/// The connections of a full reserve that one CONNECT checks for a place.
+const RESERVE_CHECKS_MAX: usize = 16;
+/// The subscriptions that a transient session is assumed to have. Only its node knows the number.
+const TRANSIENT_SUBSCRIPTIONS: usize = 16;
+
+/// A resource that can be short.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Memory,
+    Disk,
+}
+
+impl Resource {
+    /// Returns the value of `resource` in the metrics.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Memory => "memory",
+            Self::Disk => "disk",
+        }
+    }
+
+    /// Returns the cause for a message that is rejected.
+    pub(crate) fn loss_cause(self) -> LossCause {
+        match self {
+            Self::Memory => LossCause::MemoryHigh,
+            Self::Disk => LossCause::Disk,
+        }
+    }
+
+    /// Returns the cause for a publisher that can be notified only by closing its connection.
+    pub(crate) fn close_cause(self) -> CloseCause {
+        match self {
+            Self::Memory => CloseCause::MemoryHigh,
+            Self::Disk => CloseCause::Disk,
+        }
+    }
+
+    /// Returns what an operator is told about the shortage.
+    pub(crate) fn advice(self) -> &'static str {
+        match self {
+            Self::Memory => "not enough memory: see limits.memory_high",
+            Self::Disk => {
+                "not enough free disk space: see storage.min_free_disk and storage.disk_max"
+            }
+        }
+    }
+
+    /// Counts a request that is rejected because this resource is short.
+    pub(crate) fn count_rejection(self, request: Request) {
+        let request = match request {
+            Request::Session => "session",
+            Request::Connection => "connection",
+            Request::Subscription => "subscription",
+            Request::Retained => "retained",
+            Request::Publish => "publish",
+            Request::Import => "import",
+        };
+        count::overload_rejection(request, self.label());
+    }
+
+    fn reject_connect(self, request: Request) -> Refused {
+        self.count_rejection(request);
+        Refused::of(match self {
+            Self::Memory => RejectCause::MemoryHigh,
+            Self::Disk => RejectCause::Disk,
+        })
+    }
+}
+
+/// What a rejected request would have added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    Session,
+    /// A connection to an existing session.
+    Connection,
+    Subscription,
+    Retained,
+    Publish,
+    Import,
+}
+
+/// Whether a session is stored on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SessionKind {
+    Transient,
+    Hosted,
+}
+
+/// The connections that were admitted while memory was exhausted.
+#[derive(Debug, Default)]
+pub(super) struct Reserve(Mutex<VecDeque<(ClientId, Weak<Mailbox>)>>);
+
+impl Reserve {
+    /// Adds a connection, and returns whether there was a place. If necessary, closes a connection
+    /// that has no backlog left.
+    fn join(
+        &self,
+        client_id: &ClientId,
+        mailbox: &Arc<Mailbox>,
+        has_backlog: impl Fn(&ClientId) -> bool,
+    ) -> bool {
+        let mut members = self.0.lock();
+        members.retain(|(_, mailbox)| mailbox.strong_count() > 0);
+        if members.len() >= RESERVE_MAX {
+            let mut checked = members.iter().take(RESERVE_CHECKS_MAX);
+            let Some(drained) = checked.position(|(member, _)| !has_backlog(member)) else {
+                members.rotate_left(RESERVE_CHECKS_MAX);
+                return false;
+            };
+            let drained = members.remove(drained);
+            if let Some(mailbox) = drained.and_then(|(_, mailbox)| mailbox.upgrade()) {
+                mailbox.push(Mail::Close(CloseReason::QueueFull));
+            }
+        }
+        members.push_back((client_id.clone(), Arc::downgrade(mailbox)));
+        true
+    }
+}
+
+/// Returns whether a QoS 1 or 2 message with these routes would be queued in a shard.
+pub(crate) fn is_stored(routes: &Routes) -> bool {
+    let is_shard = |group: &SharedRoute| matches!(group.place, Some(GroupTarget::Shard(_)));
+    !routes.shards.is_empty() || routes.shared.iter().any(is_shard)
+}
+
+impl Broker {
+    /// Returns the resource that is too short for a new session or subscription of this kind.
+    pub(crate) fn shortage(&self, kind: SessionKind) -> Option<Resource> {
+        if self.overload.is_memory_low() {
+            return Some(Resource::Memory);
+        }
+        (kind == SessionKind::Hosted && self.disk.is_short()).then_some(Resource::Disk)
+    }
+
+    /// Returns whether memory or disk space is short.
+    pub(crate) fn is_under_pressure(&self) -> bool {
+        self.shortage(SessionKind::Hosted).is_some()
+    }
+
+    /// Checks a CONNECT against the memory and disk limits. `client_id` is `None` if the broker
+    /// assigns it.
+    ///
+    /// # Errors
+    /// The CONNECT would create a session, and a resource that it needs is short.
+    pub(crate) fn admit_under_pressure(
+        &self,
+        client_id: Option<&ClientId>,
+        kind: SessionKind,
+    ) -> Result<(), Refused> {
+        let is_hosted = |client_id: &ClientId| {
+            let shard = self.shard_of(client_id);
+            let count = self.query(shard, |machine| {
+                machine.hosted_subscription_count(client_id)
+            });
+            count.is_some()
+        };
+        if self.overload.is_memory_low() && !client_id.is_some_and(|id| self.knows(id)) {
+            return Err(Resource::Memory.reject_connect(Request::Session));
+        }
+        if kind == SessionKind::Hosted && self.disk.is_short() && !client_id.is_some_and(is_hosted)
+        {
+            return Err(Resource::Disk.reject_connect(Request::Session));
+        }
+        Ok(())
+    }
+
+    /// While memory is exhausted, gives an authenticated client a place in the reserve.
+    ///
+    /// # Errors
+    /// The client neither has a backlog nor cleans its session, or the reserve is full.
+    pub(crate) fn admit_to_reserve(
+        &self,
+        client_id: &ClientId,
+        clean_start: bool,
+        mailbox: &Arc<Mailbox>,
+    ) -> Result<(), Refused> {
+        if self.overload.level() < Level::Exhausted {
+            return Ok(());
+        }
+        let has_backlog = |client_id: &ClientId| {
+            self.query(self.shard_of(client_id), |machine| {
+                machine.has_backlog(client_id)
+            })
+        };
+        let shrinks = clean_start || has_backlog(client_id);
+        if shrinks && self.overload.reserve.join(client_id, mailbox, has_backlog) {
+            return Ok(());
+        }
+        Err(Resource::Memory.reject_connect(Request::Connection))
+    }
+
+    /// Checks `limits.sessions_max` against the local replicas. A client with an existing session
+    /// is always admitted.
+    pub(crate) fn admit_session(&self, client_id: &ClientId) -> Result<(), Refused> {
+        let max = self.limits().sessions_max;
+        if max == 0 || self.knows(client_id) {
+            return Ok(());
+        }
+        let counts = self.shards.iter();
+        let counts = counts.map(|shard| shard.with_machine(Machine::session_count));
+        let sessions = u64::try_from(counts.sum::<usize>()).unwrap_or(u64::MAX);
+        if sessions < max {
+            return Ok(());
+        }
+        Err(Refused::of(RejectCause::SessionsMax))
+    }
+
+    /// Returns the number of subscriptions that Clean Start would discard; `None` if the client has
+    /// no session.
+    pub(crate) fn subscriptions_to_discard(&self, client_id: &ClientId) -> Option<usize> {
+        self.query(self.shard_of(client_id), |machine| {
+            let hosted = machine.hosted_subscription_count(client_id);
+            let count = hosted.unwrap_or(TRANSIENT_SUBSCRIPTIONS);
+            machine.knows(client_id).then_some(count)
+        })
+    }
+
+    /// Returns whether a hosted session is subscribed to exactly this filter.
+    pub(crate) fn has_subscription(&self, client_id: &ClientId, filter: &TopicFilter) -> bool {
+        self.query(self.shard_of(client_id), |machine| {
+            machine.has_subscription(client_id, filter)
+        })
+    }
+
+    /// Checks a new message against the memory and disk limits. `is_stored` returns whether it
+    /// would be queued in a shard, and is called only under pressure.
+    ///
+    /// # Errors
+    /// The message would grow the state, and this resource is short.
+    pub(crate) fn admit_message(
+        &self,
+        message: &Message,
+        is_stored: impl FnOnce() -> bool,
+    ) -> Result<(), Resource> {
+        let Some(short) = self.shortage(SessionKind::Hosted) else {
+            return Ok(());
+        };
+        if message.retain {
+            let shard = self.shard_of_topic(&message.topic);
+            let before = self.query(shard, |machine| machine.retained_size(&message.topic));
+            let size = u64::try_from(message.size()).unwrap_or(u64::MAX);
+            let clears = message.payload.is_empty();
+            if clears && before.is_some() {
+                return Ok(());
+            }
+            if !clears && before.is_none_or(|before| size > before) {
+                short.count_rejection(Request::Retained);
+                return Err(short);
+            }
+        }
+        let short = if self.overload.level() >= Level::Critical {
+            Resource::Memory
+        } else if self.disk.is_short() {
+            Resource::Disk
+        } else {
+            return Ok(());
+        };
+        if message.qos == Qos::AtMostOnce || !is_stored() {
+            return Ok(());
+        }
+        short.count_rejection(Request::Publish);
+        Err(short)
+    }
+
+    fn query<T: Default>(&self, shard: ShardId, read: impl FnOnce(&Machine) -> T) -> T {
+        let shard = self.shards.shard(shard);
+        shard.map_or_else(T::default, |shard| shard.with_machine(read))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::delivery::backlog::LiveLimits;
+    use crate::delivery::pressure::Pressure;
+
+    #[test]
+    fn a_full_reserve_closes_a_drained_connection_for_the_next_consumer() {
+        let pressure = Pressure::new(1 << 20);
+        let mailbox = || {
+            let limits = LiveLimits {
+                messages_max: 1,
+                bytes_max: 1,
+            };
+            Arc::new(Mailbox::new(limits, &pressure))
+        };
+        let id = |number: usize| ClientId::new(&number.to_string()).unwrap();
+        let reserve = Reserve::default();
+        let mut members: Vec<_> = (0..RESERVE_MAX).map(|_| mailbox()).collect();
+        for (number, member) in members.iter().enumerate() {
+            assert!(reserve.join(&id(number), member, |_| true));
+        }
+        let (next, later) = (mailbox(), mailbox());
+        assert!(!reserve.join(&id(1_000), &next, |_| true));
+        members.pop();
+        assert!(reserve.join(&id(1_000), &next, |_| true));
+
+        let mut attempts = 0..RESERVE_MAX / RESERVE_CHECKS_MAX;
+        assert!(attempts.any(|_| reserve.join(&id(1_001), &later, |member| *member != id(100))));
+        let mut mail = VecDeque::new();
+        members[100].take(&mut mail);
+        assert!(matches!(mail.pop_front(), Some(Mail::Close(_))));
+    }
+}

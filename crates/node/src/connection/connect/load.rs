@@ -1,0 +1,113 @@
+//! Checks a CONNECT against the load of this node: its connect rate, memory and disk space.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use codec::{ClientId, Connect, ProtocolVersion};
+use tokio::time::{Instant, sleep_until};
+
+use crate::access::refused::Refused;
+use crate::cluster::broker::Broker;
+use crate::cluster::overload::{SessionKind, Ticket};
+use crate::connection::enhanced_auth::Failure;
+use crate::connection::wire::{self, Wire};
+use crate::delivery::mailbox::Mailbox;
+use crate::metrics::causes::RejectCause;
+use crate::metrics::count;
+use crate::transport::Origin;
+
+const RATE_EXCEEDED: Refused = Refused::of(RejectCause::ConnectRate);
+
+/// Waits until the CONNECT is within `limits.connect_rate`.
+///
+/// # Errors
+/// The node is draining or cannot hold the session, too many clients are waiting, or the client has
+/// disconnected.
+pub(super) async fn wait_for_rate(
+    broker: &Broker,
+    wire: &mut Wire,
+    connect: &Connect,
+    origin: &Origin,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    broker.drain.admit().map_err(Failure::Refused)?;
+    // Clients that will be rejected must not delay those that can drain a backlog. A node that is
+    // not serving yet may not know their sessions.
+    if broker.is_under_pressure() && broker.serving().is_some() {
+        check_pressure(broker, connect, origin).map_err(Failure::Refused)?;
+    }
+    let admitted = match broker.overload.connects.join() {
+        Ticket::Admitted => return Ok(()),
+        Ticket::Rejected => return Err(Failure::Refused(RATE_EXCEEDED)),
+        Ticket::Waiting(admitted) => admitted,
+    };
+    count::throttled("connect_rate");
+    tokio::select! {
+        biased;
+        () = abandoned(wire) => Err(Failure::Gone),
+        _ = admitted => broker.drain.admit().map_err(Failure::Refused),
+        () = sleep_until(deadline) => Err(Failure::Refused(RATE_EXCEEDED)),
+    }
+}
+
+/// Checks that a CONNECT does not create a session for which a resource is short. The sessions of
+/// bridges are exempt, because the configuration bounds them.
+pub(super) fn check_pressure(
+    broker: &Broker,
+    connect: &Connect,
+    origin: &Origin,
+) -> Result<(), Refused> {
+    if origin.is_bridge || !broker.is_under_pressure() {
+        return Ok(());
+    }
+    let is_persistent = match connect.version {
+        ProtocolVersion::V5 => connect.session_expiry_interval.unwrap_or(0) > 0,
+        ProtocolVersion::V31 | ProtocolVersion::V311 => !connect.clean_start,
+    };
+    let kind = if is_persistent {
+        SessionKind::Hosted
+    } else {
+        SessionKind::Transient
+    };
+    let client_id = ClientId::new(connect.client_id.as_str()).ok();
+    broker.admit_under_pressure(client_id.as_ref(), kind)
+}
+
+/// While memory is exhausted, admits an authenticated client only if it shrinks the state.
+pub(super) fn reserve(
+    broker: &Broker,
+    connect: &Connect,
+    origin: &Origin,
+    mailbox: &Arc<Mailbox>,
+) -> Result<(), Refused> {
+    if origin.is_bridge || !broker.is_under_pressure() {
+        return Ok(());
+    }
+    let client_id = ClientId::new(connect.client_id.as_str());
+    let Ok(client_id) = client_id else {
+        return broker.admit_under_pressure(None, SessionKind::Transient);
+    };
+    broker.admit_to_reserve(&client_id, connect.clean_start, mailbox)
+}
+
+/// Returns the number of subscriptions of the session that the CONNECT discards, if it discards
+/// one.
+pub(super) fn discarded(broker: &Broker, connect: &Connect, client_id: &ClientId) -> Option<usize> {
+    if !connect.clean_start {
+        return None;
+    }
+    broker.subscriptions_to_discard(client_id)
+}
+
+/// Completes if the client closes the connection without having sent anything after CONNECT. A
+/// client that has sent more may have closed only its own side, and is still served. Cancel-safe.
+async fn abandoned(wire: &mut Wire) {
+    if wire.input.is_empty() {
+        let read = wire::read(&mut wire.reader, &mut wire.input, 1).await;
+        if matches!(read, Ok(0) | Err(_)) {
+            wire.has_ended = true;
+            return;
+        }
+    }
+    pending::<()>().await;
+}
