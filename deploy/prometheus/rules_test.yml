@@ -200,7 +200,7 @@ tests:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "critical"}
             exp_annotations:
               summary: 'The disk on n1:8080 has only 1.5GiB free'
-              description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects publishes and is not ready.'
+              description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects requests that grow the stored state.'
               runbook: docs/operations/alerts.md#holdfastdisklow
   - name: HoldfastDiskLow (critical) does not fire
     interval: 1m
@@ -458,7 +458,7 @@ tests:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "resource": "memory", "severity": "critical"}
             exp_annotations:
               summary: 'n1:8080 is low on memory'
-              description: 'The node is overloaded and is rejecting new connections.'
+              description: 'The node is overloaded and is rejecting requests that grow the state.'
               runbook: docs/operations/alerts.md#holdfastoverload
   - name: HoldfastOverload (critical) does not fire
     interval: 15s

@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The disk on {{ $labels.instance }} has only {{ $value | humanize1024 }}B free'
-          description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects publishes and is not ready.'
+          description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects requests that grow the stored state.'
           runbook: docs/operations/alerts.md#holdfastdisklow
       - alert: HoldfastWriteStall
         expr: 'max by (job, cluster, instance) (holdfast_rocksdb_write_stall{job="holdfast"}) > 0'
@@ -144,7 +144,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} is low on {{ $labels.resource }}'
-          description: 'The node is overloaded and is rejecting new connections.'
+          description: 'The node is overloaded and is rejecting requests that grow the state.'
           runbook: docs/operations/alerts.md#holdfastoverload
       - alert: HoldfastRestartLoop
         expr: 'changes(process_start_time_seconds{job="holdfast"}[15m]) > 2'
