@@ -32,6 +32,7 @@
 //! | `digest` | the hash of the state, and its verification |
 //! | `applied`, `catch_up` | the result of an entry; the effects of an installed snapshot |
 //! | `queries`, `view`, `tally` | lookups; paginated listings for operators; totals for gauges |
+//! | `growth` | queries that show whether a request would grow the state |
 //! | `members`, `settings` | cluster members and their replicas; replicated settings |
 //! | `recover` | recovery from one node's data |
 //! | `version` | the cluster version and the behavior that it enables |
@@ -57,6 +58,7 @@ mod bodies;
 mod catch_up;
 mod digest;
 mod fan_out;
+mod growth;
 mod handover;
 mod import;
 mod incarnations;
