@@ -84,6 +84,6 @@ mod tests {
             assert_eq!(rules.len(), 1, "{unreadable}");
             assert_eq!(rules[0].permission, Permission::Deny);
         }
-        assert_eq!(from_settings(&Settings::new()), []);
+        assert_eq!(from_settings(&Settings::default()), []);
     }
 }

@@ -29,7 +29,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a read waits for this node to become current.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of users. Every node holds the settings in memory, and each change copies them.
+/// Maximum number of users. Every node holds the settings in memory.
 const USERS_MAX: usize = 200_000;
 /// Maximum number of traces, including expired ones.
 const TRACES_MAX: usize = 10_000;
@@ -181,7 +181,9 @@ fn grows_beyond(settings: &Settings, wanted: &Wanted, prefix: &str, max: usize) 
         }
     }
     let count = || settings.keys().filter(|name| has_prefix(name)).count();
-    added > removed && count() + added - removed > max
+    let exceeds = |count: usize| count + added - removed > max;
+    // Counting is linear, so do it only near the limit.
+    added > removed && exceeds(settings.len()) && exceeds(count())
 }
 
 fn version(settings: &Settings, name: &Utf8) -> u64 {
@@ -191,7 +193,7 @@ fn version(settings: &Settings, name: &Utf8) -> u64 {
 /// Returns the changes needed to turn `settings` into `wanted`.
 fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
     let differ = wanted.iter().filter(|(name, value)| {
-        settings.get(*name).map(|setting| &setting.value) != value.as_ref()
+        settings.get(name).map(|setting| &setting.value) != value.as_ref()
     });
     let changes = differ.map(|(name, value)| SettingChange {
         name: name.clone(),

@@ -51,24 +51,20 @@ impl Machine {
         {
             return Response::Refused(Refusal::OtherSettings);
         }
-        // Copies the table if it is still shared. A bulk change is one command, so it copies once.
-        let settings = Arc::make_mut(&mut self.settings);
+        let mut changed = Vec::with_capacity(changes.len());
         for SettingChange { name, value, .. } in changes {
             if name.as_str() == STRATEGIES {
                 self.strategies = strategies_in(value.as_deref().unwrap_or_default());
             }
-            match value {
-                Some(value) => {
-                    // Copied, so that the setting does not keep the command's bytes alive.
-                    let (version, value) = (index, Bytes::copy_from_slice(&value));
-                    settings.insert(name.clone(), Setting { version, value });
-                }
-                None => {
-                    settings.remove(&name);
-                }
-            }
+            // Copied, so that the setting does not keep the command's bytes alive.
+            let setting = value.map(|value| Setting {
+                version: index,
+                value: Bytes::copy_from_slice(&value),
+            });
+            changed.push((name.detached(), setting));
             self.changes.insert(StateKey::Setting(name));
         }
+        Arc::make_mut(&mut self.settings).change(changed);
         effects.push(Effect::Settings(Arc::clone(&self.settings)));
         Response::Done
     }
@@ -87,7 +83,7 @@ impl Machine {
         if name.as_str() == STRATEGIES {
             self.strategies = strategies_in(&setting.value);
         }
-        Arc::make_mut(&mut self.settings).insert(name, setting);
+        Arc::make_mut(&mut self.settings).change([(name, Some(setting))]);
     }
 }
 
