@@ -5,7 +5,7 @@ use std::env::var;
 use std::path::Path;
 use std::process::Command;
 
-const PROTO_FILES: [&str; 2] = ["peers.proto", "query.proto"];
+const PROTO_FILES: [&str; 3] = ["logins.proto", "peers.proto", "query.proto"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in PROTO_FILES {

@@ -1718,6 +1718,11 @@ paths:
                 properties:
                   added:
                     type: integer
+                  secrets:
+                    description: The generated secrets by username. They cannot be retrieved later; if the response is lost, repeat the request with `replace`.
+                    type: object
+                    additionalProperties:
+                      type: string
                   warnings:
                     type: array
                     items:
@@ -1770,6 +1775,9 @@ paths:
                 type: object
                 properties:
                   name:
+                    type: string
+                  secret:
+                    description: The generated secret. It cannot be retrieved later.
                     type: string
                   warnings:
                     type: array
@@ -2268,12 +2276,15 @@ components:
                 minLength: 1
                 maxLength: 250
               password:
-                description: Exactly one of `password` and `hash` is required.
+                description: Exactly one of `password`, `hash` and `generate` is required.
                 type: string
                 minLength: 1
               hash:
                 description: A password hash in the format of the password file.
                 type: string
+              generate:
+                description: Generate a secret, and return it in the response. Requires cluster version 6.
+                type: boolean
               groups:
                 description: If omitted, an existing user keeps its groups.
                 type: array
@@ -2355,6 +2366,9 @@ components:
           minLength: 1
         hash:
           type: string
+        generate:
+          description: Replace the password with a generated secret, and return it in the response. Requires cluster version 6.
+          type: boolean
         groups:
           type: array
           items:

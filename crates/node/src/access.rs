@@ -16,10 +16,12 @@ pub(crate) mod reserved;
 pub(crate) mod rules;
 pub(crate) mod scram;
 pub(crate) mod scram_file;
+pub(crate) mod secrets;
 pub(crate) mod suspended;
 pub(crate) mod sys_topics;
 pub(crate) mod throttle;
 pub(crate) mod users;
+pub(crate) mod verifications;
 pub(crate) mod will_author;
 
 pub(crate) use passwords::hash_password;

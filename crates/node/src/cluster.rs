@@ -19,6 +19,7 @@ pub(crate) mod join;
 pub(crate) mod last_heard;
 pub(crate) mod leader_duties;
 pub(crate) mod lease;
+pub(crate) mod login_sharing;
 pub(crate) mod member_changes;
 pub(crate) mod members;
 pub(crate) mod outbox;

@@ -46,6 +46,7 @@ use crate::cluster::join::JoinCheck;
 use crate::cluster::last_heard::LastHeard;
 use crate::cluster::leader_duties;
 use crate::cluster::lease::Lease;
+use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::members as membership;
 use crate::cluster::outbox;
 use crate::cluster::overload::Overload;
@@ -244,6 +245,7 @@ impl Server {
 
     fn spawn_cluster(&mut self, socket: Option<Arc<TcpListener>>) {
         let broker = &self.broker;
+        let logins = SharedLogins::new(broker);
         if let Some(socket) = socket {
             let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
             let own = Arc::clone(broker);
@@ -267,6 +269,7 @@ impl Server {
                     QueryService::server(Arc::clone(broker)),
                     dialer.clone(),
                 ))
+                .add_service(InterceptedService::new(logins.server(), dialer.clone()))
                 .serve_with_incoming(raft_store::incoming(socket, dialer.security().clone()));
             self.tasks.spawn(async move {
                 if let Err(error) = server.await {
@@ -292,6 +295,7 @@ impl Server {
         self.tasks.spawn(disk::watch(Arc::clone(broker)));
         self.tasks.spawn(sys_topics::run(Arc::clone(broker)));
         self.tasks.spawn(history::run());
+        self.tasks.spawn(logins.run());
         self.tasks
             .spawn(settings::create_first_user(Arc::clone(broker)));
         self.tasks

@@ -167,6 +167,20 @@ pub(crate) fn peer_secret(path: &Path) -> Result<PeerSecret, KeyFileError> {
     PeerSecret::new(secret).ok_or(KeyFileError::ShortPeerSecret)
 }
 
+/// Reads the bytes of the cluster secret, to derive a key from them.
+///
+/// # Errors
+/// As for [`peer_secret`].
+pub(crate) async fn peer_secret_bytes(path: &Path) -> Result<Vec<u8>, KeyFileError> {
+    let content = tokio::fs::read(path).await?;
+    if let Some(public) = public_content(&content) {
+        return Err(KeyFileError::NotSecret(public));
+    }
+    let secret = content.trim_ascii_end();
+    PeerSecret::new(secret).ok_or(KeyFileError::ShortPeerSecret)?;
+    Ok(secret.to_vec())
+}
+
 /// Returns whether an editor may have added bytes to the secret.
 fn is_edited(secret: &[u8]) -> bool {
     let text = std::str::from_utf8(secret);

@@ -26,6 +26,7 @@ use sha2::{Digest as _, Sha512};
 use subtle::ConstantTimeEq as _;
 
 use crate::access::credentials::{CredentialsFile, Fingerprint, LineError, user_name};
+use crate::access::secrets::{self, SecretHash};
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
@@ -38,6 +39,8 @@ const HASH_BYTES: usize = 64;
 const ITERATIONS_MAX: u32 = 10_000_000;
 const ARGON2_KIB_MAX: u32 = 1024 * 1024;
 const ARGON2_PASSES_MAX: u32 = 64;
+/// The memory that [`hash_password`] uses.
+pub(crate) const DEFAULT_MEMORY_KIB: u32 = Params::DEFAULT_M_COST;
 
 /// The users in a password file.
 #[derive(Debug)]
@@ -72,6 +75,8 @@ enum Hash {
         salt: Vec<u8>,
         hash: [u8; HASH_BYTES],
     },
+    /// Only cluster users have one.
+    Secret(SecretHash),
 }
 
 impl Passwords {
@@ -117,17 +122,20 @@ impl Passwords {
         self.users.get(user).map(|stored| stored.fingerprint)
     }
 
-    /// Verifies a user's password, and returns the fingerprint if it matches. Takes tens of
-    /// milliseconds of CPU time.
-    pub(crate) fn matches(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
-        if let Some(stored) = self.users.get(user) {
-            return stored.matches(password);
-        }
+    /// Returns the hash of a user.
+    pub(crate) fn hash(&self, user: &str) -> Option<&PasswordHash> {
+        self.users.get(user)
+    }
+
+    /// Returns the hash that an unknown user is checked against, only to spend the same time.
+    pub(crate) fn decoy(&self, user: &str) -> Option<&PasswordHash> {
         let decoy = self.decoy_hash(user).checked_rem(self.decoys.len());
-        if let Some(decoy) = self.decoys.get(decoy.unwrap_or_default()) {
-            decoy.hash.matches(password);
-        }
-        None
+        self.decoys.get(decoy.unwrap_or_default())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn matches(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
+        self.hash(user)?.matches(password)
     }
 
     /// Returns whether the decoy for an unknown user comes from this file, given that `others`
@@ -144,12 +152,33 @@ impl Passwords {
 }
 
 impl PasswordHash {
-    /// Parses a password hash of the form `$TYPE$…`.
+    /// Parses the hash of a cluster user: one of the password file, or that of a generated secret.
     ///
     /// # Errors
     /// The hash is invalid. The error does not quote it.
     pub(crate) fn parse(text: &str) -> Result<Self, LineError> {
-        parse_hash(text)
+        let Some(hash) = text.strip_prefix(secrets::HASH_PREFIX) else {
+            return parse_hash(text);
+        };
+        Ok(Self {
+            hash: Hash::Secret(SecretHash::parse(hash)?),
+            fingerprint: Fingerprint::of(text),
+        })
+    }
+
+    /// Returns whether this is the hash of a generated secret, and `password` is that secret. This
+    /// is fast.
+    pub(crate) fn is_secret(&self, password: &[u8]) -> bool {
+        matches!(&self.hash, Hash::Secret(hash) if hash.matches(password))
+    }
+
+    /// Returns the memory that [`Self::matches`] needs.
+    pub(crate) fn memory_kib(&self) -> u32 {
+        match &self.hash {
+            Hash::Argon2 { parameters, .. } => parameters.m_cost(),
+            Hash::Secret(_) => DEFAULT_MEMORY_KIB,
+            Hash::Pbkdf2 { .. } | Hash::Sha512 { .. } => 0,
+        }
     }
 
     /// Returns the fingerprint of this hash.
@@ -189,6 +218,14 @@ impl Hash {
             Self::Sha512 { salt, hash } => {
                 let hasher = Sha512::new().chain_update(password).chain_update(salt);
                 hasher.finalize().as_slice().ct_eq(hash).into()
+            }
+            Self::Secret(hash) => {
+                // Spend the time of a default hash, so that a failure does not reveal which users
+                // have a generated secret.
+                let (salt, mut unused) = ([0; SALT_BYTES], [0; Params::DEFAULT_OUTPUT_LEN]);
+                let spent = Argon2::default().hash_password_into(password, &salt, &mut unused);
+                std::hint::black_box((spent.is_ok(), unused));
+                hash.matches(password)
             }
         }
     }

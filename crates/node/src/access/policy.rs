@@ -41,6 +41,8 @@ pub(crate) struct AccessPolicy {
     pub(crate) acl: Arc<Acl>,
     /// `auth.acl_grace`.
     pub(crate) grace: Duration,
+    /// `auth.share_logins`.
+    pub(crate) shares_logins: bool,
     /// The ACLs that were replaced within `grace`.
     pub(crate) history: AclHistory,
 }
@@ -76,6 +78,7 @@ impl AccessPolicy {
                 wide_subscriptions: auth.acl_wide_subscriptions,
             }),
             grace: auth.acl_grace,
+            shares_logins: auth.share_logins,
             history: AclHistory::new(),
         })
     }
@@ -86,6 +89,10 @@ impl AccessPolicy {
         next.users.settings = Arc::clone(settings);
         if ClusterUser::have_other_groups(&self.users.settings, settings) {
             next.history.record_unknown();
+        }
+        let rules = rules::setting();
+        if settings.get(&rules) == self.users.settings.get(&rules) {
+            return next;
         }
         next.succeed(self)
     }

@@ -51,6 +51,10 @@ impl Key {
     }
 }
 
+/// The attempts that share one allowance for guessing the password of a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Scope(Key);
+
 /// One client among those that share an address and a user.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Device<'a> {
@@ -90,6 +94,12 @@ impl Throttle {
         let keys = self.keys(source, user);
         let mut counts = self.counts();
         counts.relevant(keys).all(|key| counts.admits(key, now))
+    }
+
+    /// Returns the scope of an attempt: the pair if it is known, and otherwise the user.
+    pub(crate) fn scope(&self, source: IpAddr, user: &str) -> Scope {
+        let keys = self.keys(source, Some(user));
+        Scope(self.counts().relevant(keys).last().unwrap_or(keys.0))
     }
 
     /// Records a failed attempt, and returns whether it reached the limit.

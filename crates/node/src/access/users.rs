@@ -17,6 +17,8 @@ use crate::access::passwords::{PasswordHash, Passwords};
 pub(crate) const PREFIX: &str = "user/";
 /// The name of the setting which records that `auth.first_user` was created or not needed.
 const FIRST_USER: &str = "first_user";
+/// The maximum size of a new username.
+pub(crate) const NAME_BYTES_MAX: usize = 1_000;
 
 /// A user stored in the cluster. A user with an unknown field cannot log in, because the field may
 /// be a restriction.
@@ -37,6 +39,12 @@ impl ClusterUser {
             return None;
         }
         Utf8::try_from(format!("{PREFIX}{name}").as_str()).ok()
+    }
+
+    /// Like [`Self::setting`], with the stricter limits for the name of a new user.
+    pub(crate) fn new_setting(name: &str) -> Option<Utf8> {
+        let is_valid = name.len() <= NAME_BYTES_MAX && !name.contains(['\n', '\r']);
+        Self::setting(name).filter(|_| is_valid)
     }
 
     /// Looks up a user by name.
@@ -72,19 +80,11 @@ impl ClusterUser {
             let user = serde_json::from_slice::<Self>(&setting.value);
             user.ok().map(|user| user.groups)
         };
-        let newest = before.values().map(|setting| setting.version).max();
-        let mut added = 0_usize;
-        for (name, new) in after.iter().filter(|(_, it)| Some(it.version) > newest) {
-            match before.get(name) {
-                Some(old) if groups(old) != groups(new) => return true,
-                Some(_) => {}
-                None => added = added.saturating_add(1),
-            }
-        }
-        let has_lost_groups = |(name, old): (&Utf8, &Setting)| {
-            !after.contains_key(name) && groups(old).is_some_and(|groups| !groups.is_empty())
-        };
-        after.len() < before.len().saturating_add(added) && before.iter().any(has_lost_groups)
+        let mut replaced = after.replaced_since(before).into_iter();
+        replaced.any(|(name, old)| match after.get(name) {
+            Some(new) => groups(old) != groups(new),
+            None => groups(old).is_some_and(|groups| !groups.is_empty()),
+        })
     }
 
     /// Returns the value of the user's setting.
@@ -101,6 +101,15 @@ impl ClusterUser {
 /// Returns the name of the setting which records that `auth.first_user` was created or not needed.
 pub(crate) fn first_user_setting() -> Utf8 {
     Utf8::try_from(FIRST_USER).unwrap_or_default()
+}
+
+/// What the password of a user is checked against.
+#[derive(Debug)]
+pub(crate) struct Credential {
+    pub(crate) hash: PasswordHash,
+    /// Changes with any change to the user, and is the same on all nodes. It cannot be computed
+    /// without the hash.
+    pub(crate) revision: Fingerprint,
 }
 
 /// All users that have a password.
@@ -139,33 +148,48 @@ impl Users {
         })
     }
 
+    /// Returns the credential of a user that can log in.
+    pub(crate) fn credential(&self, user: &str) -> Option<Credential> {
+        let (hash, version) = match self.file.as_ref().and_then(|file| file.hash(user)) {
+            Some(hash) => (hash.clone(), 0),
+            None => {
+                let setting = self.settings.get(&ClusterUser::setting(user)?)?;
+                let stored: ClusterUser = serde_json::from_slice(&setting.value).ok()?;
+                (stored.stored()?, setting.version)
+            }
+        };
+        let revision = [hash.fingerprint().as_bytes(), &version.to_be_bytes()].concat();
+        let revision = Fingerprint::of(revision);
+        Some(Credential { hash, revision })
+    }
+
     /// Verifies a user's password, and returns the fingerprint if it matches. Takes tens of
     /// milliseconds of CPU time, even for an unknown user.
     pub(crate) fn matches(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {
-        let in_file = |file: &&Arc<Passwords>| file.fingerprint(user).is_some();
-        if let Some(file) = self.file.as_ref().filter(in_file) {
-            return file.matches(user, password);
+        if let Some(credential) = self.credential(user) {
+            return credential.hash.matches(password);
         }
-        if let Some(stored) = ClusterUser::find(&self.settings, user).and_then(|it| it.stored()) {
-            return stored.matches(password);
-        }
-        self.verify_decoy(user, password);
+        self.decoy(user)?.matches(password);
         None
     }
 
-    /// Spends as much time as verifying an existing user, and always the same for one name.
-    fn verify_decoy(&self, user: &str, password: &[u8]) {
+    /// Returns the memory that [`Self::matches`] needs for a user.
+    pub(crate) fn hash_memory_kib(&self, user: &str) -> u32 {
+        let own = self.credential(user).map(|credential| credential.hash);
+        let hash = own.or_else(|| self.decoy(user));
+        hash.map_or(0, |hash| hash.memory_kib())
+    }
+
+    /// Returns the hash of an existing user, and always the same for one name.
+    fn decoy(&self, user: &str) -> Option<PasswordHash> {
         if let Some(file) = &self.file
             && file.is_chosen(user, self.settings.len())
         {
-            file.matches(user, password);
-            return;
+            return file.decoy(user).cloned();
         }
         let next = ClusterUser::all_from(&self.settings, user).next();
-        let next = next.or_else(|| ClusterUser::all_from(&self.settings, "").next());
-        if let Some(stored) = next.and_then(|(_, decoy)| decoy.stored()) {
-            stored.matches(password);
-        }
+        let (_, decoy) = next.or_else(|| ClusterUser::all_from(&self.settings, "").next())?;
+        decoy.stored()
     }
 
     /// Returns the groups of a cluster user. Users in the file have no groups.
@@ -205,13 +229,11 @@ mod tests {
             )
         };
         let mut settings: Settings = cluster.iter().map(setting).collect();
-        settings.insert(
-            Utf8::try_from("zzz").unwrap(),
-            Setting {
-                version: 1,
-                value: Bytes::from_static(b"{}"),
-            },
-        );
+        let other = Setting {
+            version: 1,
+            value: Bytes::from_static(b"{}"),
+        };
+        settings.change([(Utf8::try_from("zzz").unwrap(), Some(other))]);
         Users {
             file: (!file.is_empty()).then(|| Arc::new(Passwords::read(&path).unwrap())),
             settings: Arc::new(settings),
@@ -229,6 +251,25 @@ mod tests {
         assert_eq!(users.groups("bob"), ["ops"]);
         assert_eq!(users.fingerprint("bob"), users.matches("bob", b"kept"));
         assert_eq!(users.fingerprint("carol"), None);
+    }
+
+    #[test]
+    fn any_change_to_a_user_changes_its_revision() {
+        let before = users(&[], &[("alice", "a"), ("bob", "b")]);
+        let name = ClusterUser::setting("bob").unwrap();
+        let mut bob = ClusterUser::find(&before.settings, "bob").unwrap();
+        bob.groups.clear();
+        let (version, value) = (2, bob.encode());
+        let mut after = before.clone();
+        Arc::make_mut(&mut after.settings).change([(name, Some(Setting { version, value }))]);
+        let revision = |users: &Users, name| users.credential(name).unwrap().revision;
+        assert_eq!(revision(&before, "alice"), revision(&after, "alice"));
+        assert_ne!(revision(&before, "bob"), revision(&after, "bob"));
+        assert_eq!(before.fingerprint("bob"), after.fingerprint("bob"));
+        assert!(ClusterUser::have_other_groups(
+            &before.settings,
+            &after.settings
+        ));
     }
 
     #[test]

@@ -15,7 +15,8 @@ use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use super::response::{Reply, ok};
 use super::user_warnings::{self, Change};
 use crate::access::passwords::PasswordHash;
-use crate::access::users::ClusterUser;
+use crate::access::secrets::{self, GeneratedSecret};
+use crate::access::users::{ClusterUser, NAME_BYTES_MAX};
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
 };
@@ -27,7 +28,8 @@ use crate::cluster::settings::Wanted;
 const USERS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum number of passwords hashed per request; each takes tens of milliseconds of CPU time.
 const PASSWORDS_MAX: usize = 100;
-const NAME_BYTES_MAX: usize = 1_000;
+/// The cluster version that introduced generated secrets, which earlier releases cannot verify.
+const WITH_GENERATED_SECRETS: u32 = 6;
 /// The maximum number of usernames in one log line.
 const LOGGED_MAX: usize = 20;
 
@@ -43,6 +45,19 @@ pub(super) struct ListParams {
 #[derive(Debug, Serialize, Deserialize)]
 struct Cursor {
     first: String,
+}
+
+/// The ways in which a request can specify a password. At most one is allowed.
+struct NewPassword {
+    password: Option<String>,
+    hash: Option<String>,
+    generate: bool,
+}
+
+/// The hash to store, and its secret if this node has generated one.
+struct NewHash {
+    hash: String,
+    secret: Option<String>,
 }
 
 /// Handles `GET /users`. Password hashes are not returned.
@@ -87,20 +102,21 @@ pub(super) async fn add(
              hashes instead"
         )));
     }
-    let mut added = BTreeMap::new();
-    for NewUser {
-        name,
-        password,
-        hash,
-        groups,
-    } in body.users
-    {
+    let (mut added, mut secrets) = (BTreeMap::new(), BTreeMap::new());
+    for user in body.users {
+        let (name, groups) = (user.name, user.groups);
         let setting = setting_of(&name)?;
-        let hash = hash_to_store(broker, password, hash)
-            .await?
-            .ok_or_else(|| {
-                Problem::bad_request(format!("user {name:?} has neither a password nor a hash"))
-            })?;
+        let password = NewPassword {
+            password: user.password,
+            hash: user.hash,
+            generate: user.generate,
+        };
+        let NewHash { hash, secret } = hash_to_store(broker, password).await?.ok_or_else(|| {
+            Problem::bad_request(format!(
+                "user {name:?} has neither a password nor a hash: specify one, or set generate"
+            ))
+        })?;
+        secrets.extend(secret.map(|secret| (name.clone(), secret)));
         if added.contains_key(&name) {
             return Err(Problem::bad_request(format!(
                 "user {name:?} is listed more than once"
@@ -112,6 +128,9 @@ pub(super) async fn add(
         return Err(Problem::bad_request(
             "users is empty: specify at least one user",
         ));
+    }
+    if added.values().any(|(_, hash, _)| is_generated(hash)) {
+        require_generated_secrets(broker).await?;
     }
     let add = |settings: &Settings| {
         let users = added.iter().map(|(name, (setting, hash, groups))| {
@@ -134,6 +153,7 @@ pub(super) async fn add(
     tracing::info!(?names, count = added.len(), "users added");
     ok(UsersAdded {
         added: added.len(),
+        secrets,
         warnings: user_warnings::collect(cluster, added.into_keys().collect(), Change::Set).await,
     })
 }
@@ -147,10 +167,21 @@ pub(super) async fn change(
 ) -> Reply<UserChanged> {
     let cluster = state.cluster()?;
     let broker = &cluster.broker;
-    let hash = hash_to_store(broker, body.password, body.hash).await?;
+    let password = NewPassword {
+        password: body.password,
+        hash: body.hash,
+        generate: body.generate,
+    };
+    let (hash, secret) = match hash_to_store(broker, password).await? {
+        Some(NewHash { hash, secret }) => (Some(hash), secret),
+        None => (None, None),
+    };
+    if hash.as_deref().is_some_and(is_generated) {
+        require_generated_secrets(broker).await?;
+    }
     if hash.is_none() && body.groups.is_none() {
         return Err(Problem::bad_request(
-            "nothing to change: specify password, hash or groups",
+            "nothing to change: specify password, hash, generate or groups",
         ));
     }
     let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(broker, &name))?;
@@ -168,6 +199,7 @@ pub(super) async fn change(
     let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Set).await;
     ok(UserChanged {
         name: name.0,
+        secret,
         warnings,
     })
 }
@@ -219,27 +251,43 @@ fn find(settings: &Settings, name: &str) -> Result<Option<ClusterUser>, ChangeEr
 
 /// Validates a new username, and returns the name of its setting.
 fn setting_of(name: &str) -> Result<Utf8, Problem> {
-    let is_name = name.len() <= NAME_BYTES_MAX && !name.contains(['\n', '\r']);
-    ClusterUser::setting(name).filter(|_| is_name).ok_or_else(|| {
+    ClusterUser::new_setting(name).ok_or_else(|| {
         Problem::bad_request(format!(
             "invalid username {name:?}: expected 1 to {NAME_BYTES_MAX} bytes without line breaks"
         ))
     })
 }
 
-/// Hashes `password` or validates `hash`. Returns `None` if neither is given.
-async fn hash_to_store(
-    broker: &Broker,
-    password: Option<String>,
-    hash: Option<String>,
-) -> Result<Option<String>, Problem> {
-    match (password, hash) {
-        (None, None) => Ok(None),
+fn is_generated(hash: &str) -> bool {
+    hash.starts_with(secrets::HASH_PREFIX)
+}
+
+/// Checks that every node can verify a generated secret.
+async fn require_generated_secrets(broker: &Broker) -> Result<(), ChangeError> {
+    broker
+        .require_version(WITH_GENERATED_SECRETS, "a generated secret")
+        .await
+}
+
+/// Hashes a password, validates a hash or generates a secret. Returns `None` if none is specified.
+async fn hash_to_store(broker: &Broker, new: NewPassword) -> Result<Option<NewHash>, Problem> {
+    if new.generate {
+        if new.password.is_some() || new.hash.is_some() {
+            return Err(Problem::bad_request(
+                "generate cannot be combined with password or hash",
+            ));
+        }
+        let GeneratedSecret { secret, hash } = GeneratedSecret::generate();
+        let secret = Some(secret);
+        return Ok(Some(NewHash { hash, secret }));
+    }
+    let hash = match (new.password, new.hash) {
+        (None, None) => return Ok(None),
         (Some(_), Some(_)) => Err(Problem::bad_request(
             "specify either password or hash, not both",
         )),
         (None, Some(hash)) => match PasswordHash::parse(&hash) {
-            Ok(_) => Ok(Some(hash)),
+            Ok(_) => Ok(hash),
             Err(problem) => Err(Problem::bad_request(format!("invalid hash: {problem}"))),
         },
         (Some(password), None) if password.is_empty() => {
@@ -248,7 +296,7 @@ async fn hash_to_store(
         (Some(password), None) => broker
             .hash_password(password)
             .await
-            .map(Some)
             .ok_or_else(|| Problem::unavailable("failed to hash the password: retry the request")),
-    }
+    }?;
+    Ok(Some(NewHash { hash, secret: None }))
 }

@@ -1,5 +1,6 @@
 //! MQTT users stored in the cluster (`/users`), and the callers of the admin API (`/me`).
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,7 @@ pub(crate) struct NewUsers {
     pub(crate) replace: bool,
 }
 
-/// A user to add. Exactly one of `password` and `hash` is required.
+/// A user to add. Exactly one of `password`, `hash` and `generate` is required.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -43,6 +44,9 @@ pub(crate) struct NewUser {
     /// A password hash in the format of the password file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hash: Option<String>,
+    /// Generate a secret, and return it in the response.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) generate: bool,
     /// If omitted, an existing user keeps its groups, and a new user has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) groups: Option<Vec<String>>,
@@ -53,6 +57,9 @@ pub(crate) struct NewUser {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UsersAdded {
     pub(crate) added: usize,
+    /// The generated secrets by username. They cannot be retrieved later.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) secrets: BTreeMap<String, String>,
     /// The limits of the change. Earlier releases omit them.
     #[serde(default)]
     pub(crate) warnings: Vec<UserWarning>,
@@ -68,6 +75,9 @@ pub(crate) struct UserChange {
     /// A password hash in the format of the password file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hash: Option<String>,
+    /// Generate a secret, and return it in the response.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) generate: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) groups: Option<Vec<String>>,
 }
@@ -77,6 +87,9 @@ pub(crate) struct UserChange {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserChanged {
     pub(crate) name: String,
+    /// The generated secret. It cannot be retrieved later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) secret: Option<String>,
     /// The limits of the change. Earlier releases omit them.
     #[serde(default)]
     pub(crate) warnings: Vec<UserWarning>,

@@ -1,4 +1,4 @@
-//! Generated from `proto/peers.proto` and `proto/query.proto`.
+//! Generated from `proto/logins.proto`, `proto/peers.proto` and `proto/query.proto`.
 #![allow(
     missing_docs,
     unnameable_types,
@@ -15,6 +15,11 @@
 )]
 
 tonic::include_proto!("holdfast.peers.v1");
+
+/// The exchange of verified passwords.
+pub(crate) mod logins {
+    tonic::include_proto!("holdfast.logins.v1");
+}
 
 /// The queries that nodes send each other to serve the admin API.
 pub(crate) mod query {

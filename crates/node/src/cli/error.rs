@@ -10,6 +10,7 @@ use raft_store::{BackupError, NodeId, StoreError};
 
 use super::import::ImportError;
 use super::output::counted;
+use crate::access::users::NAME_BYTES_MAX;
 use crate::api::cluster::Membership;
 use crate::api::nodes::DrainStage;
 use crate::api::problem::ProblemDetails;
@@ -131,6 +132,15 @@ pub(crate) enum UsageError {
         "the password is empty: enter it at the prompt, or on the first line of standard input"
     )]
     EmptyPassword,
+    #[error(
+        "invalid username on line {line}: expected at most {NAME_BYTES_MAX} bytes without control \
+         characters"
+    )]
+    InvalidListedUser { line: usize },
+    #[error("duplicate username {name:?} on line {line}: list each user once")]
+    DuplicateListedUser { line: usize, name: String },
+    #[error("no usernames in the input of --from: expected one per line")]
+    NoListedUsers,
     #[error("invalid topic name {topic:?}: {source}")]
     InvalidTopicName { topic: String, source: DecodeError },
     #[error("invalid topic filter {filter:?}: {source}")]
@@ -176,6 +186,11 @@ pub(crate) enum Failure {
     NotConfirmed,
     #[error("this node cannot preview a change: query a node that has been upgraded")]
     NoRulesPreview,
+    #[error(
+        "a generated secret requires cluster version 6, but this node is of an earlier release: \
+         upgrade every node, then run `holdfast upgrade finalize`"
+    )]
+    NoGeneratedSecrets,
     #[error("the drain of node {node} was canceled")]
     DrainCanceled { node: u16 },
     #[error("timed out waiting for node {node} to drain (stage: {stage})")]

@@ -1,5 +1,7 @@
 //! `holdfast users`: manages the MQTT users stored in the cluster.
 
+mod generate;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -7,6 +9,7 @@ use clap::{Args, Subcommand};
 use raft_store::NodeId;
 use serde::Serialize;
 
+use self::generate::Names;
 use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::confirm::{ConfirmArguments, confirm, warn};
 use super::hash_password::password;
@@ -47,18 +50,37 @@ enum UsersCommand {
         #[command(flatten)]
         list: ListArguments,
     },
-    /// Add a user with a password.
+    /// Add a user with a password, or users with generated secrets.
     ///
-    /// Prompts for the password on a terminal, or reads the first line of standard input.
+    /// Prompts for the password on a terminal, or reads the first line of standard input. With
+    /// `--generate`, prints a random secret instead, which is quick to verify and cannot be shown
+    /// again.
     #[command(after_help = example("holdfast users add alice --group operators"))]
     Add {
         #[command(flatten)]
         api: ApiArguments,
         /// Name of the user.
-        name: String,
+        #[arg(required_unless_present = "from")]
+        name: Option<String>,
         /// Group to add the user to, for ACL rules with `group:NAME`; can be repeated.
         #[arg(long = "group", value_name = "NAME")]
         groups: Vec<String>,
+        /// Generate a secret and print it, instead of reading a password.
+        #[arg(long)]
+        generate: bool,
+        /// File with one username per line, or `-` for standard input; each name is printed with a
+        /// tab and its secret.
+        #[arg(
+            long,
+            value_name = "FILE",
+            requires = "generate",
+            conflicts_with = "name"
+        )]
+        from: Option<PathBuf>,
+        /// Replace the passwords of existing users, instead of failing; without `--group`, their
+        /// groups are kept.
+        #[arg(long, requires = "generate")]
+        replace: bool,
     },
     /// Remove users and close their connections.
     ///
@@ -83,6 +105,9 @@ enum UsersCommand {
         api: ApiArguments,
         /// Name of the user.
         name: String,
+        /// Generate a secret and print it, instead of reading a password.
+        #[arg(long)]
+        generate: bool,
     },
     /// Replace a user's groups.
     ///
@@ -138,7 +163,26 @@ impl Page for UserPage {
 pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<(), CliError> {
     match &arguments.command {
         UsersCommand::List { api, list } => all_users(&api.api()?).print::<UserPage>(list, format),
-        UsersCommand::Add { api, name, groups } => add(&api.api()?, name, groups, format),
+        UsersCommand::Add {
+            api,
+            name,
+            groups,
+            generate,
+            from,
+            replace,
+        } => {
+            // The parser requires a name unless `--from` is given, which requires `--generate`.
+            let name = name.as_deref().unwrap_or_default();
+            if !generate {
+                return add(&api.api()?, name, groups, format);
+            }
+            let request = generate::Request {
+                names: from.as_deref().map_or(Names::One(name), Names::Listed),
+                groups,
+                replace: *replace,
+            };
+            generate::add(&api.api()?, &request, format)
+        }
         UsersCommand::Remove {
             api,
             confirm,
@@ -150,7 +194,16 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
             }
             names.iter().try_for_each(|name| remove(&api, name, format))
         }
-        UsersCommand::Password { api, name } => set_password(&api.api()?, name, format),
+        UsersCommand::Password {
+            api,
+            name,
+            generate: true,
+        } => generate::set_password(&api.api()?, name, format),
+        UsersCommand::Password {
+            api,
+            name,
+            generate: false,
+        } => set_password(&api.api()?, name, format),
         UsersCommand::Groups { api, name, groups } => set_groups(api, name, groups, format),
         UsersCommand::Import { api, file, replace } => {
             import(&api.api()?, &read_entries(file)?, *replace, format)
@@ -161,9 +214,9 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
 fn add(api: &Api, name: &str, groups: &[String], format: OutputFormat) -> Result<(), CliError> {
     let user = NewUser {
         name: name.to_owned(),
-        password: None,
         hash: Some(read_password_hash()?),
         groups: Some(groups.to_vec()),
+        ..NewUser::default()
     };
     let request = NewUsers {
         users: vec![user],
@@ -261,14 +314,15 @@ fn import(
     };
     let mut total = UsersAdded {
         added: 0,
+        secrets: BTreeMap::new(),
         warnings: Vec::new(),
     };
     for batch in users.chunks(IMPORT_BATCH_USERS) {
         let batch = batch.iter().map(|(name, hash)| NewUser {
             name: name.clone(),
-            password: None,
             hash: Some(hash.clone()),
             groups: groups.get(name).cloned(),
+            ..NewUser::default()
         });
         let request = NewUsers {
             users: batch.collect(),
@@ -287,26 +341,35 @@ fn import(
         }
         let added = added?;
         total.added += added.added;
-        for warning in added.warnings {
-            if !total.warnings.contains(&warning) {
-                total.warnings.push(warning);
-            }
-        }
+        merge_warnings(&mut total.warnings, added.warnings);
     }
     let text = format!("imported {}", counted(total.added, "user"));
     report(format, &total, &text, &described(&total.warnings));
     Ok(())
 }
 
+/// Adds the warnings that `all` does not have yet.
+fn merge_warnings(all: &mut Vec<UserWarning>, new: Vec<UserWarning>) {
+    for warning in new {
+        if !all.contains(&warning) {
+            all.push(warning);
+        }
+    }
+}
+
+/// Returns whether the node predates generated secrets and the keeping of omitted groups.
+fn is_earlier_release(api: &Api) -> Result<bool, CliError> {
+    let rules: Document<Rules> = api.get(rules::PATH)?;
+    // The release that introduced them is the first to report this field.
+    Ok(rules.raw.get("denies_by_default").is_none())
+}
+
 /// Returns the groups that a request must repeat so that replaced users keep them. A node of an
 /// earlier release erases omitted groups. Other nodes get none, because repeating them would revert
 /// a concurrent change.
 fn groups_to_resend(api: &Api) -> Result<BTreeMap<String, Vec<String>>, CliError> {
-    let rules: Document<Rules> = api.get(rules::PATH)?;
-    // The release that keeps omitted groups is the first to report this field.
-    let keeps_groups = rules.raw.get("denies_by_default").is_some();
     let mut groups = BTreeMap::new();
-    if !keeps_groups {
+    if is_earlier_release(api)? {
         all_users(api).for_each::<UserPage>(None, usize::MAX, |user| {
             groups.insert(user.parsed.name, user.parsed.groups);
         })?;

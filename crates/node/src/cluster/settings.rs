@@ -192,9 +192,9 @@ fn version(settings: &Settings, name: &Utf8) -> u64 {
 
 /// Returns the changes needed to turn `settings` into `wanted`.
 fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
-    let differ = wanted.iter().filter(|(name, value)| {
-        settings.get(name).map(|setting| &setting.value) != value.as_ref()
-    });
+    let differ = wanted
+        .iter()
+        .filter(|(name, value)| settings.get(name).map(|setting| &setting.value) != value.as_ref());
     let changes = differ.map(|(name, value)| SettingChange {
         name: name.clone(),
         replaces: version(settings, name),

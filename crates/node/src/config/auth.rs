@@ -39,6 +39,8 @@ pub(crate) struct AuthConfig {
     pub(crate) acl_wide_subscriptions: WideSubscriptions,
     /// `acl_grace`, default 10m: how long queued messages are kept after a change denies them.
     pub(crate) acl_grace: Duration,
+    /// `share_logins`, default true: whether nodes exchange the passwords that they have verified.
+    pub(crate) share_logins: bool,
 }
 
 impl AuthConfig {
@@ -50,6 +52,7 @@ impl AuthConfig {
             acl_default: _,
             acl_wide_subscriptions: _,
             acl_grace: _,
+            share_logins: _,
             password_file,
             jwt,
             http,
@@ -161,6 +164,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
     let acl_wide_subscriptions = wide_subscriptions(&mut section);
     let range = Duration::ZERO..=Duration::from_hours(24);
     let acl_grace = section.duration("acl_grace", Duration::from_mins(10), range);
+    let share_logins = section.boolean("share_logins", true);
     section.finish();
     for (key, claim) in [
         ("auth.jwt.audience", &jwt.audience),
@@ -195,6 +199,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
         acl_default,
         acl_wide_subscriptions,
         acl_grace,
+        share_logins,
     }
 }
 

@@ -9,13 +9,14 @@
 //!
 //! Invalid credentials are rejected even if anonymous clients are allowed.
 
+mod password;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use codec::{Connect, Utf8};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use crate::access::credentials::Fingerprint;
 use crate::access::http_auth::{LoginService, Rejection};
 use crate::access::jwt;
 use crate::access::policy::AccessPolicy;
@@ -256,58 +257,6 @@ impl Login<'_> {
         Ok((principal, None))
     }
 
-    /// Verifies the password of CONNECT.
-    ///
-    /// # Errors
-    /// The username or password is incorrect.
-    async fn by_password(self) -> Result<(Principal, Option<Proof>), Failure> {
-        let Self {
-            broker,
-            policy,
-            connect,
-            origin,
-        } = self;
-        let bad = Failure::refused(RejectCause::Password);
-        let (logins, user) = (&broker.logins, claimed(connect));
-        let name = user.unwrap_or_default();
-        let line = policy.users.fingerprint(name);
-        if let Some(service) = policy
-            .service
-            .as_ref()
-            .filter(|_| !policy.users.contains(name))
-        {
-            return self.by_service(service).await;
-        }
-        let digest = logins.digest(name, line, connect.password.as_deref());
-        // Repeating a rejected password is not a new guess. Counting it would let one device with
-        // an old password lock out all others with the same address and user.
-        if logins.refused.has(&digest) {
-            return Err(bad);
-        }
-        check_throttle(broker, origin, user)?;
-        let matching = match line {
-            Some(line) if logins.accepted.has(&digest) => Some(line),
-            _ if user.is_some() && connect.password.is_some() => self.hash().await?,
-            _ => None,
-        };
-        let Some(line) = matching else {
-            // Count concurrent attempts with the same password only once.
-            if logins.refused.add(digest) {
-                record_attempt(broker, origin, user, false);
-            }
-            return Err(bad);
-        };
-        record_attempt(broker, origin, user, true);
-        logins.accepted.add(digest);
-        let principal = Principal {
-            user: connect.username.as_ref().map(Utf8::detached),
-            groups: policy.users.groups(name),
-            rules: Arc::default(),
-            evidence: Evidence::Password(line),
-        };
-        Ok((principal, None))
-    }
-
     /// Authenticates a user that the broker does not know through `auth.http`.
     ///
     /// # Errors
@@ -362,41 +311,6 @@ impl Login<'_> {
             evidence: Evidence::Service { expires_at },
         };
         Ok((principal, None))
-    }
-
-    /// Waits for a hashing permit, then checks the password against the user's hash.
-    async fn hash(self) -> Result<Option<Fingerprint>, Failure> {
-        let Self {
-            broker,
-            policy,
-            connect,
-            origin,
-        } = self;
-        let internal = |_closed| Failure::refused(RejectCause::Internal);
-        let hashing = Arc::clone(&broker.logins.hashing);
-        // Only the wait for a permit has a timeout; a started hash always completes. Under
-        // overload, clients that wait too long are rejected and the others are admitted at the full
-        // rate.
-        let max_wait = broker.config.mqtt.connect_timeout / 2;
-        let turn = timeout(max_wait, hashing.acquire_owned())
-            .await
-            .map_err(|_elapsed| Failure::refused(RejectCause::LoginQueue))?
-            .map_err(internal)?;
-        // Other attempts may have failed while this one waited.
-        check_throttle(broker, origin, claimed(connect))?;
-        let users = policy.users.clone();
-        let user = claimed(connect).unwrap_or_default().to_owned();
-        let password = connect.password.clone().unwrap_or_default();
-        let computed = tokio::task::spawn_blocking(move || {
-            let matches = users.matches(&user, &password);
-            // Hold the permit until the hash is done, even if the caller has stopped waiting.
-            drop(turn);
-            matches
-        });
-        computed.await.map_err(|error| {
-            tracing::error!(%error, "failed to verify password");
-            Failure::refused(RejectCause::Internal)
-        })
     }
 }
 

@@ -34,7 +34,8 @@ pub(crate) mod losses;
 mod otlp;
 
 pub(crate) use access::{
-    AclAction, LoginResult, access_reload_failed, acl_check, crl_expiry, login, restored, withheld,
+    AclAction, LoginResult, PasswordCheck, access_reload_failed, acl_check, crl_expiry, login,
+    password_check, restored, verified_passwords, withheld,
 };
 pub(crate) use durations::acknowledged;
 pub(crate) use integrity::{backed_up, compared, initialize_rare_counters};

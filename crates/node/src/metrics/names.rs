@@ -10,6 +10,10 @@ pub(crate) const CONNECTIONS_CLOSED_TOTAL: &str = "holdfast_connections_closed_t
 pub(crate) const CONNECTIONS_REJECTED_TOTAL: &str = "holdfast_connections_rejected_total";
 /// Completed authentication attempts. Label `result`: `accepted`, `refused`, `throttled`.
 pub(crate) const AUTH_ATTEMPTS_TOTAL: &str = "holdfast_auth_attempts_total";
+/// Password checks. Label `method`: `hash`, `cache`, `secret`.
+pub(crate) const PASSWORD_CHECKS_TOTAL: &str = "holdfast_password_checks_total";
+/// Users whose password this node can check without a slow hash.
+pub(crate) const VERIFIED_PASSWORDS: &str = "holdfast_verified_passwords";
 /// Checks against `[[acl]]`. Labels `action` (`publish`, `subscribe`, `will`, `receive`), `result`
 /// (`allow`, `deny`).
 pub(crate) const ACL_CHECKS_TOTAL: &str = "holdfast_acl_checks_total";

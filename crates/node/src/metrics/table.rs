@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 94] = [
+pub(crate) const TABLE: [Metric; 96] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -129,6 +129,14 @@ pub(crate) const TABLE: [Metric; 94] = [
     counter(
         AUTH_ATTEMPTS_TOTAL,
         "Client authentication attempts, by result.",
+    ),
+    counter(
+        PASSWORD_CHECKS_TOTAL,
+        "Password checks, by method: a slow hash, the cache of verified passwords, or a generated secret.",
+    ),
+    gauge(
+        VERIFIED_PASSWORDS,
+        "Users whose verified password is cached on this node, from its own logins and those of its peers.",
     ),
     counter(ACL_CHECKS_TOTAL, "ACL checks, by action and result."),
     counter(

@@ -19,6 +19,7 @@ const SHOWN: &[&str] = &[
     "filter",
     "for_s",
     "force",
+    "generate",
     "groups",
     "level",
     "members",

@@ -6,7 +6,8 @@ use metrics::{Counter, counter, gauge};
 
 use crate::metrics::{
     ACCESS_RELOAD_FAILURES_TOTAL, ACL_CHECKS_TOTAL, ACL_RESTORED_MESSAGES_TOTAL,
-    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL, TLS_CRL_EXPIRY_TIMESTAMP_SECONDS,
+    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL, PASSWORD_CHECKS_TOTAL,
+    TLS_CRL_EXPIRY_TIMESTAMP_SECONDS, VERIFIED_PASSWORDS,
 };
 
 /// The result of an authentication attempt.
@@ -28,6 +29,32 @@ pub(crate) fn login(result: LoginResult) {
         LoginResult::Throttled => "throttled",
     };
     counter!(AUTH_ATTEMPTS_TOTAL, "result" => result).increment(1);
+}
+
+/// How a password was checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PasswordCheck {
+    /// The slow hash was computed.
+    Hash,
+    /// This node or a peer had verified the password before.
+    Cache,
+    /// The password is a generated secret.
+    Secret,
+}
+
+/// Counts a password check.
+pub(crate) fn password_check(method: PasswordCheck) {
+    let method = match method {
+        PasswordCheck::Hash => "hash",
+        PasswordCheck::Cache => "cache",
+        PasswordCheck::Secret => "secret",
+    };
+    counter!(PASSWORD_CHECKS_TOTAL, "method" => method).increment(1);
+}
+
+/// Records the number of users whose verified password is cached.
+pub(crate) fn verified_passwords(count: usize) {
+    gauge!(VERIFIED_PASSWORDS).set(u32::try_from(count).unwrap_or(u32::MAX));
 }
 
 /// The action that is checked against the ACL rules.

@@ -1,0 +1,195 @@
+//! `--generate`: creates secrets in this process, and sends only their hashes.
+//!
+//! Invariant: a secret is written to standard output, and synced if that is a file, before its hash
+//! is sent. A failure can leave a printed secret that is not in effect, but never the reverse.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::path::Path;
+
+use super::{PATH, described, is_earlier_release, merge_warnings, path};
+use crate::access::secrets::GeneratedSecret;
+use crate::access::users::ClusterUser;
+use crate::api::users::{NewUser, NewUsers, UserChange, UserChanged, UsersAdded};
+use crate::base::text_file;
+use crate::cli::api::Api;
+use crate::cli::confirm::warn;
+use crate::cli::output::{OutputFormat, counted, print_to_stderr, printable, to_json};
+use crate::cli::{CliError, Failure, UsageError};
+
+/// Maximum number of users per request, which is one Raft log entry. With the longest names, the
+/// request is still within the size limit.
+const BATCH_USERS: usize = 3_000;
+
+/// The users to create.
+pub(super) struct Request<'a> {
+    pub(super) names: Names<'a>,
+    /// If empty, existing users keep their groups.
+    pub(super) groups: &'a [String],
+    pub(super) replace: bool,
+}
+
+/// Where the usernames come from.
+#[derive(Clone, Copy)]
+pub(super) enum Names<'a> {
+    One(&'a str),
+    /// A file with one name per line, or `-` for standard input.
+    Listed(&'a Path),
+}
+
+/// Adds users with generated secrets.
+pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Result<(), CliError> {
+    let names = match request.names {
+        Names::One(name) => vec![name.to_owned()],
+        Names::Listed(file) => parse_names(&read_list(file)?)?,
+    };
+    check_release(api)?;
+    let (mut added, mut warnings) = (0, Vec::new());
+    let stored: Result<(), CliError> = names.chunks(BATCH_USERS).try_for_each(|batch| {
+        let (mut users, mut lines) = (Vec::new(), String::new());
+        for name in batch {
+            let GeneratedSecret { secret, hash } = GeneratedSecret::generate();
+            lines.push_str(&line(request.names, name, &secret, format));
+            users.push(NewUser {
+                name: name.clone(),
+                hash: Some(hash),
+                groups: (!request.groups.is_empty()).then(|| request.groups.to_vec()),
+                ..NewUser::default()
+            });
+        }
+        print_durably(&lines)?;
+        let replace = request.replace;
+        let response = api.post::<UsersAdded>(PATH, &NewUsers { users, replace });
+        let response = response.inspect_err(|error| warn_unconfirmed(batch.len(), error))?;
+        added += response.added;
+        merge_warnings(&mut warnings, response.warnings);
+        Ok(())
+    });
+    described(&warnings).iter().for_each(|text| warn(text));
+    if stored.is_ok() {
+        print_to_stderr(&format!("added {}", counted(added, "user")));
+    } else if added > 0 {
+        warn(&format!(
+            "the first {added} of {} users were added, and their secrets are in effect: keep the \
+             output, and repeat the command with the remaining names",
+            names.len()
+        ));
+    }
+    stored
+}
+
+/// Replaces a user's password with a generated secret.
+pub(super) fn set_password(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
+    check_release(api)?;
+    let GeneratedSecret { secret, hash } = GeneratedSecret::generate();
+    print_durably(&line(Names::One(name), name, &secret, format))?;
+    let change = UserChange {
+        hash: Some(hash),
+        ..UserChange::default()
+    };
+    let changed = api.put::<UserChanged>(&path(name), &change);
+    let changed = changed.inspect_err(|error| warn_unconfirmed(1, error))?;
+    print_to_stderr(&format!("changed the password of {}", printable(name)));
+    described(&changed.warnings)
+        .iter()
+        .for_each(|text| warn(text));
+    Ok(())
+}
+
+/// Fails before anything is printed if the node is unreachable, or would not know the hash.
+fn check_release(api: &Api) -> Result<(), CliError> {
+    if is_earlier_release(api)? {
+        return Err(Failure::NoGeneratedSecrets.into());
+    }
+    Ok(())
+}
+
+/// Explains the state of the last `count` printed secrets after their request has failed.
+fn warn_unconfirmed(count: usize, error: &CliError) {
+    let secrets = counted(count, "printed secret");
+    if matches!(error, CliError::Rejected(rejection) if rejection.status < 500) {
+        warn(&format!("the cluster did not store the last {secrets}"));
+    } else {
+        warn(&format!(
+            "the cluster may or may not have stored the last {secrets}"
+        ));
+    }
+}
+
+/// Formats the output for one user, with its line break.
+fn line(names: Names<'_>, name: &str, secret: &str, format: OutputFormat) -> String {
+    match (format, names) {
+        (OutputFormat::Json, _) => {
+            to_json(&serde_json::json!({ "name": name, "secret": secret })) + "\n"
+        }
+        (OutputFormat::Text, Names::One(_)) => format!("{secret}\n"),
+        (OutputFormat::Text, Names::Listed(_)) => format!("{name}\t{secret}\n"),
+    }
+}
+
+/// Writes to standard output. Unlike other output, a failure is an error.
+fn print_durably(text: &str) -> Result<(), CliError> {
+    let write = || {
+        let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        output.write_all(text.as_bytes())?;
+        if output.metadata()?.is_file() {
+            output.sync_all()?;
+        }
+        Ok(())
+    };
+    write().map_err(|error| CliError::io("write", "the secrets to standard output", error))
+}
+
+fn read_list(file: &Path) -> Result<String, CliError> {
+    if file != Path::new("-") {
+        return text_file::read(file).map_err(|error| CliError::read(file, error));
+    }
+    let read = || {
+        let mut bytes = Vec::new();
+        io::stdin().read_to_end(&mut bytes)?;
+        Ok(text_file::decode(&bytes)?)
+    };
+    read().map_err(|error| CliError::io("read", "standard input", error))
+}
+
+/// Validates the whole list, so that an invalid name does not fail the command halfway.
+fn parse_names(text: &str) -> Result<Vec<String>, UsageError> {
+    let (mut names, mut seen) = (Vec::new(), BTreeSet::new());
+    for (line, name) in text_file::lines(text) {
+        // A control character, such as a tab, would make the output ambiguous.
+        if ClusterUser::new_setting(name).is_none() || name.contains(char::is_control) {
+            return Err(UsageError::InvalidListedUser { line });
+        }
+        let is_new = seen.insert(name);
+        let name = name.to_owned();
+        if !is_new {
+            return Err(UsageError::DuplicateListedUser { line, name });
+        }
+        names.push(name);
+    }
+    if names.is_empty() {
+        return Err(UsageError::NoListedUsers);
+    }
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_validated_as_a_whole() {
+        assert_eq!(parse_names("# fleet\nb\n\n a \n").unwrap(), ["b", "a"]);
+        for (text, expected) in [
+            ("a\nb\tc\n", "line 2"),
+            (&"a".repeat(1_001), "line 1"),
+            ("a\nb\na\n", "duplicate username \"a\" on line 3"),
+            ("# none\n", "no usernames"),
+        ] {
+            let error = parse_names(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
