@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -19,6 +20,8 @@ use crate::scrape;
 /// How long a broker may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(50);
+/// How long a broker may take to exit after a signal.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The processes of all brokers that run.
 static RUNNING: Mutex<Vec<u32>> = Mutex::new(Vec::new());
@@ -71,6 +74,8 @@ pub struct Brokers {
 #[derive(Debug)]
 struct BrokerNode {
     child: Child,
+    command: Command,
+    log: PathBuf,
     mqtt: SocketAddr,
     admin: Option<SocketAddr>,
     /// Where it says that it is ready; without, that is when its port is open.
@@ -91,6 +96,19 @@ impl Brokers {
     /// # Errors
     /// It does not start: the reason is in `dir/node-N.log`.
     pub fn holdfast(binary: &Path, dir: &Path, count: u16) -> Result<Self, LoadError> {
+        Self::holdfast_with_limits(binary, dir, count, "connect_rate = 0")
+    }
+
+    /// Like [`holdfast`](Self::holdfast), with `limits` as the lines of the `[limits]` section.
+    ///
+    /// # Errors
+    /// It does not start: the reason is in `dir/node-N.log`.
+    pub fn holdfast_with_limits(
+        binary: &Path,
+        dir: &Path,
+        count: u16,
+        limits: &str,
+    ) -> Result<Self, LoadError> {
         create_empty(dir)?;
         let ports = (0..count).map(|_| Ports::free());
         let ports = ports.collect::<io::Result<Vec<_>>>();
@@ -98,11 +116,14 @@ impl Brokers {
         let mut nodes = Vec::new();
         for (id, own) in (1_u16..).zip(&ports) {
             let file = dir.join(format!("node-{id}.toml"));
-            write(&file, &holdfast_configuration(dir, id, &ports))?;
+            write(&file, &holdfast_configuration(dir, id, &ports, limits))?;
             let mut command = Command::new(binary);
             command.arg("run").arg("--config").arg(&file);
+            let log = dir.join(format!("node-{id}.log"));
             nodes.push(BrokerNode {
-                child: spawn(&mut command, &dir.join(format!("node-{id}.log")))?,
+                child: spawn(&mut command, &log)?,
+                command,
+                log,
                 mqtt: own.mqtt,
                 admin: Some(own.admin),
                 ready: Some((own.admin, "/readyz")),
@@ -124,8 +145,11 @@ impl Brokers {
         write(&file, &mosquitto_configuration(mqtt))?;
         let mut command = Command::new(installed("mosquitto"));
         command.arg("-c").arg(&file);
+        let log = dir.join("mosquitto.log");
         let nodes = vec![BrokerNode {
-            child: spawn(&mut command, &dir.join("mosquitto.log"))?,
+            child: spawn(&mut command, &log)?,
+            command,
+            log,
             mqtt,
             admin: None,
             ready: None,
@@ -166,8 +190,11 @@ impl Brokers {
             write(&file, &text)?;
             let mut command = Command::new(installed("nats-server"));
             command.arg("-c").arg(&file);
+            let log = dir.join(format!("node-{id}.log"));
             nodes.push(BrokerNode {
-                child: spawn(&mut command, &dir.join(format!("node-{id}.log")))?,
+                child: spawn(&mut command, &log)?,
+                command,
+                log,
                 mqtt: own.mqtt,
                 admin: None,
                 ready: Some((own.admin, "/healthz")),
@@ -218,7 +245,48 @@ impl Brokers {
             .ok_or_else(|| LoadError::Protocol("no node tells what it leads".to_owned()))
     }
 
-    fn wait_until_ready(&self, dir: &Path) -> Result<(), LoadError> {
+    /// Sends `signal` to the node at `index` and waits until it has exited.
+    pub(crate) fn stop(&mut self, index: usize, signal: Signal) -> Result<(), LoadError> {
+        let child = &mut self.node_mut(index)?.child;
+        let pid = child.id();
+        process::signal(pid, signal)?;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while child
+            .try_wait()
+            .map_err(LoadError::io("wait for a node"))?
+            .is_none()
+        {
+            if Instant::now() > deadline {
+                return Err(LoadError::TimedOut(format!("the exit of process {pid}")));
+            }
+            sleep(Duration::from_millis(1));
+        }
+        running().retain(|other| *other != pid);
+        Ok(())
+    }
+
+    /// Starts the stopped node at `index`, without waiting until it is ready.
+    pub(crate) fn restart(&mut self, index: usize) -> Result<(), LoadError> {
+        let node = self.node_mut(index)?;
+        node.child = spawn(&mut node.command, &node.log)?;
+        Ok(())
+    }
+
+    pub(crate) fn kill_all(&mut self) {
+        for node in &mut self.nodes {
+            running().retain(|pid| *pid != node.child.id());
+            // It may be dead already: one of the runs kills.
+            let _killed = node.child.kill();
+            let _reaped = node.child.wait();
+        }
+    }
+
+    fn node_mut(&mut self, index: usize) -> Result<&mut BrokerNode, LoadError> {
+        let node = self.nodes.get_mut(index);
+        node.ok_or_else(|| LoadError::Usage(format!("there is no node at index {index}")))
+    }
+
+    pub(crate) fn wait_until_ready(&self, dir: &Path) -> Result<(), LoadError> {
         let deadline = Instant::now() + READY_MAX;
         while !self.nodes.iter().all(BrokerNode::is_ready) {
             if Instant::now() > deadline {
@@ -242,12 +310,7 @@ impl BrokerNode {
 
 impl Drop for Brokers {
     fn drop(&mut self) {
-        for node in &mut self.nodes {
-            running().retain(|pid| *pid != node.child.id());
-            // It may be dead already: one of the runs kills.
-            let _killed = node.child.kill();
-            let _reaped = node.child.wait();
-        }
+        self.kill_all();
     }
 }
 
@@ -266,7 +329,7 @@ fn free_port() -> io::Result<SocketAddr> {
     TcpListener::bind("127.0.0.1:0")?.local_addr()
 }
 
-fn holdfast_configuration(dir: &Path, id: u16, ports: &[Ports]) -> String {
+fn holdfast_configuration(dir: &Path, id: u16, ports: &[Ports], limits: &str) -> String {
     let own = ports.get(usize::from(id.saturating_sub(1)));
     let peers: Vec<_> = (1_u16..)
         .zip(ports)
@@ -283,7 +346,7 @@ fn holdfast_configuration(dir: &Path, id: u16, ports: &[Ports]) -> String {
         "[node]\nid = {id}\ndata_dir = \"{dir}/node-{id}\"\n\
          [cluster]\nname = \"bench\"\nlisten = \"{cluster}\"\npeers = [{peers}]\nreplicas = {replicas}\n\
          [[listener]]\nname = \"tcp\"\nkind = \"mqtt\"\nbind = \"{mqtt}\"\n\
-         [auth]\nanonymous = true\n[admin]\nbind = \"{admin}\"\n[limits]\nconnect_rate = 0\n",
+         [auth]\nanonymous = true\n[admin]\nbind = \"{admin}\"\n[limits]\n{limits}\n",
         dir = dir.display(),
         peers = peers.join(", "),
         replicas = ports.len(),
@@ -314,7 +377,8 @@ fn installed(server: &str) -> PathBuf {
 fn spawn(command: &mut Command, log: &Path) -> Result<Child, LoadError> {
     let failed = || LoadError::io(format!("start {}", command.get_program().to_string_lossy()));
     let failed = failed();
-    let file = fs::File::create(log).map_err(LoadError::io(log.to_string_lossy()))?;
+    let file = fs::File::options().create(true).append(true).open(log);
+    let file = file.map_err(LoadError::io(log.to_string_lossy()))?;
     let same = file
         .try_clone()
         .map_err(LoadError::io(log.to_string_lossy()))?;

@@ -66,12 +66,19 @@ impl Connection {
             .map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, "no CONNACK"))?
     }
 
+    async fn open_now(endpoint: SocketAddr, connect: &Connect) -> io::Result<(Self, Connack)> {
+        Self::handshake(TcpStream::connect(endpoint).await?, connect).await
+    }
+
+    /// Sends CONNECT on `stream` and waits for the CONNACK, without a timeout.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "any other packet is a mistake of the server"
     )]
-    async fn open_now(endpoint: SocketAddr, connect: &Connect) -> io::Result<(Self, Connack)> {
-        let stream = TcpStream::connect(endpoint).await?;
+    pub(crate) async fn handshake(
+        stream: TcpStream,
+        connect: &Connect,
+    ) -> io::Result<(Self, Connack)> {
         stream.set_nodelay(true)?;
         let limits = Limits {
             packet_bytes_max: 256 << 20,

@@ -6,6 +6,7 @@
 //! - Resource usage is read from the operating system ([`process`]) and the brokers' metrics
 //!   ([`scrape`]) while no message is in flight.
 //! - [`suite`] starts each [`broker`] in turn and fills the results [`table`].
+//! - [`fleet`] measures a cluster with many sessions, long queues and mass reconnections.
 //!
 //! The generator shares the machine with the brokers, so it uses one thread, copies each PUBLISH
 //! from a [`template`], and reads and writes at most once per wakeup.
@@ -14,6 +15,7 @@ pub mod broker;
 pub mod client;
 pub mod connection;
 pub mod error;
+pub mod fleet;
 pub mod idle;
 pub mod latency;
 pub mod ledger;

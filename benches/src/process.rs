@@ -43,17 +43,37 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
 pub fn resident_bytes(pids: &[u32]) -> Result<u64, LoadError> {
     let mut bytes = 0;
     for pid in pids {
-        let path = format!("/proc/{pid}/status");
-        let text = fs::read_to_string(&path).map_err(LoadError::io(&path))?;
-        bytes += resident(&text).ok_or_else(|| LoadError::Protocol(format!("{path}: no VmRSS")))?;
+        bytes += status_bytes(*pid, "VmRSS:")?;
     }
     Ok(bytes)
 }
 
-fn resident(status: &str) -> Option<u64> {
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// The peak resident memory of a process since its start or [`reset_peak`], bytes.
+///
+/// # Errors
+/// The process is gone.
+pub fn peak_resident_bytes(pid: u32) -> Result<u64, LoadError> {
+    status_bytes(pid, "VmHWM:")
+}
+
+/// Resets the peak resident memory of a process to its current value.
+///
+/// # Errors
+/// The process is gone.
+pub fn reset_peak(pid: u32) -> Result<(), LoadError> {
+    let path = format!("/proc/{pid}/clear_refs");
+    fs::write(&path, "5").map_err(LoadError::io(&path))
+}
+
+fn status_bytes(pid: u32, field: &str) -> Result<u64, LoadError> {
+    let path = format!("/proc/{pid}/status");
+    let text = fs::read_to_string(&path).map_err(LoadError::io(&path))?;
+    field_bytes(&text, field)
+        .ok_or_else(|| LoadError::Protocol(format!("process {pid} has exited")))
+}
+
+fn field_bytes(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     let kib: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
     Some(kib * 1_024)
 }
@@ -63,10 +83,13 @@ fn resident(status: &str) -> Option<u64> {
 /// # Errors
 /// There is none, or it is not ours.
 pub fn kill(pid: u32) -> Result<(), LoadError> {
+    signal(pid, Signal::KILL)
+}
+
+pub(crate) fn signal(pid: u32, signal: Signal) -> Result<(), LoadError> {
     let raw = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = raw.ok_or_else(|| LoadError::Usage(format!("{pid} is no process id")))?;
-    kill_process(pid, Signal::KILL)
-        .map_err(|error| LoadError::io(format!("kill {pid:?}"))(error.into()))
+    kill_process(pid, signal).map_err(|error| LoadError::io(format!("kill {pid:?}"))(error.into()))
 }
 
 #[cfg(test)]
@@ -83,8 +106,8 @@ mod tests {
     #[test]
     fn resident_memory_is_found_among_the_other_lines() {
         let status = "Name:\tx\nVmPeak:\t  999 kB\nVmRSS:\t     12 kB\n";
-        assert_eq!(resident(status), Some(12 * 1_024));
-        assert_eq!(resident("Name:\tx\n"), None);
+        assert_eq!(field_bytes(status, "VmRSS:"), Some(12 * 1_024));
+        assert_eq!(field_bytes("Name:\tx\n", "VmRSS:"), None);
     }
 
     #[test]

@@ -145,7 +145,7 @@ pub fn markdown(rows: &[Row]) -> String {
 }
 
 /// With about three digits.
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     if value.abs() < 10.0 {
         format!("{value:.2}")
     } else if value.abs() < 100.0 {

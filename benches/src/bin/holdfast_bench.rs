@@ -7,11 +7,17 @@ use std::time::Duration;
 
 use benches::broker::end_with_this_process;
 use benches::error::LoadError;
+use benches::fleet::{self, FleetPlan, FleetRow, Outcome};
 use benches::picture::draw;
 use benches::suite::{Part, Suite, SuitePlan};
 use benches::table::{Grade, markdown};
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
 use codec::ProtocolVersion;
+use serde::Serialize;
+
+/// The value of `--only` that selects every [`FleetRow`].
+const FLEET: &str = "fleet";
 
 /// Benchmark Holdfast against Mosquitto and NATS, and print the table of docs/performance.md.
 #[derive(Debug, Parser)]
@@ -26,10 +32,16 @@ struct Arguments {
     /// Run five 10 s rounds (about 40 minutes) instead of three 3 s rounds (about 10 minutes).
     #[arg(long)]
     long: bool,
-    /// Parts to run (default: all).
-    #[arg(long, value_enum, value_delimiter = ',')]
-    only: Vec<Part>,
-    /// Protocol version.
+    /// Parts to run (default: all except the fleet rows).
+    #[arg(long, value_parser = part_names(), value_delimiter = ',')]
+    only: Vec<String>,
+    /// Factor for the sizes of the fleet rows, such as 0.1.
+    #[arg(long, default_value = "1", value_parser = scale)]
+    scale: f64,
+    /// Path of another holdfast binary, on which each fleet row also runs.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+    /// Protocol version; the fleet rows always use 5.0.
     #[arg(long, value_enum, default_value = "5.0")]
     mqtt: Version,
     /// Output file for all measurements, as JSON.
@@ -51,7 +63,53 @@ enum Version {
     V5,
 }
 
+/// The contents of the JSON file.
+#[derive(Debug, Serialize)]
+struct Measurements<'a> {
+    #[serde(flatten)]
+    suite: &'a Suite,
+    fleet: &'a [Outcome],
+}
+
+fn part_names() -> PossibleValuesParser {
+    let parts = Part::value_variants().iter();
+    let rows = FleetRow::value_variants().iter();
+    let names = parts
+        .filter_map(ValueEnum::to_possible_value)
+        .chain([PossibleValue::new(FLEET).help("All of the following rows")])
+        .chain(rows.filter_map(ValueEnum::to_possible_value));
+    PossibleValuesParser::new(names)
+}
+
+fn scale(text: &str) -> Result<f64, LoadError> {
+    let scale = text.parse().ok();
+    let scale = scale.filter(|scale| (0.0001..=100.0).contains(scale));
+    scale.ok_or_else(|| LoadError::Usage("expected a number from 0.0001 to 100".to_owned()))
+}
+
 impl Arguments {
+    fn selected<T: ValueEnum>(&self) -> Vec<T> {
+        let names = self.only.iter();
+        names
+            .filter_map(|name| T::from_str(name, false).ok())
+            .collect()
+    }
+
+    fn fleet_plan(&self) -> FleetPlan {
+        let rows = if self.only.iter().any(|name| name == FLEET) {
+            FleetRow::value_variants().to_vec()
+        } else {
+            self.selected()
+        };
+        FleetPlan {
+            binary: self.binary.clone(),
+            baseline: self.baseline.clone(),
+            dir: self.dir.clone(),
+            scale: self.scale,
+            rows,
+        }
+    }
+
     fn plan(&self) -> SuitePlan {
         let long = self.long;
         SuitePlan {
@@ -66,7 +124,7 @@ impl Arguments {
                 Version::V311 => ProtocolVersion::V311,
                 Version::V5 => ProtocolVersion::V5,
             },
-            only: self.only.clone(),
+            only: self.selected(),
         }
     }
 }
@@ -81,14 +139,26 @@ fn execute(arguments: &Arguments) -> Result<bool, LoadError> {
     end_with_this_process()?;
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     say(&format!("load before: {}", load.trim()));
-    let suite = Suite::run(&arguments.plan(), &say)?;
-    say("");
-    say(&markdown(&suite.rows));
+    let plan = arguments.plan();
+    let mut suite = Suite::default();
+    if arguments.only.is_empty() || !plan.only.is_empty() {
+        suite = Suite::run(&plan, &say)?;
+        say("");
+        say(&markdown(&suite.rows));
+    }
+    let fleet = fleet::run(&arguments.fleet_plan(), &say);
+    if !fleet.is_empty() {
+        say("");
+        say(&fleet::markdown(&fleet, arguments.scale));
+    }
     for violation in &suite.violations {
         say(&format!("VIOLATION: {violation}"));
     }
     if let Some(path) = &arguments.json {
-        let text = serde_json::to_string_pretty(&suite);
+        let text = serde_json::to_string_pretty(&Measurements {
+            suite: &suite,
+            fleet: &fleet,
+        });
         let text = text.map_err(|error| LoadError::Protocol(error.to_string()))?;
         fs::write(path, text).map_err(LoadError::io(path.to_string_lossy()))?;
     }
@@ -98,8 +168,10 @@ fn execute(arguments: &Arguments) -> Result<bool, LoadError> {
         draw(&suite.sweep, path)?;
         say(&format!("picture: {}", path.display()));
     }
-    let missed = suite.rows.iter().any(|row| row.grade() == Grade::Missed);
-    Ok(suite.violations.is_empty() && !(arguments.check && missed))
+    let missed = suite.rows.iter().any(|row| row.grade() == Grade::Missed)
+        || fleet.iter().any(Outcome::has_missed);
+    let failed = !suite.violations.is_empty() || fleet.iter().any(Outcome::has_failed);
+    Ok(!(failed || (arguments.check && missed)))
 }
 
 #[expect(clippy::print_stderr, reason = "a command line program")]
