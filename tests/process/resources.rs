@@ -1,5 +1,6 @@
 //! Limits on memory, sockets and clients.
 
+mod cgroup;
 mod limits;
 mod memory;
 mod open_files;

@@ -1,0 +1,178 @@
+//! A cluster whose nodes each have a real memory limit rejects what would exceed it, loses nothing
+//! that it acknowledged, and recovers without an operator (G9).
+
+mod clients;
+mod groups;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use testkit::{Cluster, ClusterOptions, NodeId, report, skip, wait_until};
+
+use self::clients::{Queue, Retained, Sessions, Subscriptions};
+use self::groups::MemoryGroups;
+use crate::harness::scene::{all_of, options};
+
+const MIB: u64 = 1 << 20;
+const LIMIT_BYTES: u64 = 512 * MIB;
+const LIMITS: &str = "connect_rate = 0\nqueue_max_messages = 2000\nqueue_overflow = \"reject\"";
+/// Messages per queue before memory is exhausted.
+const EARLY_MESSAGES: usize = 1_000;
+const QUEUES: usize = 12;
+const BROADCAST_SUBSCRIBERS: usize = 100;
+/// Entries that a killed node may have received beyond what the others have applied.
+const ENTRIES_IN_FLIGHT: f64 = 200.0;
+const IN_TIME: Duration = Duration::from_secs(120);
+
+#[tokio::test]
+async fn a_cluster_at_its_memory_limit_loses_nothing_and_recovers() {
+    let name = "a_cluster_at_its_memory_limit_loses_nothing_and_recovers";
+    // Declared before the cluster, because a cgroup can be removed only after its node has exited.
+    let groups = match MemoryGroups::create(&options(), LIMIT_BYTES) {
+        Ok(groups) => groups,
+        Err(error) => return skip(name, &error.to_string()),
+    };
+    let limited = ClusterOptions {
+        binary: groups.launcher(),
+        shards: 1,
+        limits: LIMITS,
+        snapshot_after: 2_000,
+        alone: true,
+        ..options()
+    };
+    let mut cluster = Cluster::start(name, limited).await;
+    let nodes = cluster.mqtt_from(1);
+    let checkpoint = |cluster: &Cluster, stage: &str| {
+        assert_eq!(groups.oom_kills(), 0, "OOM kills: {stage}");
+        let ids = cluster.ids().into_iter();
+        let peaks: Vec<_> = ids
+            .map(|id| cluster.peak_resident_bytes(id) / MIB)
+            .collect();
+        report(&format!("{name}: {stage}: peaks of {peaks:?} MiB"));
+    };
+    wait_for_detected_limit(&cluster).await;
+
+    let queues = create_queues(&nodes).await;
+    let subscriptions = all_of(each(&nodes, Subscriptions::prepare)).await;
+    let retained = all_of(each(&nodes, Retained::prepare)).await;
+    let (mut sessions, subscriptions, retained) = tokio::join!(
+        fill_with_sessions(&nodes, "first"),
+        all_of(
+            subscriptions
+                .into_iter()
+                .map(Subscriptions::add_until_rejected)
+        ),
+        all_of(retained.into_iter().map(Retained::add_until_rejected)),
+    );
+    let queues = all_of(queues.into_iter().map(Queue::publish_until_rejected)).await;
+    checkpoint(&cluster, "everything is rejected");
+    // Pressure that all nodes share must leave them ready.
+    cluster.wait_ready().await;
+
+    cluster.kill_all();
+    cluster.restart_all().await;
+    // A restart frees buffers, so the nodes are filled again before each further stage.
+    sessions.extend(fill_with_sessions(&nodes, "second").await);
+    checkpoint(&cluster, "restarted");
+
+    catch_up_by_snapshot(&mut cluster, &retained[0]).await;
+    sessions.extend(fill_with_sessions(&nodes, "third").await);
+    checkpoint(&cluster, "caught up by snapshot");
+
+    all_of(queues.into_iter().map(|queue| queue.drain(nodes.clone()))).await;
+    let retained = all_of(retained.into_iter().map(Retained::delete_half)).await;
+    all_of(
+        subscriptions
+            .into_iter()
+            .map(Subscriptions::verify_and_remove),
+    )
+    .await;
+    all_of(sessions.into_iter().map(Sessions::verify_and_end)).await;
+    for node in &nodes {
+        wait_until("a new session is accepted", IN_TIME, async || {
+            clients::create_session(*node, &format!("new-{}", node.port())).await
+        })
+        .await;
+    }
+    all_of(retained.into_iter().map(Retained::verify)).await;
+    checkpoint(&cluster, "cleaned up");
+}
+
+fn each<T>(nodes: &[SocketAddr], task: impl Fn(SocketAddr) -> T) -> Vec<T> {
+    nodes.iter().copied().map(task).collect()
+}
+
+/// Waits until each node has derived `limits.memory_high` from its cgroup.
+async fn wait_for_detected_limit(cluster: &Cluster) {
+    for id in cluster.ids() {
+        wait_until(
+            "the node reports the limit of its cgroup",
+            IN_TIME,
+            async || {
+                cluster.metrics(id).await.iter().any(|sample| {
+                    sample.name == "holdfast_memory_limit_bytes"
+                        && (1.0..LIMIT_BYTES as f64).contains(&sample.value)
+                })
+            },
+        )
+        .await;
+    }
+}
+
+/// Creates half-full queues: some with one consumer each, and one broadcast topic.
+async fn create_queues(nodes: &[SocketAddr]) -> Vec<Queue> {
+    let private = (0..QUEUES).map(|number| (format!("queue-{number}"), 1));
+    let topics = private.chain([("broadcast".to_owned(), BROADCAST_SUBSCRIBERS)]);
+    let placed = topics.zip(nodes.iter().cycle());
+    all_of(
+        placed.map(|((topic, consumers), node)| {
+            Queue::create(*node, topic, consumers, EARLY_MESSAGES)
+        }),
+    )
+    .await
+}
+
+async fn fill_with_sessions(nodes: &[SocketAddr], round: &'static str) -> Vec<Sessions> {
+    all_of(each(nodes, |node| {
+        Sessions::add_until_rejected(node, round)
+    }))
+    .await
+}
+
+/// Kills node 3, lets the others purge the entries that it lacks, and restarts it. `traffic` must
+/// belong to another node.
+async fn catch_up_by_snapshot(cluster: &mut Cluster, traffic: &Retained) {
+    const LAGGING: NodeId = 3;
+    cluster.kill(LAGGING);
+    let leader = cluster.leaders().await[&0];
+    let applied = async || {
+        cluster
+            .metric(leader, "holdfast_raft_applied_index", ("shard", "0"))
+            .await
+    };
+    let stale = applied().await;
+    wait_until("the gauge is refreshed", IN_TIME, async || {
+        traffic.resume_repeatedly().await;
+        applied().await > stale
+    })
+    .await;
+    let lacking = applied().await + ENTRIES_IN_FLIGHT;
+    for id in cluster.others(LAGGING) {
+        wait_until("the log is purged", IN_TIME, async || {
+            traffic.resume_repeatedly().await;
+            cluster.has_purged(id, 0, lacking).await
+        })
+        .await;
+    }
+
+    cluster.restart(LAGGING);
+    wait_until("a snapshot is installed", IN_TIME, async || {
+        let event = ("event", "installed");
+        cluster
+            .metric(LAGGING, "holdfast_raft_snapshots_total", event)
+            .await
+            > 0.5
+    })
+    .await;
+    cluster.wait_ready().await;
+}
