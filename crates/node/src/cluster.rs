@@ -35,6 +35,7 @@ pub(crate) mod session_purge;
 pub(crate) mod settings;
 pub(crate) mod slow_subscribers;
 pub(crate) mod statistics;
+pub(crate) mod steps;
 pub(crate) mod upgrade;
 pub(crate) mod visibility;
 pub(crate) mod wills;

@@ -57,6 +57,7 @@ use crate::cluster::peers::PeerService;
 use crate::cluster::reachability::Reachability;
 use crate::cluster::settings;
 use crate::cluster::slow_subscribers;
+use crate::cluster::steps;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
 use crate::cluster::wills;
@@ -324,6 +325,7 @@ impl Server {
                 .spawn(outbox::place_unplaced(Arc::clone(broker), shard));
             self.tasks
                 .spawn(wills::publish_due(Arc::clone(broker), shard));
+            self.tasks.spawn(steps::run(Arc::clone(broker), shard));
         }
         self.tasks.spawn(outbox::report_taken(Arc::clone(broker)));
         self.tasks.spawn(outbox::watch_bound(Arc::clone(broker)));

@@ -376,7 +376,11 @@ impl Sending<'_> {
                 self.outcome.matched |= *outcome == ShareResult::Placed;
                 self.outcome.refused |= *outcome == ShareResult::Full;
             }
-            // `Mail::Released` follows.
+            Mail::FannedOut { rejected, .. } => {
+                self.outcome.matched = true;
+                self.outcome.refused |= *rejected;
+            }
+            // `Mail::Released` or `Mail::FannedOut` follows.
             Mail::Held { .. } => return,
             Mail::Answer { .. }
             | Mail::Received { .. }

@@ -131,7 +131,8 @@ impl<'a> Scan<'a> {
         message.map_or(ScanResult::End, ScanResult::Message)
     }
 
-    /// Reads ahead in every shard. Returns false if the request has reached [`READS_MAX`].
+    /// Reads ahead in every shard. Returns false if the request has reached [`READS_MAX`], or the
+    /// disk has failed.
     fn fill(&mut self) -> bool {
         for buffer in &mut self.shards {
             while buffer.is_unread() {
@@ -143,10 +144,11 @@ impl<'a> Scan<'a> {
                     buffer.at_end = true;
                     continue;
                 };
-                let page = shard.with_machine(|machine| {
-                    let after = buffer.after.as_ref();
-                    machine.retained(self.filter, after, self.items_max, READ_BYTES_MAX)
-                });
+                let after = buffer.after.as_ref();
+                let Some(page) = shard.retained(self.filter, after, self.items_max, READ_BYTES_MAX)
+                else {
+                    return false;
+                };
                 buffer.at_end = page.continue_after.is_none();
                 buffer.after = page.continue_after;
                 buffer.page = page.messages.into();
@@ -290,7 +292,8 @@ fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
     let filter = TopicFilter::try_from(name.0.as_str()).map_err(invalid)?;
     let shard = cluster.broker.shard_of_topic(&topic);
     let replica = cluster.broker.shards.shard(shard).ok_or_else(absent)?;
-    let page = replica.with_machine(|machine| machine.retained(&filter, None, 1, u64::MAX));
+    let page = replica.retained(&filter, None, 1, u64::MAX);
+    let page = page.ok_or_else(|| Problem::unavailable("this node's storage has failed"))?;
     let stored = page.messages.into_iter().next().ok_or_else(absent)?;
     Ok((shard, stored))
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_store::{
-    Batch, Command, Forwarder, Machine, MemberTable, NodeId, ProposerId, Response, Responses,
-    ShardId, Shards, WriteError, encode_command,
+    Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses, ShardId,
+    Shards, WriteError, encode_command,
 };
 
 use tokio::sync::watch;
@@ -112,7 +112,7 @@ impl Broker {
     /// Returns where the shard of a client keeps the queue of a hosted session.
     pub(crate) fn queue_storage(&self, client_id: &codec::ClientId) -> QueueStorage {
         let shard = self.shards.shard(self.shard_of(client_id));
-        let version = shard.map(|shard| shard.with_machine(Machine::cluster_version));
+        let version = shard.map(|shard| shard.overview().cluster_version);
         if version >= Some(WITH_PAGED_QUEUES) {
             QueueStorage::Disk
         } else {
@@ -122,7 +122,6 @@ impl Broker {
 
     /// Returns the lowest applied index of a shard that a serving peer has reported within the last
     /// second. Peers of earlier releases report none.
-    #[expect(dead_code, reason = "background steps will be paced by it")]
     pub(crate) fn slowest_peer_applied(&self, shard: ShardId) -> Option<u64> {
         self.reports.lowest_applied(shard, APPLIED_AGE_MAX)
     }
@@ -268,11 +267,10 @@ impl Broker {
         let Some(shard) = self.shards.shard(ShardId::ZERO) else {
             return BTreeMap::new();
         };
-        shard.with_machine(|machine| {
-            let live = machine.incarnations().filter(|(_, _, down)| !down);
-            live.map(|(node, incarnation, _)| (node, incarnation))
-                .collect()
-        })
+        let overview = shard.overview();
+        let live = overview.incarnations.iter().filter(|(_, _, down)| !down);
+        live.map(|(node, incarnation, _)| (*node, *incarnation))
+            .collect()
     }
 
     /// Returns the authentication and authorization policy that this node has applied. It includes

@@ -282,6 +282,8 @@ impl Dispatch {
             }
             // Already applied to the route table.
             Effect::RouteAdded { .. } | Effect::RouteRemoved { .. } => {}
+            // The proposer has passed it on.
+            Effect::FannedOut { .. } => {}
             Effect::Members(members) => self.set_members(members),
             Effect::Settings(settings) if shard == ShardId::ZERO => self.set_settings(&settings),
             // Only shard 0 stores users and ACL rules.

@@ -115,10 +115,8 @@ pub(crate) async fn copy_declarations(broker: &Broker, shard: ShardId) {
     if shard == ShardId::ZERO {
         return;
     }
-    let declared: Vec<(NodeId, Incarnation, bool)> =
-        zero.with_machine(|machine| machine.incarnations().collect());
-    let known: Vec<(NodeId, Incarnation, bool)> =
-        replica.with_machine(|machine| machine.incarnations().collect());
+    let declared = zero.overview().incarnations.clone();
+    let known = replica.overview().incarnations.clone();
     let is_new = |node: NodeId, incarnation: Incarnation| {
         !known.iter().any(|(known_node, newest, down)| {
             *known_node == node && (*newest > incarnation || (*newest == incarnation && *down))

@@ -6,7 +6,8 @@
 //! publishes are held until the will is complete. A will is complete when
 //! 1. it has left the client's shard: published, or cancelled by a DISCONNECT with 0x00;
 //! 2. the other shards have taken it from the outbox, according to this node's replicas;
-//! 3. every node that has clients has dispatched all of those entries.
+//! 3. no shard has a pending fan-out of the client;
+//! 4. every node that has clients has dispatched all of those entries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,6 +74,13 @@ async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
     let everywhere = async {
         for source in sources {
             taken(broker, source).await;
+        }
+        for shard in broker.shards.iter() {
+            for waiting in &published {
+                let is_pending = |machine: &Machine| machine.is_fanning_out(&waiting.client_id);
+                let is_done = || !shard.with_machine(is_pending);
+                broker.dispatch.routes.until(is_done).await;
+            }
         }
         let needed = applied(broker);
         broker.dispatch.routes.has_seen(&needed).await;

@@ -190,7 +190,7 @@ fn repeat_declarations(broker: &Broker, local: &LocalIncarnation) {
     let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
         return;
     };
-    let incarnations: Vec<_> = zero.with_machine(|machine| machine.incarnations().collect());
+    let incarnations = zero.overview().incarnations.clone();
     for (node, newest, down) in incarnations {
         // If the newest incarnation is live, all earlier ones have ended.
         let incarnation = if down {

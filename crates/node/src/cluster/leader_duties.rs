@@ -1,11 +1,12 @@
 //! The periodic work of a shard leader: failure detection, session expiry, advancing shard time,
-//! raising the cluster version, lifting fences, and recording shared subscription strategies.
+//! raising the cluster version, lifting fences, and recording the shared subscription strategies and
+//! the storage layout.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{BATCH_FORMAT, Command, Machine, Response, Responses, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Response, Responses, ShardId};
 
 use crate::base::clock;
 use crate::base::ticks;
@@ -15,6 +16,7 @@ use crate::cluster::failure_detection::{
 };
 use crate::cluster::fences;
 use crate::cluster::session_expiry::expire_sessions;
+use crate::cluster::steps::log_layout;
 use crate::cluster::upgrade;
 use crate::metrics::CLUSTER_VERSION;
 
@@ -58,6 +60,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 expire_sessions(&broker, shard).await;
                 log_time(&broker, shard).await;
                 log_strategies(&broker, shard).await;
+                log_layout(&broker, shard).await;
             }
         }
     }
@@ -72,7 +75,7 @@ async fn raise_version(broker: &Broker) {
     let mut lowest = BATCH_FORMAT;
     let mut of_zero = 0;
     for shard in broker.shards.iter() {
-        let known = shard.with_machine(Machine::cluster_version);
+        let known = shard.overview().cluster_version;
         lowest = lowest.min(known);
         let is_zero = shard.id() == ShardId::ZERO;
         let version = if is_zero { due } else { of_zero };

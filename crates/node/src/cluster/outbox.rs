@@ -214,13 +214,16 @@ pub(crate) async fn place_unplaced(broker: Arc<Broker>, shard: ShardId) {
     }
 }
 
-/// Monitors the outbox sizes of the local replicas. Above the limit, connections stop reading.
+/// Monitors the outboxes and pending fan-outs of the local replicas. Above the limit, connections stop
+/// reading.
 pub(crate) async fn watch_bound(broker: Arc<Broker>) {
     loop {
+        let waiting =
+            |machine: &raft_store::Machine| machine.outbox_bytes().max(machine.fan_out_bytes());
         let full = broker
             .shards
             .iter()
-            .any(|shard| shard.with_machine(raft_store::Machine::outbox_bytes) > OUTBOX_BYTES_MAX);
+            .any(|shard| shard.with_machine(waiting) > OUTBOX_BYTES_MAX);
         broker
             .outbox_full
             .send_if_modified(|known| std::mem::replace(known, full) != full);

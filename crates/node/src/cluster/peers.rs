@@ -90,10 +90,9 @@ pub(super) fn is_over(broker: &Broker, node: NodeId, incarnation: Incarnation) -
     let Some(shard) = broker.shards.shard(ShardId::ZERO) else {
         return false;
     };
-    shard.with_machine(|machine| {
-        machine.incarnations().any(|(known, newest, down)| {
-            known == node && (newest > incarnation || (newest == incarnation && down))
-        })
+    let overview = shard.overview();
+    overview.incarnations.iter().any(|&(known, newest, down)| {
+        known == node && (newest > incarnation || (newest == incarnation && down))
     })
 }
 

@@ -207,9 +207,8 @@ impl Broker {
             return Err(ChangeError::MembersDown { nodes: down });
         }
         let finalized = async {
-            let is_raised = |shard: &raft_store::Shard| {
-                shard.with_machine(Machine::cluster_version) >= BATCH_FORMAT
-            };
+            let is_raised =
+                |shard: &raft_store::Shard| shard.overview().cluster_version >= BATCH_FORMAT;
             while !self.shards.iter().all(is_raised) {
                 if version(self).next.is_some() {
                     // Ignore a failure: the loop retries until there is a quorum.
@@ -252,7 +251,7 @@ impl Version {
 /// Returns the cluster version as known to this node.
 pub(crate) fn version(broker: &Broker) -> Version {
     let zero = broker.shards.shard(ShardId::ZERO);
-    let active = zero.map_or(0, |zero| zero.with_machine(Machine::cluster_version));
+    let active = zero.map_or(0, |zero| zero.overview().cluster_version);
     let next = (active < BATCH_FORMAT).then_some(BATCH_FORMAT);
     let fresh = broker.config.cluster.node_down_after;
     let reads_next = |peer| {

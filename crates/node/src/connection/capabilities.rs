@@ -94,7 +94,9 @@ impl Connection {
         cause: LossCause,
     ) {
         self.client.message_refused(topic, cause);
-        if let Some(packet_id) = packet_id {
+        if let Some(packet_id) = packet_id
+            && !self.parked.delay_rejection((packet_id, qos, cause))
+        {
             self.refuse_publish(packet_id, qos, cause);
         }
     }

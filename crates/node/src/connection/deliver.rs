@@ -224,7 +224,7 @@ impl Connection {
             Body::Stored(reference) => reference,
         };
         let shard = self.broker.shards.shard(self.client.shard)?;
-        tokio::task::block_in_place(|| shard.message(reference.id))
+        shard.message(reference.id)
     }
 
     /// Delivers a message from the live plane.

@@ -131,6 +131,10 @@ impl Connection {
                 self.publishes.held(tag);
                 Ok(())
             }
+            Mail::FannedOut { tag, rejected } => {
+                self.on_fanned_out(tag, rejected);
+                Ok(())
+            }
             Mail::Visible { tag } => {
                 self.on_visible(tag);
                 Ok(())
@@ -210,6 +214,7 @@ impl Connection {
             Response::NodeUp { .. }
             | Response::Connected { .. }
             | Response::Published { .. }
+            | Response::Deferred { .. }
             | Response::Received { .. }
             | Response::ReceiveMaximumExceeded
             | Response::RetainedFull

@@ -60,6 +60,8 @@ pub(super) struct PendingPublish {
 pub(super) struct ParkedPublishes {
     publishes: VecDeque<ParkedPublish>,
     bytes: usize,
+    /// Total length of their `rejected_after`.
+    rejected: usize,
 }
 
 /// A retained PUBLISH whose message is being stored.
@@ -75,6 +77,9 @@ pub(super) struct ParkedPublish {
     pub(super) since: Instant,
     /// The shard's response, once known: the stored version, or `None` if the store is full.
     pub(super) stored: Option<Option<u64>>,
+    /// The PUBLISHes that followed this one and were rejected. Their acknowledgements must follow
+    /// too [MQTT-4.6.0-2].
+    pub(super) rejected_after: Vec<(PacketId, Qos, LossCause)>,
 }
 
 impl ParkedPublishes {
@@ -85,7 +90,8 @@ impl ParkedPublishes {
 
     /// Returns whether the per-client limit on count or bytes is reached.
     pub(super) fn is_full(&self, config: &Config) -> bool {
-        self.publishes.len() >= usize::from(config.mqtt.receive_maximum)
+        self.publishes.len().saturating_add(self.rejected)
+            >= usize::from(config.mqtt.receive_maximum)
             || self.bytes >= IN_FLIGHT_BYTES_MAX
     }
 
@@ -93,6 +99,17 @@ impl ParkedPublishes {
     pub(super) fn begin(&mut self, publish: ParkedPublish) {
         self.bytes = self.bytes.saturating_add(publish.message.size());
         self.publishes.push_back(publish);
+    }
+
+    /// Delays the acknowledgement of a rejected PUBLISH until the earlier ones have been stored.
+    /// Returns false if there are none.
+    pub(super) fn delay_rejection(&mut self, rejection: (PacketId, Qos, LossCause)) -> bool {
+        let Some(newest) = self.publishes.back_mut() else {
+            return false;
+        };
+        newest.rejected_after.push(rejection);
+        self.rejected = self.rejected.saturating_add(1);
+        true
     }
 
     /// Records the shard's response for the PUBLISH with this tag.
@@ -108,6 +125,7 @@ impl ParkedPublishes {
         let version = self.publishes.front()?.stored?;
         let publish = self.publishes.pop_front()?;
         self.bytes = self.bytes.saturating_sub(publish.message.size());
+        self.rejected = self.rejected.saturating_sub(publish.rejected_after.len());
         Some((publish, version))
     }
 }
@@ -186,7 +204,7 @@ impl PendingPublishes {
         Some(completed)
     }
 
-    /// Records that a peer has a subscriber for the message and is delaying the acknowledgement.
+    /// Records that a peer or shard has a subscriber for the message and is delaying the acknowledgement.
     pub(super) fn held(&mut self, tag: u64) {
         if let Some(publish) = self.find(tag) {
             publish.matched = true;
@@ -256,6 +274,19 @@ impl PendingPublishes {
 }
 
 impl Connection {
+    /// Handles the end of the steps that delivered a message in one shard.
+    pub(super) fn on_fanned_out(&mut self, tag: u64, rejected: bool) {
+        let report = self.broker.reports_full_queues();
+        if let Some(publish) = self.publishes.find(tag) {
+            let stored = || "delivered to its sessions in steps".to_owned();
+            trace::stored(self.client.client_id.as_str(), publish.packet_id, stored);
+            publish.record_response();
+            if rejected {
+                publish.found_full_queue(report);
+            }
+        }
+    }
+
     /// Queues the acknowledgement of a rejected message. An MQTT 5.0 publisher gets the reason
     /// code.
     pub(super) fn refuse_publish(&mut self, packet_id: PacketId, qos: Qos, cause: LossCause) {

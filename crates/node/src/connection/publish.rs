@@ -420,6 +420,7 @@ impl Connection {
             }
             Response::Done
             | Response::Refused(_)
+            | Response::Deferred { .. }
             | Response::NodeUp { .. }
             | Response::Connected { .. }
             | Response::Subscribed { .. }

@@ -30,7 +30,7 @@ use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
-use crate::metrics::causes::LossCause;
+use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 
 mod reads;
@@ -231,7 +231,7 @@ impl Connection {
             let shard = one_topic
                 .as_ref()
                 .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
-            let (page, continue_after) = self.read_page(&wanted, shard);
+            let (page, continue_after) = self.read_page(&wanted, shard)?;
             self.refresh_policy()?;
             self.retained.advance(match continue_after {
                 Some(after) => Some((shard, Some(after))),
@@ -276,20 +276,20 @@ impl Connection {
         &self,
         wanted: &FilterRead,
         shard: ShardId,
-    ) -> (Vec<RetainedCopy>, Option<TopicName>) {
+    ) -> Result<(Vec<RetainedCopy>, Option<TopicName>), End> {
         let newest = wanted.rest.newest.get(usize::from(shard.0));
         let newest = newest.copied().unwrap_or(0);
         let Some(shard) = self.broker.shards.shard(shard) else {
-            return (Vec::new(), None);
+            return Ok((Vec::new(), None));
         };
         let limits = self.broker.limits();
         let messages_max = usize::try_from(limits.queue_max_messages).unwrap_or(usize::MAX);
         let messages_max = messages_max.min(PAGE_MESSAGES_MAX);
         let bytes_max = limits.queue_max_bytes.min(PAGE_BYTES_MAX);
         let after = wanted.rest.after.as_ref();
-        let page = shard.with_machine(|machine| {
-            machine.retained(&wanted.filter, after, messages_max, bytes_max)
-        });
+        // After a failed read, the next connection resumes from the same position.
+        let page = shard.retained(&wanted.filter, after, messages_max, bytes_max);
+        let page = page.ok_or_else(|| End::closed(CloseCause::NodeDown))?;
         let now = shard.leader_time();
         let copy = |stored: Arc<StoredMessage>| RetainedCopy {
             message: stored.message.clone(),
@@ -302,7 +302,7 @@ impl Connection {
         };
         let copies = page.messages.into_iter().map(copy);
         let copies = copies.filter(|copy| copy.version <= newest).collect();
-        (copies, page.continue_after)
+        Ok((copies, page.continue_after))
     }
 
     /// Sends a page directly to the client or, for a hosted session, through its shard.

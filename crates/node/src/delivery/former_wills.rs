@@ -28,7 +28,7 @@ pub(crate) struct FormerWills {
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub(crate) shard: ShardId,
-    client_id: ClientId,
+    pub(crate) client_id: ClientId,
     epoch: Epoch,
     until: Instant,
     /// Whether a will of the client was published but may not have reached all subscribers.

@@ -25,7 +25,8 @@ pub(crate) enum Mail {
         /// Tag of the request.
         tag: u64,
     },
-    /// A peer has received a live message and is delaying its acknowledgement; `Released` follows.
+    /// A peer or shard has the message and is delaying its acknowledgement; `Released` or
+    /// `FannedOut` follows.
     Held {
         /// Tag of the request.
         tag: u64,
@@ -34,6 +35,13 @@ pub(crate) enum Mail {
     Released {
         /// Tag of the request.
         tag: u64,
+    },
+    /// Follows `Held` for a message that steps deliver: it has reached all sessions of a shard.
+    FannedOut {
+        /// Tag of the PUBLISH.
+        tag: u64,
+        /// Whether a full queue rejected it.
+        rejected: bool,
     },
     /// A subscription change is visible to every node that may accept a PUBLISH.
     Visible {
@@ -144,6 +152,7 @@ impl Mail {
             | Effect::NodeDown { .. }
             | Effect::Members(_)
             | Effect::Settings(_)
+            | Effect::FannedOut { .. }
             | Effect::Dropped { .. }
             | Effect::QueueFull { .. } => None,
         }
@@ -157,6 +166,7 @@ impl Mail {
             | Self::Held { .. }
             | Self::Shared { .. } => 1,
             Self::Released { .. }
+            | Self::FannedOut { .. }
             | Self::Visible { .. }
             | Self::Resumed { .. }
             | Self::Resync { .. }
@@ -177,6 +187,7 @@ impl Mail {
             | Self::Held { .. }
             | Self::Released { .. }
             | Self::Shared { .. }
+            | Self::FannedOut { .. }
             | Self::Visible { .. }
             | Self::Close(_) => true,
             Self::Resumed { .. }
@@ -197,6 +208,7 @@ impl Mail {
             | Self::Received { .. }
             | Self::Held { .. }
             | Self::Released { .. }
+            | Self::FannedOut { .. }
             | Self::Visible { .. }
             | Self::Resumed { .. }
             | Self::Resync { .. }

@@ -429,6 +429,7 @@ impl ShardOffer {
             Response::Refused(refusal) => shared.finish(ShareResult::Refused(*refusal)),
             Response::Done
             | Response::NodeUp { .. }
+            | Response::Deferred { .. }
             | Response::Connected { .. }
             | Response::Subscribed { .. }
             | Response::Unsubscribed { .. }

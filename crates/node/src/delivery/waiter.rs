@@ -50,6 +50,21 @@ impl Waiter for CommandWaiter {
         }
     }
 
+    fn deferred(&self) {
+        if let Self::Connection { mailbox, tag, .. } = self {
+            mailbox.push(Mail::Held { tag: *tag });
+        }
+    }
+
+    fn fanned_out(self, index: u64, rejected: bool) {
+        if let Self::Connection { mailbox, tag, .. } = self {
+            mailbox.push(Mail::FannedOut { tag, rejected });
+        } else {
+            let matched = 1;
+            self.answered(index, Response::Published { matched, rejected });
+        }
+    }
+
     fn since(&self) -> Option<Instant> {
         match self {
             Self::Connection { since, .. } => *since,

@@ -196,6 +196,14 @@ pub(crate) const RAFT_ELECTIONS_TOTAL: &str = "holdfast_raft_elections_total";
 pub(crate) const RAFT_PROPOSAL_DURATION_SECONDS: &str = "holdfast_raft_proposal_duration_seconds";
 /// Duration of snapshot operations (raft-store). Label `op`: `build`, `install`.
 pub(crate) const RAFT_SNAPSHOT_DURATION_SECONDS: &str = "holdfast_raft_snapshot_duration_seconds";
+/// Time to apply one entry and dispatch its effects (raft-store).
+pub(crate) const RAFT_APPLY_DURATION_SECONDS: &str = "holdfast_raft_apply_duration_seconds";
+/// Work that waits for steps (raft-store). Labels `shard`, `kind`.
+pub(crate) const PENDING_WORK: &str = "holdfast_pending_work";
+/// Memory of cached segments, bodies and retained messages (raft-store). Label `shard`.
+pub(crate) const STORAGE_CACHE_BYTES: &str = "holdfast_storage_cache_bytes";
+/// Reads of the state database that no cache could serve (raft-store).
+pub(crate) const STORAGE_DISK_READS_TOTAL: &str = "holdfast_storage_disk_reads_total";
 /// Duration of writes to the state database (raft-store).
 pub(crate) const STORAGE_WRITE_DURATION_SECONDS: &str = "holdfast_storage_write_duration_seconds";
 /// Bytes that RocksDB has yet to compact (raft-store). Label `database`.

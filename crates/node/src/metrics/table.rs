@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 97] = [
+pub(crate) const TABLE: [Metric; 101] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -359,6 +359,23 @@ pub(crate) const TABLE: [Metric; 97] = [
         RAFT_SNAPSHOT_DURATION_SECONDS,
         SECONDS,
         "Time to persist a shard's state (build) or to install a received snapshot (install), in seconds.",
+    ),
+    histogram(
+        RAFT_APPLY_DURATION_SECONDS,
+        SECONDS,
+        "Time to apply one Raft log entry and dispatch its effects, in seconds. Later entries of the shard wait for it.",
+    ),
+    gauge(
+        PENDING_WORK,
+        "Work that a shard continues in steps: messages being delivered (fan_out), connections of a failed node (close), windows to fill (fill), queues of ended sessions (delete), and queues moving to disk after an upgrade (migrate).",
+    ),
+    gauge(
+        STORAGE_CACHE_BYTES,
+        "Approximate memory of a shard's cached queue segments, message bodies and retained messages, including unsaved ones, in bytes.",
+    ),
+    counter(
+        STORAGE_DISK_READS_TOTAL,
+        "Reads of queue segments, message bodies and retained messages that were in no cache of the node.",
     ),
     histogram(
         STORAGE_WRITE_DURATION_SECONDS,

@@ -207,11 +207,11 @@ impl Machine {
             let mut formers = record.formers.iter();
             formers.any(|(former, _)| *former < epoch && self.wills.kept.contains_key(former))
         });
-        if is_due || is_open {
+        if is_due || is_open || self.is_fanning_out(client_id) {
             return Some(FormerWill::Waits);
         }
         let is_new = self.wills.published.contains(client_id, self.time);
-        (is_new || self.is_fanning_out(client_id)).then_some(FormerWill::Published)
+        is_new.then_some(FormerWill::Published)
     }
 
     /// Returns up to `max` wills that are due at `now`, earliest first.

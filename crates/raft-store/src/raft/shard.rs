@@ -387,6 +387,20 @@ impl Shard {
         gauge("holdfast_raft_term", self.term());
         gauge("holdfast_raft_log_entries", self.replica.log().entries());
         self.report_replication(&shard);
+        let (work, cached) =
+            self.with_machine(|machine| (machine.pending_work(), machine.cached_bytes()));
+        gauge("holdfast_storage_cache_bytes", cached);
+        for (kind, pending) in [
+            ("fan_out", work.fan_outs),
+            ("close", work.connections),
+            ("fill", work.windows),
+            ("delete", work.ended_queues),
+            ("migrate", work.migrations),
+        ] {
+            #[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
+            metrics::gauge!("holdfast_pending_work", "shard" => shard.clone(), "kind" => kind)
+                .set(pending as f64);
+        }
         gauge(
             "holdfast_raft_has_leader",
             u64::from(self.leader().is_some()),

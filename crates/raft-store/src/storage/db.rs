@@ -66,6 +66,8 @@ const COMPACTION_THREADS: i32 = 3;
 pub struct Budget {
     /// Cache of table blocks, shared by both databases.
     pub block_cache_bytes: u64,
+    /// Cached segments, bodies and retained messages of all shards.
+    pub state_cache_bytes: u64,
     /// Size of each write buffer; a few full ones may be waiting to be flushed.
     pub write_buffer_bytes: usize,
     /// Memory for the newest log entries of all shards.
@@ -93,6 +95,7 @@ impl Budget {
     pub fn new(block_cache_bytes: u64) -> Self {
         Self {
             block_cache_bytes,
+            state_cache_bytes: 16 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
             table_file_bytes: 64 << 20,
@@ -145,7 +148,8 @@ pub fn open(
     let log_options = options(budget, &env, &blocks(&cache));
     let log = LogDb::open(data_dir.join("log"), &log_options, budget, owner)?;
     let state_options = options(budget, &env, &filtered_blocks(&cache));
-    let state = StateDb::open(data_dir.join("state"), &state_options)?;
+    let cache_bytes = budget.state_cache_bytes / u64::from(owner.shards.max(1));
+    let state = StateDb::open(data_dir.join("state"), &state_options, cache_bytes)?;
     Ok((log, state))
 }
 

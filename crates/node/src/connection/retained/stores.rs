@@ -29,6 +29,7 @@ impl Connection {
             message,
             since: self.arrived,
             stored: None,
+            rejected_after: Vec::new(),
         });
         self.command(shard, tag, &command);
     }
@@ -42,6 +43,7 @@ impl Connection {
                 packet_id,
                 message,
                 since,
+                rejected_after,
                 ..
             } = parked;
             if version.is_some() {
@@ -50,7 +52,13 @@ impl Connection {
                 self.arrived = pass;
             } else {
                 let refusal = LossCause::RetainedFull;
-                self.reject_message(packet_id, message.qos, &message.topic, refusal);
+                self.client.message_refused(&message.topic, refusal);
+                if let Some(packet_id) = packet_id {
+                    self.refuse_publish(packet_id, message.qos, refusal);
+                }
+            }
+            for (packet_id, qos, cause) in rejected_after {
+                self.refuse_publish(packet_id, qos, cause);
             }
         }
     }

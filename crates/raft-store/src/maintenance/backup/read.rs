@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{BackupDamage, BackupError, FORMAT, MANIFEST, Manifest};
-use crate::model::encoding::{BODIES_FROM, decode_body, decode_key, decode_record};
+use crate::model::encoding::{decode_key, decode_record};
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 use crate::proto::holdfast::raft::v1 as wire;
@@ -65,20 +65,18 @@ impl Contents {
 
     fn count_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), BackupError> {
         let value = Bytes::copy_from_slice(value);
-        if key.first() == BODIES_FROM.first() {
-            decode_body(0, value).map_err(BackupDamage::Row)?;
-            return Ok(());
-        }
         let key = decode_key(key).map_err(BackupDamage::Row)?;
         let record = decode_record(&key, value).map_err(BackupDamage::Row)?;
-        if matches!(
-            record,
-            StateRecord::Session {
-                hosted: Some(_),
-                ..
-            }
-        ) {
+        if let StateRecord::Session {
+            hosted: Some(_),
+            queue,
+            ..
+        } = record
+        {
             self.sessions += 1;
+            self.deliveries = self
+                .deliveries
+                .saturating_add(queue.map_or(0, |queue| queue.len));
         } else if matches!(key, StateKey::Delivery(..)) {
             self.deliveries += 1;
         } else if matches!(key, StateKey::Retained(_)) {

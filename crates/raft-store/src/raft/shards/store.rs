@@ -47,6 +47,7 @@ impl Store {
             shards: config.shards,
         };
         let budget = Budget {
+            state_cache_bytes: config.state_cache_bytes,
             log_tail_bytes: usize::try_from(config.log_tail_bytes).unwrap_or(usize::MAX),
             ..Budget::new(config.block_cache_bytes).with_write_buffer(config.write_buffer_bytes)
         };

@@ -37,10 +37,15 @@ pub(crate) enum Live<'a> {
 pub struct StateDb {
     db: DB,
     path: PathBuf,
+    cache_bytes_per_shard: u64,
 }
 
 impl StateDb {
-    pub(super) fn open(path: PathBuf, options: &Options) -> Result<Self, StoreError> {
+    pub(super) fn open(
+        path: PathBuf,
+        options: &Options,
+        cache_bytes_per_shard: u64,
+    ) -> Result<Self, StoreError> {
         create_directory(&path)?;
         let mut options = options.clone();
         options.set_compression_type(DBCompressionType::Lz4);
@@ -52,7 +57,16 @@ impl StateDb {
             0.5,
         );
         let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
-        Ok(Self { db, path })
+        Ok(Self {
+            db,
+            path,
+            cache_bytes_per_shard,
+        })
+    }
+
+    /// Returns how much of these tables the state machine of one shard may cache.
+    pub(crate) fn cache_bytes_per_shard(&self) -> u64 {
+        self.cache_bytes_per_shard
     }
 
     /// Returns the directory of the state database.
