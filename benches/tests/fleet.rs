@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const BENCH: &str = env!("CARGO_BIN_EXE_holdfast-bench");
-
 #[test]
 #[ignore = "make test-full"]
 fn every_fleet_row_is_measured_and_verified() {
-    // `cargo test --workspace` builds the broker into the same directory.
-    let built = || Path::new(BENCH).with_file_name("holdfast");
+    // `cargo test --workspace` builds both programs into the parent of this test's directory.
+    let test = std::env::current_exe().unwrap();
+    let programs = test.parent().and_then(Path::parent).unwrap();
+    let built = || programs.join("holdfast");
     let broker = std::env::var_os("HOLDFAST_TEST_BINARY").map_or_else(built, PathBuf::from);
     let directory = tempfile::tempdir().unwrap();
-    let output = Command::new(BENCH)
+    let output = Command::new(programs.join("holdfast-bench"))
         .args(["--only", "fleet", "--scale", "0.002", "--binary"])
         .arg(broker)
         .arg("--dir")

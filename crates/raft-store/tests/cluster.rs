@@ -215,7 +215,7 @@ async fn a_single_node_leads_alone_and_finds_its_state_again() {
     let digest = |cluster: &Cluster| {
         cluster
             .shard(node, SHARD)
-            .with_machine(|machine| machine.digest())
+            .with_machine(|machine| machine.digest().unwrap())
     };
     let before = digest(&cluster);
     let health = cluster.nodes[&node].shards.storage_health();

@@ -76,7 +76,7 @@ fn check_equal_bytes(shard: ShardId, log: &[Entry], choices: &[(bool, bool)]) ->
     for (entry, (is_save, _)) in log.iter().zip(choices.iter().cycle()) {
         check_same(&apply(&mut one, entry), entry)?;
         check_same(&apply(&mut other, entry), entry)?;
-        prop_assert_eq!(one.digest(), other.digest());
+        prop_assert_eq!(one.digest().unwrap(), other.digest().unwrap());
         if *is_save {
             prop_assert_eq!(one.take_changes(), other.take_changes());
         }
@@ -147,8 +147,8 @@ fn check_restarts(shard: ShardId, log: &[Entry], choices: &[(bool, bool)]) -> Te
             restarted.restart(shard, &log[..count])?;
         }
         prop_assert_eq!(
-            restarted.machine.digest(),
-            through.digest(),
+            restarted.machine.digest().unwrap(),
+            through.digest().unwrap(),
             "after {}",
             entry.index
         );
@@ -172,7 +172,7 @@ fn check_digest(shard: ShardId, log: &[Entry]) -> TestCaseResult {
         apply(&mut machine, entry);
         save(&mut machine, &mut store);
         let same = digests
-            .entry(machine.digest())
+            .entry(machine.digest().unwrap())
             .or_insert_with(|| store.clone());
         prop_assert_eq!(&*same, &store);
     }

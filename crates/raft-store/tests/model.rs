@@ -248,7 +248,7 @@ fn nonsense_is_answered_and_changes_nothing() {
 fn the_model_sees_every_answer_and_every_effect() {
     let mut seen = BTreeMap::new();
     let mut runner = TestRunner::deterministic();
-    for _ in 0..100 {
+    for _ in 0..160 {
         let tree = action::actions(400).new_tree(&mut runner).unwrap();
         let mut world = World::new(3).unwrap();
         for action in tree.current() {
@@ -296,6 +296,7 @@ fn the_model_sees_every_answer_and_every_effect() {
         "a will is published",
         "a retained copy is out of date",
         "a message is sent from disk",
+        "a queue is in segments",
         "a snapshot brings messages",
     ] {
         let count = seen.get(kind).copied().unwrap_or(0);

@@ -222,7 +222,7 @@ async fn a_damaged_snapshot_is_refused_and_changes_nothing() {
     let digest = || {
         cluster
             .shard(node, SHARD)
-            .with_machine(|machine| machine.digest())
+            .with_machine(|machine| machine.digest().unwrap())
     };
     let before = digest();
 

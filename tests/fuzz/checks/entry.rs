@@ -105,22 +105,27 @@ fn check_snapshot_rows(bytes: Bytes) {
     let Ok(rows) = rows(&chunk) else {
         return;
     };
-    let mut rows = rows
+    let rows = rows
         .into_iter()
-        .map(|(key, value)| (Box::from(key), Box::from(value)));
-    let Ok(mut machine) = Machine::load(ShardId(1), &mut rows) else {
+        .map(|(key, value)| (key.to_vec(), value.to_vec()));
+    let rows: std::collections::BTreeMap<_, _> = rows.collect();
+    let tables: std::sync::Arc<dyn raft_store::Tables> = std::sync::Arc::new(rows);
+    let Ok(mut machine) = Machine::load(ShardId(1), &tables) else {
         return;
     };
     let batch = Batch {
         proposer: ProposerId::Idempotent,
         sequence: 0,
         leader_time: Timestamp::MAX,
-        commands: vec![encode_command(&Command::NodeUp {
-            node: NodeId(1),
-            replica: None,
-        })],
+        commands: vec![
+            encode_command(&Command::NodeUp {
+                node: NodeId(1),
+                replica: None,
+            }),
+            encode_command(&Command::Step),
+        ],
     };
-    assert_eq!(machine.apply(u64::MAX, &batch).answers.len(), 1);
+    assert_eq!(machine.apply(u64::MAX, &batch).answers.len(), 2);
     for due in machine.due(Timestamp::MAX, usize::MAX) {
         let expire = Command::ExpireSession {
             client_id: due.client_id,

@@ -79,6 +79,7 @@ impl Replica {
     fn follow(&mut self, index: u64, batch: &Batch, expected: &Applied) {
         let applied = self.machine.apply(index, batch);
         assert_eq!(applied.answers, expected.answers);
+        assert_eq!(self.machine.failure(), None);
         if self.is_steady {
             assert_eq!(applied.effects, expected.effects);
         }
@@ -97,7 +98,7 @@ impl Replica {
     /// What is not in memory can be read from the tables.
     fn evict(&mut self) {
         self.save();
-        self.machine.evict(0);
+        self.machine.evict(&tables(&self.tables), 0);
         self.is_steady = false;
         for target in self.machine.outbox_targets() {
             let items = self.machine.outbox_items(target, 0, usize::MAX, usize::MAX);
@@ -117,9 +118,12 @@ impl Replica {
         self.save();
         let mut loaded = load(&self.tables);
         if catches_up {
-            drop(loaded.catch_up(&load(&self.before)));
+            drop(loaded.catch_up(load(&self.before).outline()));
         }
-        assert_eq!(loaded.digest(), self.machine.digest());
+        assert_eq!(
+            loaded.digest().expect("what was written can be read"),
+            self.machine.digest().expect("what was written can be read")
+        );
         self.machine = loaded;
         self.before = self.tables.clone();
         self.is_steady = false;
@@ -128,7 +132,10 @@ impl Replica {
     /// Also in what is not stored but rebuilt.
     fn compare(&self, steady: &Machine) {
         let (one, other) = (&self.machine, steady);
-        assert_eq!(one.digest(), other.digest());
+        assert_eq!(
+            one.digest().expect("what was written can be read"),
+            other.digest().expect("what was written can be read")
+        );
         assert_eq!(one.time(), other.time());
         assert_eq!(one.session_count(), other.session_count());
         assert_eq!(one.outbox_targets(), other.outbox_targets());
@@ -146,9 +153,12 @@ impl Replica {
     }
 }
 
-fn load(tables: &BTreeMap<Vec<u8>, Vec<u8>>) -> Machine {
-    let mut pairs = tables
-        .iter()
-        .map(|(key, value)| (Box::from(&key[..]), Box::from(&value[..])));
-    Machine::load(SHARD, &mut pairs).expect("what was written can be loaded")
+fn tables(rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> std::sync::Arc<dyn raft_store::Tables> {
+    std::sync::Arc::new(rows.clone())
+}
+
+fn load(rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Machine {
+    let machine = Machine::load(SHARD, &tables(rows)).expect("what was written can be loaded");
+    machine.verify().expect("what was written is consistent");
+    machine
 }

@@ -302,6 +302,7 @@ impl Machine {
         };
         let mut reached = Reached::default();
         self.deliver_to(matched, &message, &mut reached, effects);
+        self.budget.spend(1);
         if reached.rejected
             && let Some(pending) = self.fan_outs.pending.get_mut(&number)
             && !std::mem::replace(&mut pending.fan_out.rejected, true)

@@ -8,9 +8,12 @@
 mod bodies;
 mod catch_up;
 mod derived;
+mod fan_out;
 mod members;
 mod order;
 mod owners;
+mod queues;
+mod random_steps;
 mod recover;
 mod retained;
 mod settings;
@@ -19,6 +22,10 @@ mod storage;
 mod time;
 mod wills;
 
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use codec::{
     ClientId, Message, MessageProperties, PacketId, Qos, SubscriptionOptions, Timestamp,
@@ -26,13 +33,16 @@ use codec::{
 };
 use session::{SessionLimits, Subscription};
 
-use super::Machine;
+use super::{Machine, Tables};
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{
     self, Acknowledgement, Command, Connect, Effect, Ending, OutboxTarget, Response, WaitingItem,
 };
 use crate::model::encoding::encode_command;
 use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ShardId};
+use crate::model::paging::Layout;
+
+type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const SHARD: ShardId = ShardId(0);
 const OTHER: ShardId = ShardId(1);
@@ -40,6 +50,8 @@ const OTHER: ShardId = ShardId(1);
 /// A shard under test and its log position.
 struct Tested {
     machine: Machine,
+    /// What `save` has written.
+    rows: Rows,
     index: u64,
     now_ms: u64,
     connections: u64,
@@ -49,10 +61,55 @@ impl Tested {
     fn new() -> Self {
         Self {
             machine: Machine::new(SHARD),
+            rows: Rows::new(),
             index: 0,
             now_ms: 1000,
             connections: 0,
         }
+    }
+
+    /// A shard with paged queues and this budget.
+    fn paged(segment_messages: u32, entry_work: u32) -> Self {
+        let mut tested = Self::new();
+        tested.set_layout(segment_messages, entry_work);
+        tested
+    }
+
+    fn set_layout(&mut self, segment_messages: u32, entry_work: u32) {
+        self.answer(&Command::RaiseVersion { version: 6 });
+        let layout = layout(segment_messages, entry_work);
+        assert_eq!(self.answer(&Command::SetLayout(layout)), Response::Done);
+    }
+
+    /// Applies steps until no work is left. Returns the effects of each.
+    fn finish_steps(&mut self) -> Vec<Vec<Effect>> {
+        let mut steps = Vec::new();
+        while self.machine.needs_step() {
+            assert!(steps.len() < 100_000, "{:?}", self.machine.pending_work());
+            steps.push(self.apply(&Command::Step).1);
+        }
+        steps
+    }
+
+    /// Writes the changes, and evicts until `cache_bytes` remain.
+    fn save(&mut self, cache_bytes: u64) {
+        for (key, value) in self.machine.take_changes() {
+            match value {
+                Some(value) => self.rows.insert(key, value),
+                None => self.rows.remove(&key),
+            };
+        }
+        self.machine.evict(&tables(&self.rows), cache_bytes);
+    }
+
+    /// Saves, and continues with a machine that was loaded from the rows and verified.
+    fn restart(&mut self) {
+        self.save(0);
+        let loaded = Machine::load(SHARD, &tables(&self.rows)).unwrap();
+        loaded.verify().unwrap();
+        assert_eq!(loaded.digest().unwrap(), self.machine.digest().unwrap());
+        self.machine = loaded;
+        self.machine.announce();
     }
 
     fn wait_s(&mut self, seconds: u64) {
@@ -181,16 +238,29 @@ impl Tested {
 /// The machine that a node loads from the tables of this one.
 fn reloaded(machine: &Machine) -> Machine {
     // What is not in the changes must not matter: everything is written anew.
-    let mut pairs = Vec::new();
-    for key in machine.keys() {
-        let Some(record) = machine.record(&key) else {
-            continue;
-        };
-        let key = crate::model::encoding::encode_key(&key);
-        let record = crate::model::encoding::encode_record(&record);
-        pairs.push((key.into_boxed_slice(), record.into_boxed_slice()));
+    Machine::load(SHARD, &tables(&rows_of(machine))).unwrap()
+}
+
+/// Every row of a state, except the contents of bodies.
+fn rows_of(machine: &Machine) -> Rows {
+    let mut rows = Rows::new();
+    let mut add = |key: &[u8], value: &[u8]| {
+        assert!(rows.last_key_value().is_none_or(|(last, _)| **last < *key));
+        rows.insert(key.to_vec(), value.to_vec());
+    };
+    machine.visit_rows(&mut add).unwrap();
+    rows
+}
+
+fn tables(rows: &Rows) -> Arc<dyn Tables> {
+    Arc::new(rows.clone())
+}
+
+fn layout(segment_messages: u32, entry_work: u32) -> Layout {
+    Layout {
+        segment_messages: NonZeroU32::new(segment_messages).unwrap(),
+        entry_work: NonZeroU32::new(entry_work).unwrap(),
     }
-    Machine::load(SHARD, &mut pairs.into_iter()).unwrap()
 }
 
 fn client(text: &str) -> ClientId {

@@ -241,7 +241,7 @@ impl Cluster {
         };
         let digest = |node: &NodeId| {
             self.shard(*node, shard)
-                .with_machine(|machine| machine.digest())
+                .with_machine(|machine| machine.digest().unwrap())
         };
         let mut agreed = 0;
         wait_until("all replicas have applied the same", || {

@@ -308,7 +308,11 @@ impl Race {
         if self.is_late(newest) {
             return;
         }
-        let page = self.replica.retained(&filter, rest.after.as_ref(), 1, 1);
+        let page = self
+            .replica
+            .retained(&filter, rest.after.as_ref(), 1, 1)
+            .read()
+            .unwrap();
         let is_last = page.continue_after.is_none() && read.len() == 1;
         let copies = page.messages.iter().map(|stored| RetainedCopy {
             message: stored.message.clone(),

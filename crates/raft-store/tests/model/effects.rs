@@ -32,7 +32,7 @@ pub(crate) fn by_listener(effects: &[Effect]) -> BTreeMap<Listener, Vec<Effect>>
                 node, incarnation, ..
             } => Listener::Node(*node, *incarnation),
             Effect::NodeUp { .. } | Effect::NodeDown { .. } | Effect::Members(_) | Effect::Settings(_) => Listener::Cluster,
-            Effect::Dropped { .. } => Listener::Metrics,
+            Effect::Dropped { .. } | Effect::FannedOut { .. } => Listener::Metrics,
             Effect::RouteAdded { .. }
             | Effect::RouteRemoved { .. }
             // It names who is behind a `Dropped`, or behind an answer.
@@ -95,6 +95,7 @@ fn with_bodies(mut effect: Effect, change: &mut dyn FnMut(&Body) -> Body) -> Eff
         | Effect::NodeDown { .. }
         | Effect::Members(_)
         | Effect::Settings(_)
+        | Effect::FannedOut { .. }
         | Effect::Dropped { .. } => {}
         // It is said only where the content is in memory.
         Effect::QueueFull { topic, .. } => *topic = None,

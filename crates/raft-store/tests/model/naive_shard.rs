@@ -200,6 +200,8 @@ impl NaiveShard {
             | Command::SetSettings(_)
             | Command::ImportSession(_)
             | Command::Recover(_)
+            | Command::SetLayout(_)
+            | Command::Step
             | Command::Compare => {}
             Command::Barrier => {
                 let version = self.versions;

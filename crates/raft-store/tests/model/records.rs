@@ -1,13 +1,14 @@
 //! State tables as a node writes them, and their invariants.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, Timestamp, TopicFilter, TopicName};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
-use raft_store::model::encoding::{decode_key, decode_record};
-use raft_store::{Machine, ShardId, StateKey, StateRecord};
+use raft_store::model::encoding::{decode_key, decode_record, queued_record};
+use raft_store::{Machine, ShardId, StateKey, StateRecord, Tables};
 use session::{BodyRef, DeliveryParts, Session, SessionParts, StoredMessage};
 
 use super::naive_session::has_passed;
@@ -30,25 +31,55 @@ pub(crate) fn save(machine: &mut Machine, store: &mut Store) {
     }
 }
 
-/// Starts a replica from its tables.
-pub(crate) fn load(shard: ShardId, store: &Store) -> Machine {
-    let pairs = store.iter().map(|(key, value)| {
-        (
-            key.clone().into_boxed_slice(),
-            value.clone().into_boxed_slice(),
-        )
-    });
-    let pairs: Vec<_> = pairs.collect();
-    Machine::load(shard, &mut pairs.into_iter()).unwrap()
+/// The tables as they are now.
+pub(crate) fn tables(store: &Store) -> Arc<dyn Tables> {
+    Arc::new(store.clone())
 }
 
+/// Starts a replica from its tables.
+pub(crate) fn load(shard: ShardId, store: &Store) -> Machine {
+    let machine = Machine::load(shard, &tables(store)).unwrap();
+    machine.verify().unwrap();
+    machine
+}
+
+/// Decodes the tables as the model has them: with a row for each delivery in place of segments.
 pub(crate) fn decode(store: &Store) -> Records {
     let pairs = store.iter().map(|(key, value)| {
         let key = decode_key(key).unwrap();
         let record = decode_record(&key, Bytes::copy_from_slice(value)).unwrap();
         (key, record)
     });
-    pairs.collect()
+    let (mut segments, mut records): (Records, Records) =
+        pairs.partition(|(key, _)| matches!(key, StateKey::Segment(_)));
+    let mut deliveries = Vec::new();
+    for (key, record) in &mut records {
+        if let (StateKey::Session(client_id), StateRecord::Session { hosted, queue, .. }) =
+            (key, record)
+            && let (Some(meta), Some(queue)) = (hosted, queue.take())
+        {
+            for id in queue.segments_from(0) {
+                let Some(StateRecord::Segment(segment)) = segments.remove(&StateKey::Segment(id))
+                else {
+                    panic!("{id:?} is missing");
+                };
+                for delivery in &segment {
+                    let key = StateKey::Delivery(client_id.clone(), meta.next_position);
+                    deliveries.push((key, StateRecord::Delivery(queued_record(delivery))));
+                    meta.next_position += 1;
+                }
+            }
+        }
+    }
+    assert_eq!(segments, Records::new(), "segments without a queue");
+    for (key, record) in deliveries {
+        assert_eq!(
+            records.insert(key, record),
+            None,
+            "a position is used twice"
+        );
+    }
+    records
 }
 
 /// A body's content as it is stored, without its id.
@@ -87,7 +118,10 @@ pub(crate) fn read_retained(
 ) -> Vec<(TopicName, Retained)> {
     let (mut after, mut found) = (None, Vec::new());
     loop {
-        let page = machine.retained(filter, after.as_ref(), max_items, max_bytes);
+        let page = machine
+            .retained(filter, after.as_ref(), max_items, max_bytes)
+            .read()
+            .unwrap();
         assert!(page.messages.len() <= max_items);
         found.extend(page.messages.iter().map(|stored| retained_parts(stored)));
         after = page.continue_after;
@@ -141,6 +175,7 @@ fn is_bookkeeping(key: &StateKey) -> bool {
         key,
         StateKey::Counters
             | StateKey::ClusterVersion
+            | StateKey::Paging
             | StateKey::Replica(_)
             | StateKey::Body(_)
             | StateKey::BodyIndex(_)

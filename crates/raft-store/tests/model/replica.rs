@@ -10,7 +10,7 @@ use session::Resend;
 use super::effects::named;
 use super::naive_shard::Routes;
 use super::node_view::{NodeView, count_routes};
-use super::records::{Records, Store, decode, load, save};
+use super::records::{Records, Store, decode, load, save, tables};
 use super::tested::Entry;
 
 /// A replica that saves its tables now and then, and may lose everything else.
@@ -52,6 +52,11 @@ impl Restarting {
             prop_assert_eq!(saved, expected, "{:?} of the restarted replica", key);
         }
         Ok(())
+    }
+
+    /// Evicts what it has saved.
+    pub(crate) fn evict(&mut self, cache_bytes: u64) {
+        self.machine.evict(&tables(&self.store), cache_bytes);
     }
 
     /// Every body that `expected` names is in memory or in the tables.
@@ -146,7 +151,7 @@ impl Follower {
     ) -> Result<u32, TestCaseError> {
         let before = self.view.publish_count();
         let mut machine = load(self.shard, store);
-        let effects = machine.catch_up(&self.machine);
+        let effects = machine.catch_up(self.machine.outline());
         check_routes_do_not_flicker(&effects)?;
         self.has_missed |= self.is_behind;
         self.view.carry_out(&effects, false)?;

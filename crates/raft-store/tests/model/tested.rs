@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
+use raft_store::model::encoding::KeyRange;
 use raft_store::{
     Applied, Batch, BodyLookup, Command, Effect, Holder, Machine, ProposerId, Response, ShardId,
     StateKey, StateRecord,
@@ -16,7 +17,7 @@ use super::naive_shard::{Choices, NaiveShard, Outcome, Routes};
 use super::node_view::NodeView;
 use super::records::{
     Records, Store, check_bodies, check_equal, check_sessions, content, decode, read_retained,
-    save, substance,
+    save, substance, tables,
 };
 use super::replica::{Follower, Restarting};
 
@@ -71,6 +72,16 @@ impl Tested {
             (batch.proposer, batch.sequence)
         );
         save(&mut self.machine, &mut self.store);
+        prop_assert_eq!(self.machine.failure(), None);
+        // This replica has no cache, so that it pages constantly. The others have different ones.
+        if self.machine.layout().is_some() {
+            self.machine.evict(&tables(&self.store), 0);
+        }
+        let is_segment = |key: &Vec<u8>| key.starts_with(&KeyRange::SEGMENTS.start);
+        self.saw(
+            "a queue is in segments",
+            self.store.keys().any(is_segment).into(),
+        );
         let before = std::mem::replace(&mut self.records, decode(&self.store));
         let seen = Applied {
             effects: self.with_contents(&applied.effects, &before),
@@ -215,13 +226,13 @@ impl Tested {
     fn follow(&mut self) -> TestCaseResult {
         self.restarting.follow(&self.log)?;
         self.restarting.check_contents(&self.records)?;
-        let digest = self.machine.digest();
-        prop_assert_eq!(self.restarting.machine.digest(), digest);
+        let digest = self.machine.digest().unwrap();
+        prop_assert_eq!(self.restarting.machine.digest().unwrap(), digest);
         if let Some(entry) = self.log.last() {
             self.follower.follow(entry)?;
         }
         if !self.follower.is_behind() {
-            prop_assert_eq!(self.follower.machine.digest(), digest);
+            prop_assert_eq!(self.follower.machine.digest().unwrap(), digest);
             let open = self.open_connections();
             self.follower.view.check_same(&self.view, &open)?;
         }
@@ -245,16 +256,23 @@ impl Tested {
     /// The restarted replica starts from its tables and the log behind them.
     pub(crate) fn restart(&mut self) -> TestCaseResult {
         self.restarting.restart(&self.log)?;
-        prop_assert_eq!(self.restarting.machine.digest(), self.machine.digest());
+        prop_assert_eq!(
+            self.restarting.machine.digest().unwrap(),
+            self.machine.digest().unwrap()
+        );
         self.check_derived(&self.restarting.machine)
     }
 
     /// Content of bodies goes from memory: of this replica, and of the one that is restarted.
     pub(crate) fn evict(&mut self, resident_bytes_max: u64) {
-        let digest = self.machine.digest();
-        self.machine.evict(resident_bytes_max);
-        self.restarting.machine.evict(resident_bytes_max);
-        assert_eq!(self.machine.digest(), digest, "evicting changes nothing");
+        let digest = self.machine.digest().unwrap();
+        self.machine.evict(&tables(&self.store), resident_bytes_max);
+        self.restarting.evict(resident_bytes_max);
+        assert_eq!(
+            self.machine.digest().unwrap(),
+            digest,
+            "evicting changes nothing"
+        );
         assert!(self.machine.take_changes().is_empty());
     }
 
@@ -268,7 +286,10 @@ impl Tested {
         let open = self.open_connections();
         let brought = self.follower.install(&self.store, &self.view, &open)?;
         self.saw("a snapshot brings messages", brought);
-        prop_assert_eq!(self.follower.machine.digest(), self.machine.digest());
+        prop_assert_eq!(
+            self.follower.machine.digest().unwrap(),
+            self.machine.digest().unwrap()
+        );
         self.check_derived(&self.follower.machine)
     }
 

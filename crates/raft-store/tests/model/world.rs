@@ -89,7 +89,27 @@ impl World {
         for node in NODES {
             world.node_up(node)?;
         }
+        // Shard 0 starts with queues in memory, and migrates them if its version is raised.
+        for shard in world.shard_ids().skip(1) {
+            world.raise_version(shard, 6)?;
+        }
         Ok(world)
+    }
+
+    /// From version 6 on, sets tiny segments and migrates what an earlier call has left. The budget
+    /// is never reached, because the model finishes each command in its entry.
+    fn raise_version(&mut self, shard: ShardId, version: u32) -> TestCaseResult {
+        self.apply_one(shard, Command::RaiseVersion { version })?;
+        if version >= 6 {
+            let varying = self.tested(shard).log.len() % 3;
+            let layout = raft_store::Layout {
+                segment_messages: std::num::NonZeroU32::MIN.saturating_add(varying as u32),
+                entry_work: std::num::NonZeroU32::MAX,
+            };
+            self.apply_one(shard, Command::Step)?;
+            self.apply_one(shard, Command::SetLayout(layout))?;
+        }
+        Ok(())
     }
 
     fn shard_ids(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -185,7 +205,7 @@ impl World {
                 rests,
             } => self.deliver_retained(pick, (count, qos), last, rests),
             Action::RaiseVersion { shard, version } => {
-                self.apply_one(self.shard(shard), Command::RaiseVersion { version })?;
+                self.raise_version(self.shard(shard), version)?;
             }
             Action::SetWindow { pick, window } => {
                 self.submit_home(pick, |client_id, epoch| {

@@ -225,7 +225,16 @@ impl<'a> Commands<'a> {
                     unix_s: self.number(),
                 },
                 3 => Command::RaiseVersion { version: 4 },
+                4 => Command::Step,
                 5 => Command::RaiseVersion { version: 6 },
+                7 => {
+                    let sizes = self.byte();
+                    let size = |less: u8| std::num::NonZeroU32::MIN.saturating_add(less.into());
+                    Command::SetLayout(raft_store::Layout {
+                        segment_messages: size(sizes & 3),
+                        entry_work: size(sizes >> 2),
+                    })
+                }
                 6 => Command::SetWindow(command::SetWindow {
                     client_id: self.client(),
                     epoch: self.epoch(),

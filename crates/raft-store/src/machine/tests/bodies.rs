@@ -29,15 +29,16 @@ fn changed_keys(tested: &mut Tested) -> Vec<StateKey> {
 #[test]
 fn only_what_was_handed_out_to_be_written_leaves_memory_oldest_first() {
     let mut tested = with_queue(&["one", "two"]);
-    tested.machine.evict(0);
+    tested.machine.evict(&tables(&tested.rows), 0);
     assert!(matches!(tested.machine.body(1), BodyLookup::Here(_)));
-    tested.machine.take_changes();
+    tested.save(u64::MAX);
     tested.publish(message("t", "three", Qos::AtLeastOnce), None);
-    let two = tested.machine.resident_bytes() - 1;
-    tested.machine.evict(two);
+    // Bodies get half of the cache.
+    let two = 2 * (tested.machine.cached_bytes() - 1);
+    tested.machine.evict(&tables(&tested.rows), two);
     assert_eq!(tested.machine.body(1), BodyLookup::Stored);
     assert!(matches!(tested.machine.body(2), BodyLookup::Here(_)));
-    tested.machine.evict(0);
+    tested.machine.evict(&tables(&tested.rows), 0);
     assert_eq!(tested.machine.body(2), BodyLookup::Stored);
     assert!(matches!(tested.machine.body(3), BodyLookup::Here(_)));
     assert_eq!(tested.machine.body(4), BodyLookup::Gone);
@@ -47,22 +48,33 @@ fn only_what_was_handed_out_to_be_written_leaves_memory_oldest_first() {
 fn an_evicted_message_is_sent_by_name_and_everything_else_is_the_same() {
     let mut here = with_queue(&["one", "two"]);
     let mut evicted = with_queue(&["one", "two"]);
-    evicted.machine.take_changes();
-    evicted.machine.evict(0);
-    assert_eq!(evicted.machine.resident_bytes(), 0);
-    assert_eq!(here.machine.digest(), evicted.machine.digest());
-    assert_eq!(here.machine.digest(), here.reload().digest());
+    evicted.save(0);
+    assert_eq!(evicted.machine.cached_bytes(), 0);
+    assert_eq!(
+        here.machine.digest().unwrap(),
+        evicted.machine.digest().unwrap()
+    );
+    assert_eq!(
+        here.machine.digest().unwrap(),
+        here.reload().digest().unwrap()
+    );
 
     let (epoch, effects) = here.connect_with(|_| {});
     assert_eq!(sent(&effects), ["one", "two"]);
     let (_, effects) = evicted.connect_with(|_| {});
     assert_eq!(sent(&effects), ["?", "?"]);
-    assert_eq!(here.machine.digest(), evicted.machine.digest());
+    assert_eq!(
+        here.machine.digest().unwrap(),
+        evicted.machine.digest().unwrap()
+    );
     for tested in [&mut here, &mut evicted] {
         tested.puback("c", epoch, 1);
         assert_eq!(tested.machine.body(1), BodyLookup::Gone);
     }
-    assert_eq!(here.machine.digest(), evicted.machine.digest());
+    assert_eq!(
+        here.machine.digest().unwrap(),
+        evicted.machine.digest().unwrap()
+    );
 }
 
 #[test]
@@ -96,14 +108,15 @@ fn a_content_is_written_once_and_what_comes_and_goes_never() {
     for (id, is_written) in [(1, true), (2, true), (3, false)] {
         assert_eq!(keys.contains(&StateKey::Body(id)), is_written, "{id}");
     }
-    assert_eq!(tested.machine.resident_bytes(), 0);
+    tested.machine.evict(&tables(&tested.rows), u64::MAX);
+    assert_eq!(tested.machine.cached_bytes(), 0);
 }
 
 #[test]
 fn a_message_that_nobody_takes_gets_no_body() {
     let mut tested = Tested::new();
     tested.publish(message("t", "one", Qos::AtLeastOnce), None);
-    assert_eq!(tested.machine.resident_bytes(), 0);
+    assert_eq!(tested.machine.cached_bytes(), 0);
     assert_eq!(tested.machine.bodies.next, 1);
 }
 

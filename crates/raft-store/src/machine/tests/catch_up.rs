@@ -106,7 +106,7 @@ fn a_node_catches_up_with_everything_that_it_missed() {
     let mut new = Story::new();
     new.go_on();
     let mut machine = new.tested.reload();
-    let effects = machine.catch_up(&old.tested.machine);
+    let effects = machine.catch_up(old.tested.machine.outline());
     follow(&mut old.routes, &effects);
     assert_eq!(old.routes, new.routes);
 
@@ -166,7 +166,7 @@ fn a_node_catches_up_with_everything_that_it_missed() {
 fn nothing_missed_is_only_a_resync() {
     let mut old = Story::new();
     let mut machine = old.tested.reload();
-    let effects = machine.catch_up(&old.tested.machine);
+    let effects = machine.catch_up(old.tested.machine.outline());
     let before = old.routes.clone();
     follow(&mut old.routes, &effects);
     assert_eq!(old.routes, before);

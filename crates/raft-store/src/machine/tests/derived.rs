@@ -57,6 +57,7 @@ impl Derived {
                 | Effect::Close { .. }
                 | Effect::LiveOutbox { .. }
                 | Effect::FencesOver { .. }
+                | Effect::FannedOut { .. }
                 // These are only counted.
                 | Effect::Dropped { .. }
                 | Effect::QueueFull { .. } => {}
@@ -139,7 +140,8 @@ impl Follower {
 
     fn install(&mut self, leader: &Self) {
         let mut machine = reloaded(&leader.machine);
-        self.derived.follow(machine.catch_up(&self.machine));
+        self.derived
+            .follow(machine.catch_up(self.machine.outline()));
         (self.machine, self.applied) = (machine, leader.applied);
     }
 }

@@ -29,7 +29,10 @@ fn set_for(tested: &mut Tested, topic: &str, payload: &str, expiry_s: Option<u32
 
 /// Topics and payloads that a reader of everything sees.
 fn stored(machine: &Machine) -> Vec<(String, String)> {
-    let page = machine.retained(&filter("#"), None, 100, u64::MAX);
+    let page = machine
+        .retained(&filter("#"), None, 100, u64::MAX)
+        .read()
+        .unwrap();
     assert_eq!(page.continue_after, None);
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let pair = |message: &Message| (text(message.topic.as_bytes()), text(&message.payload));
@@ -107,7 +110,10 @@ fn what_expired_is_not_seen_and_makes_room() {
     assert_eq!(stored(&tested.machine), [pair("b", "1")]);
     assert_eq!(tested.machine.retained_count(), 1);
     assert_eq!(tested.machine.retained_bytes(), 2);
-    assert_eq!(tested.machine.digest(), tested.reload().digest());
+    assert_eq!(
+        tested.machine.digest().unwrap(),
+        tested.reload().digest().unwrap()
+    );
 }
 
 #[test]
@@ -120,7 +126,11 @@ fn pages_go_on_where_the_last_one_ended() {
     let mut after = None;
     loop {
         // One byte: a page ends with the message that passes the bound.
-        let page = tested.machine.retained(&filter("+"), after.as_ref(), 2, 1);
+        let page = tested
+            .machine
+            .retained(&filter("+"), after.as_ref(), 2, 1)
+            .read()
+            .unwrap();
         let names = page.messages.iter();
         seen.extend(names.map(|stored| stored.message.topic.as_str().to_owned()));
         after = page.continue_after;
@@ -294,7 +304,10 @@ fn what_is_left_to_read_waits_for_the_next_connection() {
     tell(&mut tested, epoch, &[], true);
     assert!(tested.machine.reads.is_empty());
     assert_eq!(unread(&mut tested, false).1, []);
-    assert_eq!(tested.machine.digest(), tested.reload().digest());
+    assert_eq!(
+        tested.machine.digest().unwrap(),
+        tested.reload().digest().unwrap()
+    );
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn a_setting_is_replaced_by_who_knows_it_and_stays() {
 
     let mut loaded = shard.reload();
     assert_eq!(loaded.settings(), shard.machine.settings());
-    let told = loaded.catch_up(&Machine::new(SHARD));
+    let told = loaded.catch_up(Machine::new(SHARD).outline());
     assert!(told.contains(&Effect::Settings(Arc::clone(loaded.settings()))));
     shard.machine = loaded;
     assert!(shard.set("a", shard.version("a"), None));
@@ -57,6 +57,6 @@ fn a_setting_is_replaced_by_who_knows_it_and_stays() {
     // A node that had the setting learns of its removal, even if it was offline.
     let mut empty = Machine::new(SHARD);
     assert!(shard.set("a", 0, Some("z")));
-    let told = empty.catch_up(&shard.machine);
+    let told = empty.catch_up(shard.machine.outline());
     assert!(told.contains(&Effect::Settings(Arc::default())));
 }

@@ -328,8 +328,7 @@ fn what_a_member_did_not_get_goes_to_another_when_its_session_ends() {
         });
         assert_eq!(numbers(&tested, OutboxTarget::Unplaced).len(), unplaced);
         // Evicted in the meantime: delivery within this shard needs only the reference.
-        tested.machine.take_changes();
-        tested.machine.evict(0);
+        tested.save(0);
         let other = tested.connect("n");
         tested.subscribe("n", other, SHARE, qos);
         for number in numbers(&tested, OutboxTarget::Unplaced) {
@@ -338,8 +337,8 @@ fn what_a_member_did_not_get_goes_to_another_when_its_session_ends() {
         }
         assert_eq!(shares(&tested.machine, &["n"]), [unplaced]);
         assert_eq!(tested.machine.outbox_bytes(), 0);
-        let digest = tested.machine.digest();
-        assert_eq!(tested.reload().digest(), digest);
+        let digest = tested.machine.digest().unwrap();
+        assert_eq!(tested.reload().digest().unwrap(), digest);
     }
 }
 
@@ -374,7 +373,7 @@ fn a_qos_0_will_waits_for_no_place() {
     let (node, incarnation) = (NodeId(2), Incarnation(1));
     tested.apply(&Command::NodeDown { node, incarnation });
     assert_eq!(tested.machine.outbox_targets(), []);
-    assert_eq!(tested.machine.resident_bytes(), 0);
+    assert_eq!(tested.machine.cached_bytes(), 0);
 }
 
 #[test]

@@ -2,16 +2,13 @@
 //! never written.
 
 use crate::model::command;
-use std::collections::BTreeMap;
 
 use super::*;
-use crate::model::encoding::{decode_key, encode_key, encode_record};
+use crate::model::encoding::decode_key;
 use crate::model::state::StateKey;
 
-type Tables = BTreeMap<Vec<u8>, Vec<u8>>;
-
 /// Writes the changes; returns their keys.
-fn save(tested: &mut Tested, tables: &mut Tables) -> Vec<StateKey> {
+fn save(tested: &mut Tested, tables: &mut Rows) -> Vec<StateKey> {
     let changes = tested.machine.take_changes();
     let keys = changes.iter().map(|(key, _)| decode_key(key).unwrap());
     let keys = keys.collect();
@@ -26,13 +23,8 @@ fn save(tested: &mut Tested, tables: &mut Tables) -> Vec<StateKey> {
 }
 
 /// Everything but the contents of bodies is in the tables, and nothing else.
-fn check(tested: &Tested, tables: &Tables) {
-    let mut rows = Tables::new();
-    for key in tested.machine.keys() {
-        if let Some(record) = tested.machine.record(&key) {
-            rows.insert(encode_key(&key), encode_record(&record));
-        }
-    }
+fn check(tested: &Tested, tables: &Rows) {
+    let rows = rows_of(&tested.machine);
     let contents: Vec<u64> = tables
         .keys()
         .filter_map(|key| match decode_key(key).unwrap() {
@@ -40,7 +32,13 @@ fn check(tested: &Tested, tables: &Tables) {
             _ => None,
         })
         .collect();
-    assert_eq!(contents, tested.machine.bodies.ids().collect::<Vec<_>>());
+    let indexes = rows
+        .keys()
+        .filter_map(|key| match decode_key(key).unwrap() {
+            StateKey::BodyIndex(id) => Some(id),
+            _ => None,
+        });
+    assert_eq!(contents, indexes.collect::<Vec<_>>());
     let mut small = tables.clone();
     small.retain(|key, _| !matches!(decode_key(key).unwrap(), StateKey::Body(_)));
     assert_eq!(small, rows);
@@ -52,7 +50,7 @@ fn is_delivery(key: &StateKey) -> bool {
 
 #[test]
 fn a_delivery_that_ends_before_a_save_is_never_written() {
-    let (mut tested, mut tables) = (Tested::new(), Tables::new());
+    let (mut tested, mut tables) = (Tested::new(), Rows::new());
     let epoch = tested.connect("c");
     tested.subscribe("c", epoch, "t", Qos::AtLeastOnce);
     save(&mut tested, &mut tables);
@@ -73,7 +71,7 @@ fn a_delivery_that_ends_before_a_save_is_never_written() {
 /// The new session counts its positions from 1 again, where the tables still have the old ones.
 #[test]
 fn a_new_session_of_a_client_leaves_nothing_of_the_old_one() {
-    let (mut tested, mut tables) = (Tested::new(), Tables::new());
+    let (mut tested, mut tables) = (Tested::new(), Rows::new());
     let epoch = tested.connect("c");
     tested.subscribe("c", epoch, "t", Qos::AtLeastOnce);
     for _ in 0..3 {
@@ -101,7 +99,7 @@ fn a_new_session_of_a_client_leaves_nothing_of_the_old_one() {
 
 #[test]
 fn an_outbox_item_that_leaves_before_a_save_is_never_written() {
-    let (mut tested, mut tables) = (Tested::new(), Tables::new());
+    let (mut tested, mut tables) = (Tested::new(), Rows::new());
     let epoch = tested.connect("c");
     let receive = |tested: &mut Tested, packet_id| {
         tested.answer(&Command::ReceiveExactlyOnce(command::ReceiveExactlyOnce {
@@ -144,7 +142,7 @@ fn an_outbox_item_that_leaves_before_a_save_is_never_written() {
 /// A binary of the first release does not know what commands mean from then on.
 #[test]
 fn a_raised_version_is_a_row_of_a_kind_that_the_first_release_refuses() {
-    let (mut tested, mut tables) = (Tested::new(), Tables::new());
+    let (mut tested, mut tables) = (Tested::new(), Rows::new());
     tested.answer(&Command::RaiseVersion { version: 4 });
     assert!(save(&mut tested, &mut tables).contains(&StateKey::ClusterVersion));
     let first_release = [
@@ -152,8 +150,6 @@ fn a_raised_version_is_a_row_of_a_kind_that_the_first_release_refuses() {
     ];
     let is_known = |key: &Vec<u8>| first_release.contains(&key[0]);
     assert!(!tables.keys().all(is_known), "{tables:?}");
-    let rows = tables.into_iter();
-    let mut rows = rows.map(|(key, value)| (key.into_boxed_slice(), value.into_boxed_slice()));
-    let loaded = Machine::load(ShardId(0), &mut rows).unwrap();
+    let loaded = Machine::load(SHARD, &super::tables(&tables)).unwrap();
     assert_eq!(loaded.cluster_version(), 4);
 }

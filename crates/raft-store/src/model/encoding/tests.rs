@@ -14,7 +14,7 @@ use session::SessionLimits;
 
 use self::strategies::{answers, batch, command, key, message, row};
 use super::{
-    BATCH_FORMAT, BODIES_FROM, EncodingError, body_key, decode_batch, decode_body, decode_command,
+    BATCH_FORMAT, EncodingError, KeyRange, body_key, decode_batch, decode_body, decode_command,
     decode_key, decode_message, decode_record, decode_responses, encode_batch, encode_command,
     encode_key, encode_message, encode_record, encode_responses, message_from_proto,
     message_to_proto, proto,
@@ -207,10 +207,11 @@ fn what_is_on_disk_keeps_its_bytes() {
         b"\xf0\0\0\0\0\0\0\0\x01",
     ];
     assert_eq!(bytes, expected);
-    // A load stops at the first content of a body.
-    let is_content = |key: &StateKey| matches!(key, StateKey::Body(_));
+    // A load skips the bodies.
+    let is_body = |key: &StateKey| matches!(key, StateKey::Body(_) | StateKey::BodyIndex(_));
     for (key, bytes) in one_key_of_each_kind().iter().zip(&bytes) {
-        assert_eq!(bytes[..] >= BODIES_FROM[..], is_content(key));
+        let has = |range: &KeyRange| (&range.start[..]..&range.end[..]).contains(&&bytes[..]);
+        assert_eq!(KeyRange::LOADED.iter().any(has), !is_body(key));
     }
     assert_eq!(bytes[19], body_key(1));
 }
@@ -296,6 +297,14 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
         window: 2,
     }));
     assert_eq!(format(vec![publish(), widen]), 6);
+    let layout = crate::model::paging::Layout {
+        segment_messages: std::num::NonZeroU32::MIN,
+        entry_work: std::num::NonZeroU32::MIN,
+    };
+    assert_eq!(format(vec![encode_command(&Command::SetLayout(layout))]), 6);
+    let step = encode_command(&Command::Step);
+    assert!(super::is_step(&step) && !super::is_step(&publish()));
+    assert_eq!(format(vec![step]), 6);
     assert_eq!(BATCH_FORMAT, 6);
 }
 

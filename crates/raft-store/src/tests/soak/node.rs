@@ -25,6 +25,7 @@ const SECTOR_BYTES: usize = 512;
 /// Small buffers and files, so that a short run exercises what a node does in months.
 const BUDGET: Budget = Budget {
     block_cache_bytes: 1 << 20,
+    state_cache_bytes: 0,
     write_buffer_bytes: 64 << 10,
     log_tail_bytes: 64 << 10,
     table_file_bytes: 16 << 10,
@@ -91,7 +92,7 @@ impl Node {
     }
 
     pub(super) fn digest(&self, shard: usize) -> u64 {
-        self.replica(shard).with_machine(Machine::digest)
+        self.replica(shard).with_machine(Machine::digest).unwrap()
     }
 
     /// How many writes of the log are durable.

@@ -142,6 +142,7 @@ impl NaiveShard {
 
 fn client_records(client_id: &ClientId, client: &Client) -> Substance {
     let record = StateRecord::Session {
+        queue: None,
         epoch: client.epoch,
         holder: client.open,
         formers: client.formers.clone(),

@@ -45,6 +45,7 @@ impl World {
                     key,
                     StateKey::Counters
                         | StateKey::ClusterVersion
+                        | StateKey::Paging
                         | StateKey::Replica(_)
                         | StateKey::Node(_)
                         | StateKey::Taken(_)

@@ -25,6 +25,7 @@ use crate::model::command::{
 };
 use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::member_table::{Member, MemberTable};
+use crate::model::paging::{EndedQueue, FanOut, Layout, PagedQueue, Paging, Pass, SegmentId};
 use crate::model::settings::Setting;
 use crate::model::state::{StateKey, StateRecord};
 
@@ -488,7 +489,11 @@ fn import_command() -> BoxedStrategy<Command> {
 fn cluster_command() -> BoxedStrategy<Command> {
     prop_oneof![
         Just(Command::Barrier),
-        Just(Command::Compare),
+        prop_oneof![
+            Just(Command::Compare),
+            Just(Command::Step),
+            layout().prop_map(Command::SetLayout)
+        ],
         any::<u32>().prop_map(|version| Command::RaiseVersion { version }),
         (any::<u64>(), members(), any::<u64>()).prop_map(|(upto, members, unix_s)| {
             Command::Recover(Recover {
@@ -614,6 +619,7 @@ fn response() -> impl Strategy<Value = Response> {
     ];
     prop_oneof![
         Just(Response::Done),
+        any::<u64>().prop_map(|number| Response::Deferred { number }),
         select(refusals).prop_map(Response::Refused),
         incarnation().prop_map(|incarnation| Response::NodeUp { incarnation }),
         (epoch(), any::<(bool, bool, bool)>()).prop_map(
@@ -673,6 +679,7 @@ pub(super) fn key() -> BoxedStrategy<StateKey> {
     };
     prop_oneof![
         Just(StateKey::Counters),
+        paging_row().prop_map(|(key, _)| key),
         Just(StateKey::ClusterVersion),
         node().prop_map(StateKey::Replica),
         Just(StateKey::Members),
@@ -705,15 +712,17 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         vec((epoch(), holder()), 0..3),
         option::of(meta()),
         option::of(utf8()),
+        option::of(paged_queue()),
     )
         .prop_map(
-            |(epoch, holder, formers, hosted, owner)| StateRecord::Session {
+            |(epoch, holder, formers, hosted, owner, queue)| StateRecord::Session {
                 epoch,
                 holder,
                 formers,
                 hosted,
                 owner,
                 restored: false,
+                queue,
             },
         );
     let a = || ClientId::new("a").unwrap();
@@ -721,6 +730,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
     let target = OutboxTarget::Shard(ShardId(1));
     prop_oneof![
         (Just(StateKey::Counters), counters()),
+        paging_row(),
         (
             Just(StateKey::ClusterVersion),
             any::<u32>().prop_map(StateRecord::ClusterVersion)
@@ -871,4 +881,114 @@ fn retained_read_record() -> impl Strategy<Value = StateRecord> {
 
 fn inbound_record() -> impl Strategy<Value = StateRecord> {
     btree_set(packet_id(), 0..5).prop_map(|ids| StateRecord::Inbound(ids.into_iter().collect()))
+}
+
+fn layout() -> impl Strategy<Value = Layout> {
+    any::<(std::num::NonZeroU32, std::num::NonZeroU32)>().prop_map(
+        |(segment_messages, entry_work)| Layout {
+            segment_messages,
+            entry_work,
+        },
+    )
+}
+
+fn paged_queue() -> impl Strategy<Value = PagedQueue> {
+    let positions = (0..u64::MAX / 2, 1..u64::MAX / 2);
+    let parts = (
+        any::<(u64, u64)>(),
+        layout(),
+        positions,
+        option::of(timestamp()),
+    );
+    parts.prop_map(
+        |((id, bytes), layout, (first, len), oldest_expires_at)| PagedQueue {
+            id,
+            segment_messages: layout.segment_messages,
+            first,
+            len,
+            bytes,
+            oldest_expires_at,
+        },
+    )
+}
+
+fn segment() -> impl Strategy<Value = StateRecord> {
+    let body = (any::<u64>(), any::<u32>(), option::of(timestamp()));
+    let options = (
+        any::<(bool, bool)>(),
+        vec(identifier(), 0..2),
+        option::weighted(0.2, filter()),
+    );
+    let delivery = (body, options).prop_map(
+        |((id, size_bytes, expires_at), ((is_qos_1, retain), identifiers, share))| {
+            session::Delivery {
+                body: session::Body::Stored(session::BodyRef {
+                    id,
+                    size_bytes,
+                    expires_at,
+                }),
+                qos: if is_qos_1 {
+                    Qos::AtLeastOnce
+                } else {
+                    Qos::ExactlyOnce
+                },
+                retain,
+                identifiers,
+                share: share.map(Arc::new),
+            }
+        },
+    );
+    vec(delivery, 1..12).prop_map(|deliveries| StateRecord::Segment(deliveries.into()))
+}
+
+fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
+    let turns = (option::of(client_id()), option::of(client_id()));
+    let paging =
+        (layout(), any::<[u64; 4]>(), turns).prop_map(|(layout, counters, turns)| Paging {
+            layout,
+            next_queue: counters[0],
+            next_fan_out: counters[1],
+            last_rejected: counters[2],
+            expiring_bodies: counters[3],
+            last_publisher: turns.0,
+            last_filled: turns.1,
+        });
+    let fan_out = (
+        client_id(),
+        topic(),
+        qos(),
+        any::<(u64, bool, Option<u64>, bool)>(),
+    )
+        .prop_map(
+            |(publisher, topic, qos, (body, retain, retained_version, rejected))| FanOut {
+                publisher,
+                body,
+                topic,
+                qos,
+                retain,
+                retained_version,
+                rejected,
+            },
+        );
+    let pass = (1..=u32::MAX, client_id()).prop_map(|(messages, after)| Pass { messages, after });
+    let ended =
+        (client_id(), paged_queue()).prop_map(|(client_id, queue)| EndedQueue { client_id, queue });
+    let id = (0..3_u64, any::<u64>()).prop_map(|(queue, index)| SegmentId { queue, index });
+    prop_oneof![
+        (Just(StateKey::Paging), paging.prop_map(StateRecord::Paging)),
+        (
+            any::<u64>().prop_map(StateKey::FanOut),
+            fan_out.prop_map(StateRecord::FanOut)
+        ),
+        (
+            client_id().prop_map(StateKey::Pass),
+            pass.prop_map(StateRecord::Pass)
+        ),
+        (
+            any::<u64>().prop_map(StateKey::EndedQueue),
+            ended.prop_map(StateRecord::EndedQueue)
+        ),
+        (id.prop_map(StateKey::Segment), segment()),
+    ]
+    .boxed()
 }

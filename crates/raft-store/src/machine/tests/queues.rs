@@ -1,0 +1,357 @@
+//! Paged queues: what is read and kept in memory, the bounded work on them, and their migration.
+
+use session::{DropCause, QueueOverflow};
+
+use super::*;
+use crate::machine::{ReadError, StateError, VisitRow};
+use crate::model::encoding::{KeyRange, decode_key, encode_key};
+use crate::model::paging::SegmentId;
+use crate::model::state::StateKey;
+
+/// Adds an offline session `c` with `count` queued messages, numbered from 0.
+fn queue(tested: &mut Tested, count: usize, expiry_s: Option<u32>) {
+    let epoch = tested.connect("c");
+    tested.subscribe("c", epoch, "t", Qos::AtLeastOnce);
+    tested.disconnect("c", epoch, Ending::Normal);
+    for number in 0..count {
+        let mut message = message("t", &number.to_string(), Qos::AtLeastOnce);
+        message.properties.message_expiry_interval = expiry_s;
+        tested.publish(message, None);
+    }
+}
+
+/// Returns the body IDs and packet IDs of the sent messages.
+fn sends(effects: &[Effect]) -> Vec<(u64, u16)> {
+    let send = |effect: &Effect| match effect {
+        Effect::Send {
+            delivery,
+            packet_id,
+            ..
+        } => Some((delivery.body.id(), packet_id.get())),
+        _ => None,
+    };
+    effects.iter().filter_map(send).collect()
+}
+
+/// Connects `c`, acknowledges everything, and returns the body IDs in the order sent.
+fn drain(tested: &mut Tested) -> Vec<u64> {
+    let (epoch, effects) = tested.connect_with(|_| {});
+    let mut all = sends(&effects);
+    all.extend(sends(&tested.finish_steps().concat()));
+    let mut next = 0;
+    while let Some((_, packet_id)) = all.get(next).copied() {
+        all.extend(sends(&tested.puback("c", epoch, packet_id)));
+        next += 1;
+    }
+    all.into_iter().map(|(body, _)| body).collect()
+}
+
+fn dropped(effects: &[Effect], cause: DropCause) -> usize {
+    let is_drop = |effect: &&Effect| **effect == Effect::Dropped { cause };
+    effects.iter().filter(is_drop).count()
+}
+
+fn count_rows(tested: &Tested, is_counted: impl Fn(&StateKey) -> bool) -> usize {
+    let keys = tested.rows.keys().map(|key| decode_key(key).unwrap());
+    keys.filter(is_counted).count()
+}
+
+fn is_of_a_message(key: &StateKey) -> bool {
+    use StateKey::{Body, BodyIndex, Delivery, EndedQueue, Segment};
+    matches!(
+        key,
+        Body(_) | BodyIndex(_) | Delivery(..) | EndedQueue(_) | Segment(_)
+    )
+}
+
+/// Tables in which no segment or body can be read.
+#[derive(Debug)]
+struct Unreadable(Rows);
+
+impl Tables for Unreadable {
+    fn get(&self, _: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        Err(ReadError::Storage("injected".to_owned()))
+    }
+
+    fn scan(&self, range: KeyRange, visit: &mut VisitRow<'_>) -> Result<(), ReadError> {
+        assert!(KeyRange::LOADED.contains(&range), "{range:?}");
+        self.0.scan(range, visit)
+    }
+}
+
+#[test]
+fn a_saved_backlog_uses_no_memory_and_drains_in_order() {
+    let mut tested = Tested::paged(8, 1000);
+    queue(&mut tested, 500, None);
+    tested.save(0);
+    assert_eq!(tested.machine.cached_bytes(), 0);
+    assert_eq!(tested.machine.queue_len(&client("c")), 500);
+    assert_eq!(tested.machine.next_position(&client("c")), Some(501));
+    assert_eq!(tested.machine.tally(None, 9).0.queued_messages, 500);
+    let page = tested.machine.deliveries_from(&client("c"), 7, 12).unwrap();
+    let page: Vec<_> = page.iter().map(|(at, record)| (*at, record.body)).collect();
+    assert_eq!(page, (7..19).zip(7..19).collect::<Vec<_>>());
+
+    assert_eq!(drain(&mut tested), (1..=500).collect::<Vec<_>>());
+    assert!(!tested.machine.take_wanted_keys().is_empty());
+    tested.restart();
+    assert_eq!(count_rows(&tested, is_of_a_message), 0);
+}
+
+#[test]
+fn loading_reads_no_backlog_and_a_failed_read_is_reported() {
+    let mut tested = Tested::paged(8, 1000);
+    queue(&mut tested, 50, Some(60));
+    tested.save(0);
+    let unreadable: Arc<dyn Tables> = Arc::new(Unreadable(tested.rows.clone()));
+    tested.machine = Machine::load(SHARD, &unreadable).unwrap();
+    assert_eq!(tested.machine.queue_len(&client("c")), 50);
+    assert!(tested.machine.bodies.has_expiring());
+    assert_eq!(tested.machine.failure(), None);
+    tested.connect("c");
+    assert!(matches!(
+        tested.machine.failure(),
+        Some(ReadError::Storage(_))
+    ));
+}
+
+#[test]
+fn a_missing_row_fails_the_verification_and_the_entry_that_needs_it() {
+    let segment = StateKey::Segment(SegmentId { queue: 1, index: 2 });
+    for key in [segment, StateKey::BodyIndex(20), StateKey::Body(20)] {
+        let mut tested = Tested::paged(8, 1000);
+        queue(&mut tested, 50, None);
+        tested.save(0);
+        tested.rows.remove(&encode_key(&key)).unwrap();
+        tested.machine = Machine::load(SHARD, &tables(&tested.rows)).unwrap();
+        let error = tested.machine.verify().unwrap_err();
+        assert!(matches!(
+            error,
+            StateError::Missing(_) | StateError::Read(_)
+        ));
+        tested.connect_with(|connect| connect.clean_start = true);
+        // Apply never reads content.
+        let expected = (key != StateKey::Body(20)).then_some(ReadError::Missing(key));
+        assert_eq!(tested.machine.failure(), expected.as_ref());
+    }
+}
+
+#[test]
+fn a_queue_that_fills_and_empties_between_saves_is_never_written() {
+    let mut tested = Tested::paged(4, 1000);
+    queue(&mut tested, 30, None);
+    assert_eq!(drain(&mut tested).len(), 30);
+    let changes = tested.machine.take_changes();
+    let is_segment = |(key, _): &(Vec<u8>, _)| key.starts_with(&KeyRange::SEGMENTS.start);
+    assert!(!changes.iter().any(is_segment));
+}
+
+#[test]
+fn the_queue_of_an_ended_session_is_deleted_in_steps() {
+    let mut tested = Tested::paged(8, 20);
+    queue(&mut tested, 300, None);
+    let (epoch, effects) = tested.connect_with(|connect| connect.clean_start = true);
+    assert_eq!(dropped(&effects, DropCause::SessionEnded), 20);
+    tested.restart();
+
+    // The new session is unaffected.
+    tested.subscribe("c", epoch, "t", Qos::AtLeastOnce);
+    let effects = tested.publish(message("t", "new", Qos::AtLeastOnce), None);
+    assert_eq!(sent(&effects), ["new"]);
+    tested.puback("c", epoch, 1);
+
+    let steps = tested.finish_steps();
+    let counts: Vec<_> = steps
+        .iter()
+        .map(|step| dropped(step, DropCause::SessionEnded))
+        .collect();
+    assert_eq!(counts, [20; 14]);
+    tested.restart();
+    assert_eq!(count_rows(&tested, is_of_a_message), 0);
+}
+
+/// [MQTT-3.3.2-5]
+#[test]
+fn expired_messages_are_dropped_in_steps_and_later_ones_keep_their_order() {
+    let mut tested = Tested::paged(8, 20);
+    queue(&mut tested, 300, Some(5));
+    tested.publish(message("t", "first", Qos::AtLeastOnce), None);
+    tested.wait_s(5);
+    let (_, effects) = tested.connect_with(|_| {});
+    assert_eq!(dropped(&effects, DropCause::Expired), 21);
+    let effects = tested.publish(message("t", "second", Qos::AtLeastOnce), None);
+    assert_eq!(sent(&effects), [""; 0]);
+    tested.restart();
+    let steps = tested.finish_steps();
+    assert!(steps.iter().all(|step| step.len() <= 21));
+    assert_eq!(sends(&steps.concat()), [(301, 1), (302, 2)]);
+    assert!(!tested.machine.waits_for_time());
+}
+
+#[test]
+fn expired_messages_that_wait_for_steps_displace_no_new_message() {
+    let mut tested = Tested::paged(8, 2);
+    let (epoch, _) = tested.connect_with(|connect| connect.limits.queue_bytes_max = 100);
+    tested.subscribe("c", epoch, "t", Qos::AtLeastOnce);
+    tested.disconnect("c", epoch, Ending::Normal);
+    for _ in 0..14 {
+        let mut small = message("t", "x", Qos::AtLeastOnce);
+        small.properties.message_expiry_interval = Some(1);
+        tested.publish(small, None);
+    }
+    let queued = tested.machine.queue_len(&client("c"));
+    tested.wait_s(1);
+    tested.publish(message("t", &"x".repeat(99), Qos::AtLeastOnce), None);
+    assert_eq!(drain(&mut tested), [15], "{queued} had expired");
+}
+
+#[test]
+fn drop_oldest_reaches_a_lowered_limit_with_bounded_work() {
+    let mut tested = Tested::paged(8, 20);
+    queue(&mut tested, 300, None);
+    let (epoch, _) = tested.connect_with(|connect| {
+        connect.limits.queue_messages_max = 5;
+        connect.limits.queue_overflow = QueueOverflow::DropOldest;
+    });
+    tested.disconnect("c", epoch, Ending::Normal);
+    for _ in 0..20 {
+        let effects = tested.publish(message("t", "new", Qos::AtLeastOnce), None);
+        assert!((1..=21).contains(&dropped(&effects, DropCause::QueueFullOldest)));
+    }
+    assert_eq!(tested.machine.queue_len(&client("c")), 5);
+    // The first ten were in flight.
+    let kept = tested
+        .machine
+        .deliveries_from(&client("c"), 11, 99)
+        .unwrap();
+    assert!(kept.iter().map(|(_, record)| record.body).eq(316..=320));
+}
+
+#[test]
+fn a_layout_requires_cluster_version_6() {
+    let mut tested = Tested::new();
+    tested.answer(&Command::RaiseVersion { version: 5 });
+    let response = tested.answer(&Command::SetLayout(layout(8, 20)));
+    assert!(matches!(response, Response::Refused(_)));
+    queue(&mut tested, 30, None);
+    tested.save(0);
+    assert_eq!(
+        count_rows(&tested, |key| matches!(key, StateKey::Delivery(..))),
+        30
+    );
+    let is_new = |key: &StateKey| matches!(key, StateKey::Paging | StateKey::Segment(_));
+    assert_eq!(count_rows(&tested, is_new), 0);
+}
+
+#[test]
+fn an_old_queue_migrates_in_steps_across_restarts_and_new_messages() {
+    let mut tested = Tested::new();
+    queue(&mut tested, 100, Some(600));
+    tested.restart();
+    tested.set_layout(8, 7);
+    let is_row = |key: &StateKey| matches!(key, StateKey::Delivery(..));
+    for left in (0..100)
+        .rev()
+        .step_by(7)
+        .map(|left: usize| left.saturating_sub(6))
+    {
+        tested.publish(message("t", "new", Qos::AtLeastOnce), None);
+        tested.apply(&Command::Step);
+        tested.restart();
+        assert_eq!(count_rows(&tested, is_row), left);
+    }
+    assert!(!tested.machine.needs_step());
+    assert_eq!(drain(&mut tested), (1..=115).collect::<Vec<_>>());
+    tested.restart();
+    assert_eq!(count_rows(&tested, is_of_a_message), 0);
+}
+
+#[test]
+fn connections_of_a_failed_node_are_closed_in_steps_or_when_their_client_returns() {
+    let mut tested = Tested::paged(8, 12);
+    for number in 10..40 {
+        tested.connect_with(|connect| {
+            connect.client_id = client(&number.to_string());
+            connect.will = Some(will(0));
+        });
+    }
+    let (node, incarnation) = (NodeId(1), Incarnation(1));
+    tested.apply(&Command::NodeDown { node, incarnation });
+    assert_eq!(tested.machine.connected_count(), 26);
+    tested.restart();
+    let (response, _) = tested.connect_answered(|connect| {
+        connect.client_id = client("39");
+        connect.holder.node = NodeId(2);
+    });
+    assert!(matches!(
+        response,
+        Response::Connected {
+            session_present: true,
+            formers: false,
+            ..
+        }
+    ));
+    assert_eq!(tested.finish_steps().len(), 7);
+    assert_eq!(tested.machine.connected_count(), 1);
+    assert_eq!(tested.machine.due_wills(tested.now(), 99).len(), 30);
+}
+
+#[test]
+fn recovery_closes_every_connection_and_requeues_in_order() {
+    let mut tested = Tested::paged(8, 4);
+    queue(&mut tested, 30, None);
+    for other in ["a", "b"] {
+        tested.connect(other);
+    }
+    tested.connect("c");
+    tested.finish_steps();
+    let (node, incarnation) = (NodeId(1), Incarnation(1));
+    tested.apply(&Command::NodeDown { node, incarnation });
+    tested.apply(&Command::Recover(command::Recover {
+        lanes: BTreeMap::new(),
+        members: BTreeMap::new(),
+        unix_s: 0,
+    }));
+    assert_eq!(tested.machine.connected_count(), 0);
+    tested.finish_steps();
+    tested.restart();
+    let deliveries = tested.machine.deliveries_from(&client("c"), 0, 99).unwrap();
+    let bodies = deliveries
+        .iter()
+        .map(|(_, record)| (record.body, record.phase));
+    assert!(bodies.eq((1..=30).map(|body| (body, session::DeliveryPhase::Queued))));
+}
+
+#[test]
+fn retained_payloads_leave_memory_once_saved() {
+    let mut tested = Tested::new();
+    let set = |tested: &mut Tested, topic: &str, payload: &str| {
+        tested.answer(&Command::SetRetained(command::SetRetained {
+            client_id: client("p"),
+            epoch: None,
+            message: message(topic, payload, Qos::AtLeastOnce),
+            limits: command::RetainedLimits {
+                messages_max: 9,
+                bytes_max: 999,
+            },
+        }));
+    };
+    for topic in ["a", "b", "c"] {
+        set(&mut tested, topic, "old");
+    }
+    tested.save(0);
+    assert_eq!(tested.machine.cached_bytes(), 0);
+    set(&mut tested, "b", "new");
+    set(&mut tested, "c", "");
+    tested.machine.evict(&tables(&tested.rows), 0);
+    let page = tested
+        .machine
+        .retained(&filter("#"), None, 9, 999)
+        .read()
+        .unwrap();
+    let payloads = page
+        .messages
+        .iter()
+        .map(|stored| &stored.message.payload[..]);
+    assert!(payloads.eq([b"old", b"new"]));
+}
