@@ -54,6 +54,9 @@ async fn random_faults_break_no_promise_to_random_clients() {
         target: "nemesis",
         nodes: 5,
         founders: 3,
+        // Sizes so small that queues are always paged, and most fan-outs take steps.
+        storage: "segment_messages = 2\nstate_cache = 0",
+        cluster: "entry_work = 3".to_owned(),
         ..ClusterOptions::new(binary())
     };
     let mut cluster = Cluster::start(name, options).await;

@@ -6,4 +6,5 @@ mod disk_full;
 mod durable_names;
 mod fsync;
 mod interrupted_start;
+pub(crate) mod paging;
 pub(crate) mod snapshots;

@@ -2,6 +2,7 @@
 //! between them.
 
 pub(crate) mod backlog;
+pub(crate) mod broadcast_pace;
 pub(crate) mod budget;
 pub(crate) mod connect_order;
 pub(crate) mod connection_status;

@@ -390,7 +390,7 @@ async fn the_disk_space_of_a_drained_queue_comes_back() {
     // What is on the disk leaves the memory with the next save.
     let resident = || {
         let shard = cluster.shard(node, SHARD);
-        shard.with_machine(|machine| machine.resident_bytes())
+        shard.with_machine(|machine| machine.cached_bytes())
     };
     wait_until("the queue leaves the memory", || resident() < 10 << 20).await;
 

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use codec::{ProtocolVersion, Qos};
 use serde_json::{Value, json};
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
@@ -12,7 +13,8 @@ use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
 use crate::cli::commands::ask;
 use crate::harness::access::Files;
 use crate::harness::load::{Load, note_acknowledged};
-use crate::harness::scene::{End, options};
+use crate::harness::scene::{End, options, payloads, publish_all, publisher};
+use crate::storage::paging::{expect_backlog, pending, subscribe_offline};
 
 /// Messages that every publisher has acknowledged before the next node is replaced.
 const BEFORE_CHANGE: usize = 20;
@@ -215,6 +217,60 @@ async fn an_upgrade_node_by_node_loses_and_repeats_nothing() {
 async fn an_upgrade_by_kills_loses_and_repeats_nothing() {
     let name = "an_upgrade_by_kills_loses_and_repeats_nothing";
     upgrade_with_rollbacks(name, PREVIOUS, End::Killed).await;
+}
+
+#[tokio::test]
+async fn a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migration() {
+    let name = "a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migration";
+    let Some(mut upgrade) = Upgrade::start(name, PREVIOUS).await else {
+        return;
+    };
+    subscribe_offline(&upgrade.cluster, "sleeper", "backlog").await;
+    let backlog = payloads("backlog", 0..12_000);
+    let mut parts = backlog.chunks(3000);
+    let mut queue_more = async |cluster: &Cluster| {
+        let mut sender = publisher(cluster, 1, "sender", ProtocolVersion::V5).await;
+        publish_all(
+            &mut sender,
+            Qos::AtLeastOnce,
+            "backlog",
+            parts.next().unwrap(),
+        )
+        .await;
+    };
+    queue_more(&upgrade.cluster).await;
+    upgrade.replace(1, End::Stopped, Binary::New).await;
+    queue_more(&upgrade.cluster).await;
+    upgrade.replace(1, End::Killed, Binary::Old).await;
+    queue_more(&upgrade.cluster).await;
+    for id in upgrade.cluster.ids() {
+        // One delivery per step, so that the migration lasts long enough to be interrupted.
+        let slow = |text: String| text.replace("[cluster]\n", "[cluster]\nentry_work = 1\n");
+        upgrade.cluster.reconfigure(id, slow);
+        upgrade.replace(id, End::Stopped, Binary::New).await;
+    }
+    ask(upgrade.cluster.admin(1), &["compare"]).await;
+    upgrade.finalize().await;
+
+    let is_migrating = async |cluster: &Cluster| pending(cluster, 1, "migrate").await > Some(0.0);
+    wait_until("the migration starts", READY_WITHIN, async || {
+        is_migrating(&upgrade.cluster).await
+    })
+    .await;
+    upgrade.cluster.kill_all();
+    for id in upgrade.cluster.ids() {
+        let faster = |text: String| text.replace("entry_work = 1\n", "entry_work = 50\n");
+        upgrade.cluster.reconfigure(id, faster);
+    }
+    upgrade.cluster.restart_all().await;
+    queue_more(&upgrade.cluster).await;
+    wait_until("the migration ends", READY_WITHIN, async || {
+        pending(&upgrade.cluster, 1, "migrate").await == Some(0.0)
+    })
+    .await;
+    ask(upgrade.cluster.admin(1), &["compare"]).await;
+    expect_backlog(&upgrade.cluster, 2, "sleeper", &backlog).await;
+    upgrade.finish().await;
 }
 
 /// The previous release supports disk replacement, so the cluster version need not rise.

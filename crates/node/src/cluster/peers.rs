@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use codec::{ClientId, TopicFilter};
@@ -161,6 +162,7 @@ impl Peers for PeerService {
             peer,
             from: from_incarnation,
             receipts: Arc::default(),
+            must_pause: AtomicBool::new(false),
         };
         local.tasks.spawn(async move {
             if let Err(status) = stream.run(frames, &acks).await {
@@ -253,6 +255,8 @@ struct LiveReceiver {
     from: Incarnation,
     /// Items held for slow subscribers. The end of the stream releases them all.
     receipts: Arc<Receipts>,
+    /// Whether the last item filled a round of broadcast deliveries.
+    must_pause: AtomicBool,
 }
 
 impl LiveReceiver {
@@ -292,7 +296,13 @@ impl LiveReceiver {
                 }
             }
             let taken = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-            upto = with_deferred_wakeups(|| self.take_all(batch))?;
+            let mut batch = batch.into_iter();
+            while batch.len() > 0 {
+                upto = with_deferred_wakeups(|| self.take_round(&mut batch))?;
+                if self.must_pause.swap(false, Ordering::Relaxed) {
+                    self.local.registry.broadcasts.ready().await;
+                }
+            }
             unacknowledged = unacknowledged.saturating_add(taken);
             if unacknowledged >= ITEMS_PER_ACK_MAX {
                 acks.send(Ok(self.ack(upto)))
@@ -313,10 +323,12 @@ impl LiveReceiver {
         }
     }
 
-    /// Processes items in order, and returns the sequence number of the last one.
-    fn take_all(&self, batch: Vec<LiveFrame>) -> Result<u64, Status> {
+    /// Processes items in order until a broadcast must pause. Returns the last sequence number.
+    fn take_round(&self, batch: &mut impl Iterator<Item = LiveFrame>) -> Result<u64, Status> {
         let mut upto = 0;
-        for frame in batch {
+        while !self.must_pause.load(Ordering::Relaxed)
+            && let Some(frame) = batch.next()
+        {
             let Some(FrameKind::Item(item)) = frame.kind else {
                 return Err(Status::invalid_argument("expected an item"));
             };
@@ -431,6 +443,8 @@ impl LiveReceiver {
                 since: None,
             };
             let delivered = self.local.registry.deliver(&client_id, &live_message);
+            self.must_pause
+                .store(delivered.must_pause, Ordering::Relaxed);
             if let Some(lagging) = &delivered.lagging {
                 self.receipts.hold(sequence, lagging);
             }

@@ -275,7 +275,7 @@ impl Connection {
     /// Delivers a message to this node's connected sessions. Returns the number of slow subscribers
     /// that delay the acknowledgement (0 or 1), and whether a session matched.
     fn deliver_here(
-        &self,
+        &mut self,
         message: &Message,
         tag: Option<u64>,
         retained_version: Option<u64>,
@@ -291,6 +291,9 @@ impl Connection {
             since: Some(self.arrived),
         };
         let delivered = registry.deliver(&self.client.client_id, &live_message);
+        if delivered.must_pause {
+            self.waits_for = Some(Destination::Subscribers);
+        }
         let (Some(tag), Some(lagging)) = (tag, &delivered.lagging) else {
             return (0, delivered.matched > 0);
         };

@@ -42,6 +42,8 @@ pub(crate) enum Destination {
     Peer(NodeId),
     /// The messages that this incarnation holds for members of shared subscriptions.
     Shared,
+    /// The local subscribers of a broadcast.
+    Subscribers,
 }
 
 /// One incarnation of this node.
@@ -162,6 +164,7 @@ impl LocalIncarnation {
             Destination::Shard(shard) => self.proposer(shard).is_some_and(|queue| queue.is_full()),
             Destination::Peer(peer) => self.links.get(&peer).is_some_and(|queue| queue.is_full()),
             Destination::Shared => self.held.is_full(),
+            Destination::Subscribers => self.registry.broadcasts.is_full(),
         }
     }
 
@@ -187,6 +190,7 @@ impl LocalIncarnation {
                 }
             }
             Destination::Shared => self.held.ready().await,
+            Destination::Subscribers => self.registry.broadcasts.ready().await,
         }
     }
 

@@ -12,6 +12,7 @@ use router::{Affinity, Match, Router, SharedTable};
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
+use crate::delivery::broadcast_pace::BroadcastPace;
 use crate::delivery::budget::{Budget, LARGE_BYTES};
 use crate::delivery::connect_order::Turns;
 use crate::delivery::connection_status::ConnectionDetails;
@@ -32,6 +33,8 @@ pub(crate) struct Registry {
     turn: AtomicU64,
     /// Orders the CONNECTs of each client.
     pub(crate) turns: Turns,
+    /// Paces messages with many subscribers.
+    pub(crate) broadcasts: BroadcastPace,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
     /// Number of fences. Every message checks it, and it is almost always 0.
     fence_count: AtomicUsize,
@@ -139,6 +142,8 @@ impl LiveMessage<'_> {
 /// The result of delivering a message on the live plane.
 #[derive(Debug, Default)]
 pub(crate) struct Delivered {
+    /// The message was a broadcast, and its publisher must wait for the next round.
+    pub(crate) must_pause: bool,
     /// Number of local sessions that matched.
     pub(crate) matched: u32,
     /// The lagging QoS 1 or 2 subscriber with the largest backlog, if any.
@@ -302,6 +307,7 @@ impl Registry {
         };
         live.router
             .route(&message.topic, is_publisher, &mut matches);
+        delivered.must_pause = self.broadcasts.record(matches.len());
         let mut body = None;
         let bytes = message.size();
         for matched in matches {

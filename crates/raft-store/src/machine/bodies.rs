@@ -4,6 +4,9 @@
 //! never changes. Apply reads an index on demand, and never reads content. **No replicated state
 //! depends on what is cached**; only an effect may carry a reference instead of the content.
 //!
+//! Once the shard has a layout, an odd ID marks a *sole* body: it has one reference and no expiry
+//! time, so it needs no index, and releasing it needs no read.
+//!
 //! Invariants:
 //! - IDs increase, so the unsaved bodies are exactly those from `saved_below` on. They are cached
 //!   with their content. A body created and released between two saves is never written.
@@ -19,7 +22,9 @@ use session::{Body, BodyRef, StoredMessage};
 
 use super::Machine;
 use super::tables::{ReadError, Reader, try_scan};
-use crate::model::encoding::{KeyRange, decode_key, encode_key, encode_record};
+use crate::model::encoding::{
+    KeyRange, body_key, decode_body, decode_key, encode_key, encode_record,
+};
 use crate::model::state::{StateKey, StateRecord};
 
 /// Memory of a cached index.
@@ -37,6 +42,8 @@ pub(super) struct Bodies {
     cached_bytes: u64,
     /// The ID for the next body.
     pub(super) next: u64,
+    /// The first ID whose parity marks a sole body.
+    pub(super) marked_from: u64,
     /// Every body with a lower ID has been saved or deleted.
     saved_below: u64,
     /// Number of bodies with an expiry time, cached or not.
@@ -66,6 +73,14 @@ pub(super) struct NewBody {
     pub(super) reference: BodyRef,
 }
 
+/// How many deliveries and outbox items may refer to a new body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Referrers {
+    /// At most one delivery, of an unshared subscription.
+    One,
+    Any,
+}
+
 /// The location of a body's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BodyLookup {
@@ -78,6 +93,16 @@ pub enum BodyLookup {
 }
 
 impl CachedBody {
+    /// Stands for a sole body that is being released; its other metadata is not needed.
+    const SOLE: Self = Self {
+        content: None,
+        references: 1,
+        size_bytes: 0,
+        expires_at: None,
+        qos: Qos::AtLeastOnce,
+        retain: false,
+    };
+
     /// Converts the record under `StateKey::BodyIndex(id)`.
     pub(super) fn from_index(id: u64, record: &StateRecord) -> Result<Self, ReadError> {
         let StateRecord::BodyIndex {
@@ -100,7 +125,7 @@ impl CachedBody {
         })
     }
 
-    pub(super) fn read(reader: &Reader, id: u64) -> Result<Self, ReadError> {
+    fn read(reader: &Reader, id: u64) -> Result<Self, ReadError> {
         Self::from_index(id, &reader.record(&StateKey::BodyIndex(id))?)
     }
 
@@ -140,6 +165,7 @@ impl Bodies {
             cached: BTreeMap::new(),
             cached_bytes: 0,
             next,
+            marked_from: u64::MAX,
             saved_below: next,
             expiring: 0,
             changed: BTreeSet::new(),
@@ -154,8 +180,11 @@ impl Bodies {
         message: &Message,
         expires_at: Option<Timestamp>,
         retained_version: Option<u64>,
+        referrers: Referrers,
     ) -> NewBody {
-        let id = self.next;
+        let is_sole = referrers == Referrers::One && expires_at.is_none();
+        let skips = self.next >= self.marked_from && self.is_sole(self.next) != is_sole;
+        let id = self.next.saturating_add(skips.into());
         self.next = id.saturating_add(1);
         // Copied, so that a queued message does not keep its whole entry alive.
         let stored = Arc::new(StoredMessage {
@@ -179,12 +208,31 @@ impl Bodies {
         NewBody { stored, reference }
     }
 
+    /// Returns whether a body has exactly one reference and no index.
+    pub(super) fn is_sole(&self, id: u64) -> bool {
+        id >= self.marked_from && !id.is_multiple_of(2)
+    }
+
+    /// Reads the metadata of a body from the tables.
+    pub(super) fn read_reference(&self, id: u64) -> Result<BodyRef, ReadError> {
+        if !self.is_sole(id) {
+            return Ok(CachedBody::read(&self.reader, id)?.reference(id));
+        }
+        let content = self.reader.tables.get(&body_key(id))?;
+        let content = content.ok_or(ReadError::Missing(StateKey::Body(id)))?;
+        Ok(decode_body(id, content)?.reference())
+    }
+
     /// Returns the index of a body that has a reference. `None` if the read failed.
     pub(super) fn load(&mut self, id: u64) -> Option<&mut CachedBody> {
+        let is_sole = self.is_sole(id);
         match self.cached.entry(id) {
             Entry::Occupied(cached) => Some(cached.into_mut()),
             Entry::Vacant(vacant) => {
-                let stored = CachedBody::read(&self.reader, id);
+                let stored = match is_sole {
+                    true => Ok(CachedBody::SOLE),
+                    false => CachedBody::read(&self.reader, id),
+                };
                 let body = self.reader.checked(stored)?;
                 self.cached_bytes = self.cached_bytes.saturating_add(body.bytes());
                 Some(vacant.insert(body))
@@ -248,7 +296,9 @@ impl Bodies {
     /// Asks to prefetch the index of a body that was sent, for its acknowledgement.
     pub(super) fn prefetch(&mut self, id: u64) {
         let group = Some(id / IDS_PER_PREFETCH);
-        if !self.cached.contains_key(&id) && std::mem::replace(&mut self.prefetched, group) != group
+        if !self.is_sole(id)
+            && !self.cached.contains_key(&id)
+            && std::mem::replace(&mut self.prefetched, group) != group
         {
             self.reader.want(&StateKey::BodyIndex(id));
         }
@@ -281,7 +331,7 @@ impl Bodies {
     ) -> Result<(), ReadError> {
         let visit_cached = |(id, body): (&u64, &CachedBody),
                             visit: &mut dyn FnMut(&[u8], &[u8])| {
-            if let Some(record) = body.index_record() {
+            if let Some(record) = body.index_record().filter(|_| !self.is_sole(*id)) {
                 visit(
                     &encode_key(&StateKey::BodyIndex(*id)),
                     &encode_record(&record),
@@ -311,14 +361,14 @@ impl Bodies {
     pub(super) fn take_changes(&mut self) -> Vec<StateKey> {
         let mut keys = Vec::new();
         for id in std::mem::take(&mut self.changed) {
-            keys.push(StateKey::BodyIndex(id));
+            keys.extend((!self.is_sole(id)).then_some(StateKey::BodyIndex(id)));
             if self.index_record(id).is_none() {
                 keys.push(StateKey::Body(id));
                 self.deleted.push(id);
             }
         }
         for (&id, _) in self.cached.range(self.saved_below..) {
-            keys.push(StateKey::BodyIndex(id));
+            keys.extend((!self.is_sole(id)).then_some(StateKey::BodyIndex(id)));
             keys.push(StateKey::Body(id));
         }
         self.saved_below = self.next;
@@ -374,8 +424,10 @@ impl Machine {
         message: &Message,
         expires_at: Option<Timestamp>,
         retained_version: Option<u64>,
+        referrers: Referrers,
     ) -> NewBody {
-        self.bodies.begin(message, expires_at, retained_version)
+        self.bodies
+            .begin(message, expires_at, retained_version, referrers)
     }
 
     pub(super) fn finish_body(&mut self, body: &NewBody) {

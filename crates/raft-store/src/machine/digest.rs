@@ -108,6 +108,7 @@ impl Machine {
                         indexes.add(id, 1);
                         expiring = expiring.saturating_add(u64::from(expires_at.is_some()));
                     }
+                    (_, StateKey::Body(id)) if self.bodies.is_sole(id) => counted.add(id, 1),
                     (_, StateKey::Body(id)) => contents.add(id, 1),
                     (_, key) => return Err(ReadError::Inconsistent(key)),
                 }

@@ -105,10 +105,11 @@ impl FanOuts {
         Some((number, fan_out))
     }
 
-    /// Returns whether a new message must wait for a pending one.
-    pub(super) fn precedes(&self, publisher: &ClientId, message: &Original<'_>) -> bool {
+    /// Returns whether a new message must wait for a pending one. `retained` is its topic if it is
+    /// a retained message.
+    pub(super) fn precedes(&self, publisher: &ClientId, retained: Option<&TopicName>) -> bool {
         self.lanes.contains_key(publisher)
-            || (message.retained_version.is_some() && self.retained.contains_key(message.topic))
+            || retained.is_some_and(|topic| self.retained.contains_key(topic))
     }
 
     /// Returns whether a retained message waits for one on its topic in another lane.

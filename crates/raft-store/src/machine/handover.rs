@@ -13,7 +13,7 @@ use codec::{ClientId, Message, PacketId, Qos, ReasonCode, TopicFilter};
 use session::{Body, Delivery, DropCause, Input, Output};
 
 use super::Machine;
-use super::bodies::NewBody;
+use super::bodies::{NewBody, Referrers};
 use super::outbox::Item;
 use super::shared::SharedCopy;
 use crate::model::command::{
@@ -120,7 +120,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Option<u64> {
         let expires_at = self.expiry_of(message);
-        let body = self.begin_body(message, expires_at, retained_version);
+        let body = self.begin_body(message, expires_at, retained_version, Referrers::Any);
         let mut deferred = None;
         for shard in targets.shards {
             if shard == self.shard {
@@ -295,7 +295,7 @@ impl Machine {
         if !self.shared.has_members(&share) {
             return false;
         }
-        let body = self.begin_body(message, expires_at, version);
+        let body = self.begin_body(message, expires_at, version, Referrers::Any);
         let copy = SharedCopy {
             share: &share,
             body: body.reference,

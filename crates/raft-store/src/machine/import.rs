@@ -5,6 +5,7 @@ use codec::Qos;
 use session::{Body, Delivery};
 
 use super::Machine;
+use super::bodies::Referrers;
 use crate::model::command::{
     Connect, Disconnect, Effect, Ending, ImportSession, Refusal, Response, Subscribe,
 };
@@ -58,7 +59,7 @@ impl Machine {
         let queue = import.queue.into_iter();
         for queued in queue.filter(|queued| queued.message.qos != Qos::AtMostOnce) {
             let expires_at = self.expiry_of(&queued.message);
-            let body = self.begin_body(&queued.message, expires_at, None);
+            let body = self.begin_body(&queued.message, expires_at, None, Referrers::One);
             let delivery = Delivery {
                 body: Body::Stored(body.reference),
                 qos: queued.message.qos,

@@ -14,7 +14,7 @@ use super::handover::TakenFrom;
 use super::members::LaterReplica;
 use super::outbox::Item;
 use super::retained_read::RetainedRead;
-use super::tables::{ReadError, Reader, Tables, try_scan};
+use super::tables::{ReadError, Tables, try_scan};
 use super::wills::{KeptWill, WillOrigin};
 use super::{Machine, NodeRecord, SessionRecord};
 use crate::model::encoding::{EncodingError, KeyRange, decode_key, decode_record};
@@ -58,15 +58,11 @@ struct Handshakes {
 
 /// What a load keeps beside the state machine.
 struct Loading {
-    reader: Reader,
+    tables: Arc<dyn Tables>,
     handshakes: BTreeMap<ClientId, Handshakes>,
 }
 
 impl Loading {
-    fn body(&self, id: u64) -> Result<BodyRef, ReadError> {
-        Ok(CachedBody::read(&self.reader, id)?.reference(id))
-    }
-
     /// Returns the IDs of the bodies of all collected deliveries, ascending.
     fn body_ids(&self) -> Vec<u64> {
         let deliveries = self.handshakes.values().flat_map(|one| &one.deliveries);
@@ -104,8 +100,9 @@ impl Machine {
     /// Fails if the rows that it reads are corrupt or inconsistent.
     pub fn load(shard: ShardId, tables: &Arc<dyn Tables>) -> Result<Self, StateError> {
         let mut machine = Self::new(shard);
+        machine.set_tables(tables);
         let mut loading = Loading {
-            reader: Reader::new(Arc::clone(tables)),
+            tables: Arc::clone(tables),
             handshakes: BTreeMap::new(),
         };
         for range in KeyRange::LOADED {
@@ -115,7 +112,6 @@ impl Machine {
                 machine.restore(key, record, &mut loading)
             })?;
         }
-        machine.set_tables(tables);
         let bodies = machine.restore_bodies(&loading)?;
         for (client_id, handshakes) in loading.handshakes {
             machine.restore_handshakes(&client_id, handshakes, &bodies)?;
@@ -150,6 +146,7 @@ impl Machine {
                 self.time = time;
                 self.next_epoch = next_epoch;
                 self.bodies = Bodies::starting_at(next_body);
+                self.set_tables(&loading.tables);
                 self.next_version = next_version;
                 self.retained.mark_saved(next_version);
                 self.next_turn = next_turn;
@@ -187,10 +184,11 @@ impl Machine {
             }
             (StateKey::Paging, StateRecord::Paging(paging)) => {
                 self.bodies.expiring = paging.expiring_bodies;
+                self.bodies.marked_from = paging.first_body;
                 self.paging = Some(paging);
             }
             (StateKey::FanOut(number), StateRecord::FanOut(fan_out)) => {
-                let body = loading.body(fan_out.body)?;
+                let body = self.bodies.read_reference(fan_out.body)?;
                 self.fan_outs.insert(number, fan_out, body);
             }
             (StateKey::Pass(publisher), StateRecord::Pass(pass)) => {
@@ -268,7 +266,7 @@ impl Machine {
                 self.wills.record_published(&publisher, self.time);
                 let item = Item {
                     publisher,
-                    body: loading.body(body)?,
+                    body: self.bodies.read_reference(body)?,
                     share: share.map(Arc::new),
                 };
                 if !self.outbox.restore_item(target, number, item) {
@@ -347,12 +345,12 @@ impl Machine {
     fn restore_bodies(&mut self, loading: &Loading) -> Result<Vec<BodyRef>, StateError> {
         let ids = loading.body_ids();
         if self.paging.is_some() && ids.len() <= POINT_READS_MAX {
-            let bodies = ids.into_iter().map(|id| loading.body(id));
+            let bodies = ids.into_iter().map(|id| self.bodies.read_reference(id));
             return Ok(bodies.collect::<Result<_, _>>()?);
         }
         let mut bodies = Vec::with_capacity(ids.len());
         self.bodies.expiring = 0;
-        let tables = &*loading.reader.tables;
+        let tables = &*loading.tables;
         try_scan(tables, KeyRange::BODY_INDEXES, |key, value| {
             let key = decode_key(key)?;
             let StateKey::BodyIndex(id) = key else {
@@ -368,6 +366,10 @@ impl Machine {
             bodies.extend(ids.binary_search(&id).map(|_| body));
             Ok(())
         })?;
+        for id in ids.into_iter().filter(|id| self.bodies.is_sole(*id)) {
+            bodies.push(self.bodies.read_reference(id)?);
+        }
+        bodies.sort_unstable_by_key(|body| body.id);
         Ok(bodies)
     }
 

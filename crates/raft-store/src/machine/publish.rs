@@ -6,7 +6,7 @@ use router::Match;
 use session::{Body, BodyRef, Delivery, DropCause, Input, Output, effective_qos};
 
 use super::Machine;
-use super::bodies::NewBody;
+use super::bodies::{NewBody, Referrers};
 use crate::model::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
@@ -18,6 +18,13 @@ pub(super) struct Reached {
     pub(super) rejected: bool,
     /// The number of its fan-out, if steps must deliver it.
     pub(super) deferred: Option<u64>,
+}
+
+/// When a message is delivered to its matching sessions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spread {
+    Now,
+    InSteps,
 }
 
 /// What delivery needs to know about a message, whether or not its content is in memory.
@@ -89,12 +96,15 @@ impl Machine {
         retained_version: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Reached {
-        let is_wide = self.find_matches(publisher, message);
-        if self.matches.is_empty() && !is_wide {
+        let Some(spread) = self.find_matches(publisher, message, retained_version) else {
             return Reached::default();
-        }
-        let body = self.begin_body(message, expires_at, retained_version);
-        let reached = self.deliver_to_matches(publisher, &body.original(), is_wide, effects);
+        };
+        let referrers = match (spread, self.matches.len()) {
+            (Spread::Now, 1) => Referrers::One,
+            (Spread::Now | Spread::InSteps, _) => Referrers::Any,
+        };
+        let body = self.begin_body(message, expires_at, retained_version, referrers);
+        let reached = self.deliver_to_matches(publisher, &body.original(), spread, effects);
         self.finish_body(&body);
         reached
     }
@@ -107,19 +117,24 @@ impl Machine {
         body: &NewBody,
         effects: &mut Vec<Effect>,
     ) -> Reached {
-        let is_wide = self.find_matches(publisher, &body.stored.message);
-        if self.matches.is_empty() && !is_wide {
+        let (message, version) = (&body.stored.message, body.stored.retained_version);
+        let Some(spread) = self.find_matches(publisher, message, version) else {
             return Reached::default();
-        }
-        self.deliver_to_matches(publisher, &body.original(), is_wide, effects)
+        };
+        self.deliver_to_matches(publisher, &body.original(), spread, effects)
     }
 
-    /// Fills `self.matches` with the sessions that receive a message on the durable plane. QoS 0
-    /// uses the live plane (DESIGN section 3). Returns whether the topic has more subscribers than
-    /// the budget allows, in which case the list is incomplete.
-    fn find_matches(&mut self, publisher: &ClientId, message: &Message) -> bool {
+    /// Fills `self.matches` with the sessions that receive a message on the durable plane, as far as
+    /// the budget allows. Returns `None` if there are none. QoS 0 uses the live plane (DESIGN
+    /// section 3).
+    fn find_matches(
+        &mut self,
+        publisher: &ClientId,
+        message: &Message,
+        retained_version: Option<u64>,
+    ) -> Option<Spread> {
         if message.qos == Qos::AtMostOnce {
-            return false;
+            return None;
         }
         let max = usize::try_from(self.budget.allowance()).unwrap_or(usize::MAX);
         let is_publisher = |subscriber: &ClientId| subscriber == publisher;
@@ -128,7 +143,12 @@ impl Machine {
         self.budget
             .spend(u64::try_from(matches.len()).unwrap_or(u64::MAX));
         matches.retain(|matched| matched.qos != Qos::AtMostOnce);
-        is_wide
+        if matches.is_empty() && !is_wide {
+            return None;
+        }
+        let retained_topic = retained_version.map(|_| &message.topic);
+        let waits = is_wide || self.fan_outs.precedes(publisher, retained_topic);
+        Some(if waits { Spread::InSteps } else { Spread::Now })
     }
 
     /// Delivers a message to `self.matches`, or leaves it to steps.
@@ -136,12 +156,12 @@ impl Machine {
         &mut self,
         publisher: &ClientId,
         message: &Original<'_>,
-        is_wide: bool,
+        spread: Spread,
         effects: &mut Vec<Effect>,
     ) -> Reached {
         let mut matches = std::mem::take(&mut self.matches);
         let mut reached = Reached::default();
-        if is_wide || self.fan_outs.precedes(publisher, message) {
+        if spread == Spread::InSteps {
             reached.deferred = self.defer(publisher, message);
         } else {
             for matched in &matches {

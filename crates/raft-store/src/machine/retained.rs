@@ -10,6 +10,7 @@ use codec::{ClientId, TopicFilter, TopicName};
 use session::{Body, Delivery, DropCause};
 
 use super::Machine;
+use super::bodies::Referrers;
 use super::publish::Offered;
 use super::retained_read::TRACKED_TOPICS_MAX;
 use super::retained_store::RetainedLookup;
@@ -160,7 +161,12 @@ impl Machine {
             return true;
         }
         let expires_at = self.expiry_in(copy.expires_in_ms);
-        let body = self.begin_body(&copy.message, expires_at, Some(copy.version));
+        let body = self.begin_body(
+            &copy.message,
+            expires_at,
+            Some(copy.version),
+            Referrers::One,
+        );
         let delivery = Delivery {
             body: Body::Stored(body.reference),
             qos: copy.qos,

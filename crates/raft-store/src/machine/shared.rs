@@ -14,6 +14,7 @@ use router::Affinity;
 use session::{Body, BodyRef, Delivery, DropCause, effective_qos};
 
 use super::Machine;
+use super::bodies::Referrers;
 use super::publish::Offered;
 use crate::model::command::{Effect, PublishShared, Refusal, Response};
 
@@ -158,7 +159,7 @@ impl Machine {
             None => self.expiry_of(message),
             left_ms => self.expiry_in(left_ms),
         };
-        let body = self.begin_body(message, expires_at, None);
+        let body = self.begin_body(message, expires_at, None, Referrers::Any);
         let copy = SharedCopy {
             affinity: self.strategies.affinity(&filter, client_id, &message.topic),
             share: &Arc::new(filter),

@@ -112,10 +112,12 @@ impl Machine {
             next_queue: 1,
             next_fan_out: 1,
             last_rejected: 0,
+            first_body: self.bodies.next,
             expiring_bodies: 0,
             last_publisher: None,
             last_filled: None,
         });
+        self.bodies.marked_from = self.bodies.next;
         self.changes.insert(StateKey::Paging);
         self.index_queues();
         Response::Done

@@ -99,19 +99,15 @@ pub(super) struct Reader {
 
 impl Default for Reader {
     fn default() -> Self {
-        Self::new(Arc::new(BTreeMap::new()))
-    }
-}
-
-impl Reader {
-    pub(super) fn new(tables: Arc<dyn Tables>) -> Self {
         Self {
-            tables,
+            tables: Arc::new(BTreeMap::new()),
             failure: None,
             wanted: Vec::new(),
         }
     }
+}
 
+impl Reader {
     /// Reads a row that must exist.
     pub(super) fn record(&self, key: &StateKey) -> Result<StateRecord, ReadError> {
         let value = self.tables.get(&encode_key(key))?;

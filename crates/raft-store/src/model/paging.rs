@@ -25,6 +25,8 @@ pub struct Paging {
     pub next_fan_out: u64,
     /// The highest finished fan-out that a full queue rejected; 0 if there is none.
     pub last_rejected: u64,
+    /// From this ID on, a body with an odd ID has one reference, no expiry time and no index row.
+    pub first_body: u64,
     /// The number of bodies with an expiry time.
     pub expiring_bodies: u64,
     /// The publisher whose fan-outs had the last turn.

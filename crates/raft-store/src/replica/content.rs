@@ -103,7 +103,7 @@ fn stored_message(tables: &dyn Tables, id: u64) -> Result<Option<Arc<StoredMessa
     if let Some(content) = tables.get(&body_key(id))? {
         return Ok(Some(Arc::new(decode_body(id, content)?)));
     }
-    // One write deletes both rows of a body, and its ID is never reused.
+    // One write deletes both rows of a body that has an index, and its ID is never reused.
     match tables.get(&encode_key(&StateKey::BodyIndex(id)))? {
         Some(_) => Err(ReadError::Missing(StateKey::Body(id))),
         None => Ok(None),

@@ -321,7 +321,7 @@ impl Soak {
         let entries = entries.unwrap();
         assert_eq!(u64::try_from(entries.len()).unwrap(), upto - from);
         for entry in entries {
-            replica.apply(entry);
+            replica.apply(entry).unwrap();
         }
     }
 

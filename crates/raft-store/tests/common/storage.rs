@@ -45,6 +45,7 @@ pub(crate) fn owner() -> Owner {
 pub(crate) fn small() -> Budget {
     Budget {
         block_cache_bytes: 1 << 20,
+        state_cache_bytes: 0,
         write_buffer_bytes: 256 << 10,
         log_tail_bytes: 64 << 20,
         table_file_bytes: 64 << 20,

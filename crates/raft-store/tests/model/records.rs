@@ -72,6 +72,23 @@ pub(crate) fn decode(store: &Store) -> Records {
         }
     }
     assert_eq!(segments, Records::new(), "segments without a queue");
+    // A sole body has no index. `Machine::verify` checks which bodies may lack one.
+    let mut indexes = Vec::new();
+    for (key, record) in &records {
+        if let (StateKey::Body(id), StateRecord::Body { message, .. }) = (key, record) {
+            let index = StateRecord::BodyIndex {
+                references: 1,
+                size_bytes: message.size() as u32,
+                expires_at: None,
+                qos: message.qos,
+                retain: message.retain,
+            };
+            indexes.push((StateKey::BodyIndex(*id), index));
+        }
+    }
+    for (key, index) in indexes {
+        records.entry(key).or_insert(index);
+    }
     for (key, record) in deliveries {
         assert_eq!(
             records.insert(key, record),

@@ -90,6 +90,15 @@ impl<'a> Commands<'a> {
         }
     }
 
+    fn layout(&mut self) -> raft_store::Layout {
+        let sizes = self.byte();
+        let size = |less: u8| std::num::NonZeroU32::MIN.saturating_add(less.into());
+        raft_store::Layout {
+            segment_messages: size(sizes & 3),
+            entry_work: size(sizes >> 2),
+        }
+    }
+
     fn command(&mut self) -> Command {
         match self.byte() % 22 {
             0 => Command::Hello,
@@ -227,14 +236,7 @@ impl<'a> Commands<'a> {
                 3 => Command::RaiseVersion { version: 4 },
                 4 => Command::Step,
                 5 => Command::RaiseVersion { version: 6 },
-                7 => {
-                    let sizes = self.byte();
-                    let size = |less: u8| std::num::NonZeroU32::MIN.saturating_add(less.into());
-                    Command::SetLayout(raft_store::Layout {
-                        segment_messages: size(sizes & 3),
-                        entry_work: size(sizes >> 2),
-                    })
-                }
+                7 => Command::SetLayout(self.layout()),
                 6 => Command::SetWindow(command::SetWindow {
                     client_id: self.client(),
                     epoch: self.epoch(),

@@ -5,9 +5,9 @@
 const HYSTERESIS_DIVISOR: u64 = 20;
 /// The percentage of the available memory that, once charged, starts [`Level::High`].
 const HIGH_PERCENT: u64 = 88;
-/// The same for [`Level::Critical`].
+/// The charged percentage of the available memory at which [`Level::Critical`] starts.
 const CRITICAL_PERCENT: u64 = 90;
-/// The same for [`Level::Exhausted`].
+/// The charged percentage of the available memory at which [`Level::Exhausted`] starts.
 const EXHAUSTED_PERCENT: u64 = 92;
 
 /// How short memory is. Each level also rejects what the lower ones reject.

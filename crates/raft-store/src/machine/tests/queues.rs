@@ -3,8 +3,8 @@
 use session::{DropCause, QueueOverflow};
 
 use super::*;
-use crate::machine::{ReadError, StateError, VisitRow};
-use crate::model::encoding::{KeyRange, decode_key, encode_key};
+use crate::machine::{BodyLookup, ReadError, StateError, VisitRow};
+use crate::model::encoding::{KeyRange, body_key, decode_body, decode_key, encode_key};
 use crate::model::paging::SegmentId;
 use crate::model::state::StateKey;
 
@@ -20,30 +20,59 @@ fn queue(tested: &mut Tested, count: usize, expiry_s: Option<u32>) {
     }
 }
 
-/// Returns the body IDs and packet IDs of the sent messages.
-fn sends(effects: &[Effect]) -> Vec<(u64, u16)> {
+/// Returns the payload of a body, from memory or from the saved rows.
+fn payload(tested: &Tested, id: u64) -> String {
+    let stored = match tested.machine.body(id) {
+        BodyLookup::Here(stored) => stored.message.clone(),
+        _ => {
+            decode_body(id, tested.rows[&body_key(id)].clone().into())
+                .unwrap()
+                .message
+        }
+    };
+    String::from_utf8(stored.payload.to_vec()).unwrap()
+}
+
+fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+    range.map(|number| number.to_string()).collect()
+}
+
+/// Returns the payloads and packet IDs of the sent messages.
+fn sends(tested: &Tested, effects: &[Effect]) -> Vec<(String, u16)> {
     let send = |effect: &Effect| match effect {
         Effect::Send {
             delivery,
             packet_id,
             ..
-        } => Some((delivery.body.id(), packet_id.get())),
+        } => Some((payload(tested, delivery.body.id()), packet_id.get())),
         _ => None,
     };
     effects.iter().filter_map(send).collect()
 }
 
-/// Connects `c`, acknowledges everything, and returns the body IDs in the order sent.
-fn drain(tested: &mut Tested) -> Vec<u64> {
-    let (epoch, effects) = tested.connect_with(|_| {});
-    let mut all = sends(&effects);
-    all.extend(sends(&tested.finish_steps().concat()));
+/// Returns the payloads of the deliveries of `c` from a position on.
+fn listed(tested: &Tested, from: u64, max: usize) -> Vec<String> {
+    let page = tested
+        .machine
+        .deliveries_from(&client("c"), from, max)
+        .unwrap();
+    page.iter()
+        .map(|(_, record)| payload(tested, record.body))
+        .collect()
+}
+
+/// Connects `c`, acknowledges everything, and returns the payloads in the order sent.
+fn drain(tested: &mut Tested) -> Vec<String> {
+    let (epoch, mut effects) = tested.connect_with(|_| {});
+    effects.extend(tested.finish_steps().concat());
+    let mut all = sends(tested, &effects);
     let mut next = 0;
-    while let Some((_, packet_id)) = all.get(next).copied() {
-        all.extend(sends(&tested.puback("c", epoch, packet_id)));
+    while let Some((_, packet_id)) = all.get(next) {
+        let effects = tested.puback("c", epoch, *packet_id);
+        all.extend(sends(tested, &effects));
         next += 1;
     }
-    all.into_iter().map(|(body, _)| body).collect()
+    all.into_iter().map(|(payload, _)| payload).collect()
 }
 
 fn dropped(effects: &[Effect], cause: DropCause) -> usize {
@@ -88,11 +117,13 @@ fn a_saved_backlog_uses_no_memory_and_drains_in_order() {
     assert_eq!(tested.machine.queue_len(&client("c")), 500);
     assert_eq!(tested.machine.next_position(&client("c")), Some(501));
     assert_eq!(tested.machine.tally(None, 9).0.queued_messages, 500);
-    let page = tested.machine.deliveries_from(&client("c"), 7, 12).unwrap();
-    let page: Vec<_> = page.iter().map(|(at, record)| (*at, record.body)).collect();
-    assert_eq!(page, (7..19).zip(7..19).collect::<Vec<_>>());
+    assert_eq!(listed(&tested, 7, 12), numbers(6..18));
+    assert_eq!(
+        count_rows(&tested, |key| matches!(key, StateKey::BodyIndex(_))),
+        0
+    );
 
-    assert_eq!(drain(&mut tested), (1..=500).collect::<Vec<_>>());
+    assert_eq!(drain(&mut tested), numbers(0..500));
     assert!(!tested.machine.take_wanted_keys().is_empty());
     tested.restart();
     assert_eq!(count_rows(&tested, is_of_a_message), 0);
@@ -120,7 +151,7 @@ fn a_missing_row_fails_the_verification_and_the_entry_that_needs_it() {
     let segment = StateKey::Segment(SegmentId { queue: 1, index: 2 });
     for key in [segment, StateKey::BodyIndex(20), StateKey::Body(20)] {
         let mut tested = Tested::paged(8, 1000);
-        queue(&mut tested, 50, None);
+        queue(&mut tested, 50, Some(60));
         tested.save(0);
         tested.rows.remove(&encode_key(&key)).unwrap();
         tested.machine = Machine::load(SHARD, &tables(&tested.rows)).unwrap();
@@ -184,7 +215,8 @@ fn expired_messages_are_dropped_in_steps_and_later_ones_keep_their_order() {
     tested.restart();
     let steps = tested.finish_steps();
     assert!(steps.iter().all(|step| step.len() <= 21));
-    assert_eq!(sends(&steps.concat()), [(301, 1), (302, 2)]);
+    let expected = [("first".to_owned(), 1), ("second".to_owned(), 2)];
+    assert_eq!(sends(&tested, &steps.concat()), expected);
     assert!(!tested.machine.waits_for_time());
 }
 
@@ -199,10 +231,9 @@ fn expired_messages_that_wait_for_steps_displace_no_new_message() {
         small.properties.message_expiry_interval = Some(1);
         tested.publish(small, None);
     }
-    let queued = tested.machine.queue_len(&client("c"));
     tested.wait_s(1);
     tested.publish(message("t", &"x".repeat(99), Qos::AtLeastOnce), None);
-    assert_eq!(drain(&mut tested), [15], "{queued} had expired");
+    assert_eq!(drain(&mut tested), ["x".repeat(99)]);
 }
 
 #[test]
@@ -214,17 +245,13 @@ fn drop_oldest_reaches_a_lowered_limit_with_bounded_work() {
         connect.limits.queue_overflow = QueueOverflow::DropOldest;
     });
     tested.disconnect("c", epoch, Ending::Normal);
-    for _ in 0..20 {
-        let effects = tested.publish(message("t", "new", Qos::AtLeastOnce), None);
+    for number in numbers(300..320) {
+        let effects = tested.publish(message("t", &number, Qos::AtLeastOnce), None);
         assert!((1..=21).contains(&dropped(&effects, DropCause::QueueFullOldest)));
     }
     assert_eq!(tested.machine.queue_len(&client("c")), 5);
     // The first ten were in flight.
-    let kept = tested
-        .machine
-        .deliveries_from(&client("c"), 11, 99)
-        .unwrap();
-    assert!(kept.iter().map(|(_, record)| record.body).eq(316..=320));
+    assert_eq!(listed(&tested, 11, 99), numbers(315..320));
 }
 
 #[test]
@@ -250,18 +277,15 @@ fn an_old_queue_migrates_in_steps_across_restarts_and_new_messages() {
     tested.restart();
     tested.set_layout(8, 7);
     let is_row = |key: &StateKey| matches!(key, StateKey::Delivery(..));
-    for left in (0..100)
-        .rev()
-        .step_by(7)
-        .map(|left: usize| left.saturating_sub(6))
-    {
-        tested.publish(message("t", "new", Qos::AtLeastOnce), None);
+    for (step, number) in (1..).zip(numbers(100..115)) {
+        let left = 100_usize.saturating_sub(7 * step);
+        tested.publish(message("t", &number, Qos::AtLeastOnce), None);
         tested.apply(&Command::Step);
         tested.restart();
         assert_eq!(count_rows(&tested, is_row), left);
     }
     assert!(!tested.machine.needs_step());
-    assert_eq!(drain(&mut tested), (1..=115).collect::<Vec<_>>());
+    assert_eq!(drain(&mut tested), numbers(0..115));
     tested.restart();
     assert_eq!(count_rows(&tested, is_of_a_message), 0);
 }
@@ -316,10 +340,12 @@ fn recovery_closes_every_connection_and_requeues_in_order() {
     tested.finish_steps();
     tested.restart();
     let deliveries = tested.machine.deliveries_from(&client("c"), 0, 99).unwrap();
-    let bodies = deliveries
-        .iter()
-        .map(|(_, record)| (record.body, record.phase));
-    assert!(bodies.eq((1..=30).map(|body| (body, session::DeliveryPhase::Queued))));
+    assert!(
+        deliveries
+            .iter()
+            .all(|(_, record)| record.phase == session::DeliveryPhase::Queued)
+    );
+    assert_eq!(listed(&tested, 0, 99), numbers(0..30));
 }
 
 #[test]

@@ -41,7 +41,12 @@ const SHORTAGE_LOG_BYTES_MIN: u64 = 512 << 10;
 /// The largest state database that is compacted in full while disk space is low.
 const SHORTAGE_STATE_BYTES_MAX: u64 = 256 << 20;
 /// A full compaction is followed by a pause of this many times its duration.
-const SHORTAGE_PAUSE_FACTOR: u32 = 10;
+const COMPACTION_PAUSE_FACTOR: u32 = 10;
+/// The state is compacted when this many of its rows are deleted, and at least a third of them (a
+/// twentieth while disk space is low).
+const DELETIONS_MIN: u64 = 2048;
+const DELETED_SHARE_DIVISOR: u64 = 3;
+const SHORTAGE_DELETED_SHARE_DIVISOR: u64 = 20;
 
 /// Runs the periodic maintenance of a node's shards until they stop.
 pub(super) struct Housekeeping {
@@ -331,9 +336,7 @@ impl Reclaimer {
             self.reclaimed_at = Instant::now();
             self.has_purged = false;
         }
-        if let Some(free_bytes) = shortage {
-            self.compact_state(free_bytes, applied);
-        }
+        self.compact_state(shortage, applied);
     }
 
     /// Returns whether the purged entries on disk are worth a compaction. Those in level 0 are
@@ -352,21 +355,30 @@ impl Reclaimer {
             && self.reclaimed_at.elapsed() >= RECLAIM_INTERVAL
     }
 
-    /// Compacts a small state database that has changed, if the disk can hold a second copy. A few
-    /// deletions of large rows do not trigger a compaction, and may be most of such a database.
-    fn compact_state(&mut self, free_bytes: u64, applied: u64) {
+    /// Compacts the state once a large share of its rows is deleted, which RocksDB does only when
+    /// more is written. Compacting after each flush of deletions would make draining a backlog
+    /// quadratic. While disk space is low, a smaller share is enough, and any change is enough for a
+    /// small state, which a few large rows may dominate.
+    fn compact_state(&mut self, free_bytes: Option<u64>, applied: u64) {
         let (due, compacted) = self.state_compaction;
         let started = Instant::now();
-        let bytes_max = SHORTAGE_STATE_BYTES_MAX.min(free_bytes / 2);
+        if started < due {
+            return;
+        }
         let state = &self.shards.state;
-        if started < due || compacted == Some(applied) || state.disk_bytes() > bytes_max {
+        let (values, deletions) = state.values_and_deletions();
+        let divisor = free_bytes.map_or(DELETED_SHARE_DIVISOR, |_| SHORTAGE_DELETED_SHARE_DIVISOR);
+        let has_many_deletions = deletions >= DELETIONS_MIN.max(values / divisor);
+        let is_small = |free: u64| state.disk_bytes() <= SHORTAGE_STATE_BYTES_MAX.min(free / 2);
+        if !has_many_deletions && (compacted == Some(applied) || !free_bytes.is_some_and(is_small))
+        {
             return;
         }
         for shard in self.shards.iter() {
             shard.replica().save();
             state.reclaim(shard.id(), shard.replica().live_slot());
         }
-        let pause = SHORTAGE_INTERVAL.max(started.elapsed() * SHORTAGE_PAUSE_FACTOR);
+        let pause = SHORTAGE_INTERVAL.max(started.elapsed() * COMPACTION_PAUSE_FACTOR);
         self.state_compaction = (Instant::now() + pause, Some(applied));
     }
 }

@@ -17,8 +17,8 @@ const APPLIED: u8 = 0;
 const SLOT_A: u8 = 1;
 const SLOT_B: u8 = 2;
 
-/// A file is marked for compaction if half of this many consecutive rows are tombstones.
-const DELETIONS_WINDOW: usize = 4096;
+/// Bounds the free disk space that compacting a large state needs.
+const COMPACTION_BYTES_MAX: u64 = 256 << 20;
 /// Read-ahead size for full table scans.
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
@@ -49,13 +49,7 @@ impl StateDb {
         create_directory(&path)?;
         let mut options = options.clone();
         options.set_compression_type(DBCompressionType::Lz4);
-        // A drained queue leaves only tombstones. Without this, they and the rows that they delete
-        // remain until enough other data is written.
-        options.add_compact_on_deletion_collector_factory(
-            DELETIONS_WINDOW,
-            DELETIONS_WINDOW / 2,
-            0.5,
-        );
+        options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
         let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
         Ok(Self {
             db,
@@ -250,6 +244,14 @@ impl StateDb {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         self.db.flush_opt(&options)
+    }
+
+    /// Returns the numbers of values and of deletions in the table files.
+    pub(crate) fn values_and_deletions(&self) -> (u64, u64) {
+        let files = self.db.live_files().unwrap_or_default();
+        let entries: u64 = files.iter().map(|file| file.num_entries).sum();
+        let deletions: u64 = files.iter().map(|file| file.num_deletions).sum();
+        (entries.saturating_sub(deletions), deletions)
     }
 
     /// Returns the total size of the table files.

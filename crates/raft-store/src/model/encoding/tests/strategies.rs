@@ -944,11 +944,12 @@ fn segment() -> impl Strategy<Value = StateRecord> {
 fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
     let turns = (option::of(client_id()), option::of(client_id()));
     let paging =
-        (layout(), any::<[u64; 4]>(), turns).prop_map(|(layout, counters, turns)| Paging {
+        (layout(), any::<[u64; 5]>(), turns).prop_map(|(layout, counters, turns)| Paging {
             layout,
             next_queue: counters[0],
             next_fan_out: counters[1],
             last_rejected: counters[2],
+            first_body: counters[4],
             expiring_bodies: counters[3],
             last_publisher: turns.0,
             last_filled: turns.1,
