@@ -142,6 +142,7 @@ fn a_rejection_reaches_the_publisher_across_a_restart() {
     let mut tested = with_subscribers(100);
     add_full_session(&mut tested);
     tested.apply(&publish_of("p", "wide", "x", None));
+    tested.save(u64::MAX);
     let first = tested.apply(&Command::Step).1;
     assert!(outcomes(&first).is_empty() && !sent(&first).is_empty());
     tested.restart();

@@ -324,7 +324,7 @@ fn connections_of_a_failed_node_are_closed_in_steps_or_when_their_client_returns
 fn recovery_closes_every_connection_and_requeues_in_order() {
     let mut tested = Tested::paged(8, 4);
     queue(&mut tested, 30, None);
-    for other in ["a", "b"] {
+    for other in ["a", "b", "d", "e", "f"] {
         tested.connect(other);
     }
     tested.connect("c");

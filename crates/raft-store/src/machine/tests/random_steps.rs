@@ -44,6 +44,8 @@ enum Action {
     Save {
         cache_bytes: u64,
     },
+    /// Evicts while there are unsaved changes, as a background save does.
+    Evict,
     Restart,
 }
 
@@ -65,6 +67,7 @@ fn action() -> impl Strategy<Value = Action> {
         14 => Just(Action::Step),
         2 => (1..5_u32, 1..30_u32).prop_map(|(segment_messages, entry_work)| Action::SetLayout { segment_messages, entry_work }),
         4 => prop_oneof![Just(0), 0..8000_u64].prop_map(|cache_bytes| Action::Save { cache_bytes }),
+        3 => Just(Action::Evict),
         2 => Just(Action::Restart),
     ]
 }
@@ -321,6 +324,7 @@ impl Run {
                 self.submit(&Command::SetLayout(layout(segment_messages, entry_work)));
             }
             Action::Save { cache_bytes } => self.paging.save(cache_bytes),
+            Action::Evict => self.paging.machine.evict(&tables(&self.paging.rows), 0),
             Action::Restart => self.paging.restart(),
         }
     }
