@@ -328,6 +328,7 @@ impl Connection {
                     if reads => self.has_read(read),
                 // The node paused reading, so the pause does not count against the keep alive.
                 () = wait_until(paused_until), if paused_until.is_some() => self.last_packet = Instant::now(),
+                end = capabilities::end_of_stall(self.session_store.stall()) => return end,
                 () = self.mailbox.arrived(), if wants_mail => {}
                 () = self.mailbox.closing(), if !wants_mail => {}
                 () = wait_for_wills(&mut self.former_wills) => self.former_wills = None,

@@ -20,6 +20,7 @@ use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::config::logging;
+use crate::config::value::Origin;
 use crate::config::{AuthConfig, Config, Entry, Loaded};
 use crate::error::StartError;
 use crate::metrics::count;
@@ -238,7 +239,11 @@ fn compare(current: &mut Vec<Entry>, new: Vec<Entry>) -> ConfigReloaded {
             reloaded.changed.push(entry.full_key());
             effective.push(entry);
         } else {
-            reloaded.needs_restart.push(entry.full_key());
+            // A default can follow another key, such as a cache size from `limits.memory_high`.
+            let is_unset = |entry: &Entry| entry.origin == Origin::Default;
+            if !(is_unset(&entry) && old.is_some_and(is_unset)) {
+                reloaded.needs_restart.push(entry.full_key());
+            }
             effective.extend(old.cloned());
         }
     }
@@ -271,7 +276,6 @@ fn is_reloadable(entry: &Entry) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::value::Origin;
 
     fn entry(section: &str, key: &'static str, value: &str) -> Entry {
         Entry {
@@ -279,7 +283,27 @@ mod tests {
             key,
             value: value.to_owned(),
             secret: None,
+            origin: Origin::Flag("--set".to_owned()),
+        }
+    }
+
+    #[test]
+    fn a_changed_default_needs_no_restart_unless_the_key_is_or_was_set() {
+        let set = |value| entry("storage", "block_cache", value);
+        let unset = |value| Entry {
             origin: Origin::Default,
+            ..set(value)
+        };
+        for (old, new, reported) in [
+            (unset("1"), unset("2"), 0),
+            (unset("1"), set("2"), 1),
+            (set("1"), unset("2"), 1),
+        ] {
+            let mut current = vec![old];
+            let reloaded = compare(&mut current, vec![new]);
+            assert_eq!(reloaded.needs_restart.len(), reported);
+            assert_eq!(reloaded.changed, [""; 0]);
+            assert_eq!(current[0].value, "1");
         }
     }
 

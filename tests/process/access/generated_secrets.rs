@@ -8,6 +8,8 @@ use std::process::Stdio;
 use codec::{ProtocolVersion, ReasonCode};
 use serde_json::{Value, json};
 use testkit::{Cluster, ClusterOptions};
+use tokio::io::AsyncReadExt as _;
+use tokio::process::Command;
 
 use super::shared_logins::checks;
 use crate::cli::commands::{ask, ask_json, holdfast, run};
@@ -65,17 +67,34 @@ async fn a_bulk_command_that_fails_halfway_has_printed_every_stored_secret() {
     files.write("names", &names.join("\n"));
     let path = files.path("names");
     let add = ["users", "add", "--generate", "--url", &url, "--from"];
-    add_users(admin, ["d3005"]).await;
+    let from_file = [&add[..], &[path.to_str().unwrap()]].concat();
 
-    let failed = run(&[&add[..], &[path.to_str().unwrap()]].concat()).await;
-    assert_eq!(failed.code, 1, "{}", failed.error);
+    let mut command = holdfast(&from_file);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    // The first batch exceeds the pipe's buffer, so the command waits until the rest is read.
+    let first = child.stdout.as_mut().unwrap().read_u8().await.unwrap();
+    add_users(admin, ["d3005"]).await;
+    let mut failed = child.wait_with_output().await.unwrap();
+    failed.stdout.insert(0, first);
+    let printed = String::from_utf8(failed.stdout).unwrap();
+    let error = String::from_utf8(failed.stderr).unwrap();
+    assert_eq!(failed.status.code(), Some(1), "{error}");
     for expected in ["first 3000 of 3010", "did not store the last 10"] {
-        assert!(failed.error.contains(expected), "{}", failed.error);
+        assert!(error.contains(expected), "{error}");
     }
-    let secrets = secrets_by_name(&failed.out);
+    let secrets = secrets_by_name(&printed);
     for user in ["d0", "d2999"] {
         connected(&cluster, 1, &transient(user, V5, (user, secrets[user]))).await;
     }
+
+    let repeated = run(&from_file).await;
+    assert_eq!((repeated.code, repeated.out.as_str()), (1, ""));
+    assert!(
+        repeated.error.contains("already exists"),
+        "{}",
+        repeated.error
+    );
 
     let mut replace = holdfast(&[&add[..], &["-", "--replace"]].concat());
     let output = replace.stdin(File::open(&path).unwrap()).output().await;
@@ -98,6 +117,18 @@ async fn a_secret_that_cannot_be_printed_is_not_stored() {
     let mut add = holdfast(&["users", "add", "meter", "--generate", "--url", &url]);
     let status = add.stdout(writer).stderr(Stdio::null()).status().await;
     assert!(!status.unwrap().success());
+    for redirection in [">&-", ">/dev/null"] {
+        for command in ["add", "password"] {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!("exec \"$0\" \"$@\" {redirection}")]);
+            shell.arg(options().binary);
+            shell.args(["users", command, "meter", "--generate", "--url", &url]);
+            let output = shell.output().await.unwrap();
+            let error = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(output.status.code(), Some(1), "{error}");
+            assert!(error.contains("the secret would be lost"), "{error}");
+        }
+    }
     let listed = ask_json(cluster.admin(1), &["users", "list"]).await;
     assert_eq!(listed["users"], json!([]));
 }
@@ -140,6 +171,7 @@ async fn generated_secrets_need_a_finalized_upgrade() {
     let early = run(&[&add[..], &["--url", &url]].concat()).await;
     let expected = "a generated secret requires cluster version 6";
     assert!(early.error.contains(expected), "{}", early.error);
+    assert_eq!(early.out, "");
     let users = json!({ "users": [{ "name": "meter", "generate": true }] });
     assert_eq!(call(admin, ("POST", "/users"), &users).await.0, 409);
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use codec::{Packet, ProtocolVersion, Publish, Qos, ReasonCode};
 use testkit::{
     Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Outgoing, VERSIONS, http, wait_until,
+    wire,
 };
 
 use crate::harness::scene::{options, tag};
@@ -181,6 +182,36 @@ async fn what_grows_the_state_is_rejected() {
             })
             .await;
         }
+    }
+}
+
+#[tokio::test]
+async fn a_3_1_1_consumer_drains_its_backlog_although_its_publish_is_rejected() {
+    let name = "a_3_1_1_consumer_drains_its_backlog_although_its_publish_is_rejected";
+    for shortage in [MEMORY, DISK] {
+        let (cluster, mut publisher) = node_with_state(name, shortage).await;
+        let mut old = connect(&cluster, &consumer(V311)).await;
+        let first = old.expect_publish().await;
+        old.send(&retained(1, "new", "x")).await;
+        // This would be admitted and queued for the client, but must not overtake the first.
+        old.send(&retained(2, "queued", "")).await;
+        assert!(old.ping_barrier().await.is_empty());
+        old.puback(first.id).await;
+        assert_eq!(
+            retain(&mut publisher, "queued", "").await,
+            ReasonCode::Success
+        );
+        assert_eq!(old.take_message().await.payload, "");
+        assert!(old.expect_closed(IN_TIME).await.is_empty());
+
+        // Nothing is resent, and without a backlog no later packet is processed.
+        let mut old = connect(&cluster, &consumer(V311)).await;
+        assert!(old.subscribe("queued", Qos::AtLeastOnce).await.is_empty());
+        let packets = [retained(1, "new", "x"), Packet::Pingreq];
+        let bytes = packets.map(|packet| wire::encode(&packet, V311).to_vec());
+        old.send_raw(&bytes.concat()).await;
+        let last = old.expect_closed(IN_TIME).await;
+        assert!(!last.iter().any(|packet| matches!(packet, Packet::Pingresp)));
     }
 }
 

@@ -28,8 +28,6 @@ use crate::cluster::settings::Wanted;
 const USERS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum number of passwords hashed per request; each takes tens of milliseconds of CPU time.
 const PASSWORDS_MAX: usize = 100;
-/// The cluster version that introduced generated secrets, which earlier releases cannot verify.
-const WITH_GENERATED_SECRETS: u32 = 6;
 /// The maximum number of usernames in one log line.
 const LOGGED_MAX: usize = 20;
 
@@ -265,7 +263,7 @@ fn is_generated(hash: &str) -> bool {
 /// Checks that every node can verify a generated secret.
 async fn require_generated_secrets(broker: &Broker) -> Result<(), ChangeError> {
     broker
-        .require_version(WITH_GENERATED_SECRETS, "a generated secret")
+        .require_version(secrets::CLUSTER_VERSION, "a generated secret")
         .await
 }
 

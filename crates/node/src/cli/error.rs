@@ -191,6 +191,17 @@ pub(crate) enum Failure {
          upgrade every node, then run `holdfast upgrade finalize`"
     )]
     NoGeneratedSecrets,
+    #[error(
+        "a generated secret requires cluster version 6, but the cluster is at version {active}: \
+         upgrade every node, then run `holdfast upgrade finalize`"
+    )]
+    GeneratedSecretsInactive { active: u32 },
+    #[error(
+        "standard output is closed or /dev/null, so the secret would be lost: redirect it to a file"
+    )]
+    SecretsDiscarded,
+    #[error("user {name:?} already exists, so no user was added: omit it, or use --replace")]
+    UserExists { name: String },
     #[error("the drain of node {node} was canceled")]
     DrainCanceled { node: u16 },
     #[error("timed out waiting for node {node} to drain (stage: {stage})")]

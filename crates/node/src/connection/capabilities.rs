@@ -1,10 +1,13 @@
 //! Enforces the optional MQTT features that the configuration restricts and CONNACK advertises.
 
+use std::future::pending;
+use std::time::Duration;
+
 use codec::{
     Message, PacketId, PacketType, PayloadFormat, ProtocolVersion, Publish, Qos, ReasonCode,
     TopicName, Will,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::access::refused::Refused;
 use crate::access::sys_topics;
@@ -12,7 +15,29 @@ use crate::cluster::overload::Resource;
 use crate::config::MqttConfig;
 use crate::connection::Connection;
 use crate::connection::end::End;
+use crate::connection::session_store::SessionStore;
 use crate::metrics::causes::{LossCause, RejectCause};
+
+/// How long a stalled client may consume its backlog before it is disconnected.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state of a client before MQTT 5.0 whose PUBLISH was rejected for a shortage while it had a
+/// backlog. Closing at once would prevent it from ever freeing that space (decision 0064).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stall {
+    resource: Resource,
+    closes_at: Instant,
+}
+
+/// Waits until a stalled connection must close. Never completes without a stall. Cancel-safe.
+pub(super) async fn end_of_stall(stall: Option<Stall>) -> End {
+    let Some(stall) = stall else {
+        return pending().await;
+    };
+    // Boxed so that the timer takes up no memory in other connections.
+    Box::pin(sleep_until(stall.closes_at)).await;
+    End::closed(stall.resource.close_cause())
+}
 
 impl MqttConfig {
     /// Checks that the configuration allows the will of a CONNECT.
@@ -121,7 +146,8 @@ impl Connection {
 
     /// Rejects a message because memory or disk space is low. An MQTT 5.0 client gets a reason
     /// code. An older client that expects an acknowledgement can only be disconnected (DESIGN
-    /// section 7); it resends the message, and the shortage may have ended by then.
+    /// section 7); it resends the message, and the shortage may have ended by then. If it has a
+    /// backlog, it is stalled first.
     pub(super) fn reject_for_shortage(
         &mut self,
         packet_id: Option<PacketId>,
@@ -131,10 +157,31 @@ impl Connection {
         let cause = resource.loss_cause();
         if packet_id.is_some() && self.client.version < ProtocolVersion::V5 {
             self.client.message_refused(&message.topic, cause);
-            return Err(End::closed(resource.close_cause()));
+            return self.stall_or_close(resource);
         }
         self.reject_message(packet_id, message.qos, &message.topic, cause);
         Ok(())
+    }
+
+    fn stall_or_close(&mut self, resource: Resource) -> Result<(), End> {
+        let client_id = &self.client.client_id;
+        let shard = self.broker.shards.shard(self.client.shard);
+        let has_backlog =
+            shard.is_some_and(|shard| shard.with_machine(|machine| machine.has_backlog(client_id)));
+        if has_backlog && let SessionStore::Hosted(hosted) = &mut self.session_store {
+            hosted.stall = Some(Stall {
+                resource,
+                closes_at: Instant::now() + STALL_TIMEOUT,
+            });
+            return Ok(());
+        }
+        Err(End::closed(resource.close_cause()))
+    }
+
+    /// Returns whether to ignore a PUBLISH because it would overtake a rejected one. The client
+    /// resends both, in order, on its next connection [MQTT-4.6.0-1].
+    pub(super) fn is_stalled(&self, qos: Qos) -> bool {
+        qos != Qos::AtMostOnce && self.session_store.stall().is_some()
     }
 }
 

@@ -33,7 +33,7 @@ impl Connection {
         self.tally.received(publish.qos);
         let topic = self.topic_of(&publish)?;
         self.check_publish(&publish)?;
-        if self.is_skipped_by_drain(publish.qos) {
+        if self.is_stalled(publish.qos) || self.is_skipped_by_drain(publish.qos) {
             return Ok(());
         }
         // Do not reject the duplicate of a message accepted under earlier ACL rules. The client

@@ -7,6 +7,7 @@ use raft_store::Acknowledgement;
 use session::{Resend, Session};
 
 use crate::connection::ack_delay::AckDelay;
+use crate::connection::capabilities::Stall;
 use crate::connection::withheld::Withheld;
 use crate::delivery::incarnation::LocalIncarnation;
 
@@ -49,6 +50,8 @@ pub(super) struct HostedSession {
     pub(super) awaiting_pubrel: BTreeSet<PacketId>,
     /// Number of subscriptions of the session, as far as this connection knows.
     pub(super) subscriptions: usize,
+    /// Set once a PUBLISH was left unacknowledged because of a shortage.
+    pub(super) stall: Option<Stall>,
 }
 
 impl HostedSession {
@@ -82,6 +85,14 @@ impl SessionStore {
         match self {
             Self::Hosted(hosted) => hosted.awaiting_pubrel.contains(&packet_id),
             Self::Transient(_) => false,
+        }
+    }
+
+    /// Returns the stall of a connection that no longer accepts QoS 1 and 2 PUBLISHes.
+    pub(super) fn stall(&self) -> Option<Stall> {
+        match self {
+            Self::Hosted(hosted) => hosted.stall,
+            Self::Transient(_) => None,
         }
     }
 

@@ -7,12 +7,17 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
-use super::{PATH, described, is_earlier_release, merge_warnings, path};
-use crate::access::secrets::GeneratedSecret;
+use serde::Deserialize;
+
+use super::{PATH, all_users, described, is_earlier_release, merge_warnings, path};
+use crate::access::secrets::{CLUSTER_VERSION, GeneratedSecret};
 use crate::access::users::ClusterUser;
-use crate::api::users::{NewUser, NewUsers, UserChange, UserChanged, UsersAdded};
+use crate::api::cluster::ClusterVersion;
+use crate::api::users::{NewUser, NewUsers, UserChange, UserChanged, UserPage, UsersAdded};
 use crate::base::text_file;
 use crate::cli::api::Api;
 use crate::cli::confirm::warn;
@@ -22,6 +27,17 @@ use crate::cli::{CliError, Failure, UsageError};
 /// Maximum number of users per request, which is one Raft log entry. With the longest names, the
 /// request is still within the size limit.
 const BATCH_USERS: usize = 3_000;
+/// Maximum number of existing users that are compared with the new names before printing.
+const CHECKED_USERS_MAX: usize = 50_000;
+/// How long to wait for the cluster version, which a new cluster raises just after it has formed.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
+const VERSION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The field of `GET /cluster` that decides whether secrets can be stored.
+#[derive(Deserialize)]
+struct VersionReport {
+    version: ClusterVersion,
+}
 
 /// The users to create.
 pub(super) struct Request<'a> {
@@ -45,7 +61,11 @@ pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Res
         Names::One(name) => vec![name.to_owned()],
         Names::Listed(file) => parse_names(&read_list(file)?)?,
     };
-    check_release(api)?;
+    check_output()?;
+    check_version(api)?;
+    if !request.replace {
+        check_new(api, &names)?;
+    }
     let (mut added, mut warnings) = (0, Vec::new());
     let stored: Result<(), CliError> = names.chunks(BATCH_USERS).try_for_each(|batch| {
         let (mut users, mut lines) = (Vec::new(), String::new());
@@ -82,7 +102,8 @@ pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Res
 
 /// Replaces a user's password with a generated secret.
 pub(super) fn set_password(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
-    check_release(api)?;
+    check_output()?;
+    check_version(api)?;
     let GeneratedSecret { secret, hash } = GeneratedSecret::generate();
     print_durably(&line(Names::One(name), name, &secret, format))?;
     let change = UserChange {
@@ -98,12 +119,50 @@ pub(super) fn set_password(api: &Api, name: &str, format: OutputFormat) -> Resul
     Ok(())
 }
 
-/// Fails before anything is printed if the node is unreachable, or would not know the hash.
-fn check_release(api: &Api) -> Result<(), CliError> {
+/// Fails if standard output is `/dev/null`, which the Rust runtime also opens for a closed one.
+fn check_output() -> Result<(), CliError> {
+    let output = standard_output().and_then(|output| output.metadata());
+    let output = output.map_err(|error| CliError::io("inspect", "standard output", error))?;
+    let is_null = output.file_type().is_char_device()
+        && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == output.rdev());
+    if is_null {
+        return Err(Failure::SecretsDiscarded.into());
+    }
+    Ok(())
+}
+
+/// Fails before anything is printed if the node is unreachable, or would not accept the hash.
+fn check_version(api: &Api) -> Result<(), CliError> {
     if is_earlier_release(api)? {
         return Err(Failure::NoGeneratedSecrets.into());
     }
-    Ok(())
+    let started = Instant::now();
+    loop {
+        let report: VersionReport = api.get("/api/v1/cluster")?;
+        let active = report.version.active;
+        if active >= CLUSTER_VERSION {
+            return Ok(());
+        }
+        if started.elapsed() >= VERSION_TIMEOUT {
+            return Err(Failure::GeneratedSecretsInactive { active }.into());
+        }
+        std::thread::sleep(VERSION_POLL_INTERVAL);
+    }
+}
+
+/// Fails before anything is printed if a name is known to exist. The node makes the final decision.
+fn check_new(api: &Api, names: &[String]) -> Result<(), CliError> {
+    let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    let mut existing = None;
+    all_users(api).for_each::<UserPage>(None, CHECKED_USERS_MAX, |user| {
+        if existing.is_none() && names.contains(user.parsed.name.as_str()) {
+            existing = Some(user.parsed.name);
+        }
+    })?;
+    match existing {
+        Some(name) => Err(Failure::UserExists { name }.into()),
+        None => Ok(()),
+    }
 }
 
 /// Explains the state of the last `count` printed secrets after their request has failed.
@@ -129,10 +188,14 @@ fn line(names: Names<'_>, name: &str, secret: &str, format: OutputFormat) -> Str
     }
 }
 
+fn standard_output() -> io::Result<File> {
+    Ok(File::from(io::stdout().as_fd().try_clone_to_owned()?))
+}
+
 /// Writes to standard output. Unlike other output, a failure is an error.
 fn print_durably(text: &str) -> Result<(), CliError> {
     let write = || {
-        let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let mut output = standard_output()?;
         output.write_all(text.as_bytes())?;
         if output.metadata()?.is_file() {
             output.sync_all()?;
