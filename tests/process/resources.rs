@@ -1,5 +1,6 @@
 //! Limits on memory, sockets and clients.
 
+mod broadcasts;
 mod cgroup;
 mod limits;
 mod memory;

@@ -86,6 +86,27 @@ pub fn encode_publish(
     frame(first, out, |writer| transmission.write(version, writer))
 }
 
+/// Like [`encode_publish`], but omits the payload, which the caller must send next.
+///
+/// # Errors
+/// As [`encode_publish`].
+pub fn encode_publish_head(
+    header: &PublishHeader<'_>,
+    message: &Message,
+    version: ProtocolVersion,
+    out: &mut BytesMut,
+) -> Result<(), EncodeError> {
+    let transmission = Transmission::of_message(header, message);
+    let mut counter = Writer::counting();
+    transmission.write(version, &mut counter);
+    let remaining_length = check_length(counter.finish()?)?;
+    out.put_u8(first_byte_of_publish(transmission.flags()));
+    let mut writer = Writer::writing(out);
+    writer.variable_byte_integer(remaining_length);
+    transmission.write_head(version, &mut writer);
+    Ok(())
+}
+
 /// Returns the number of bytes that [`encode_publish`] would append, for comparison with the
 /// client's Maximum Packet Size [MQTT-3.1.2-24].
 ///

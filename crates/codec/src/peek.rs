@@ -46,6 +46,13 @@ impl<'a> Peek<'a> {
         rest.get(length.bytes..)?.get(body_bytes..).map(Self)
     }
 
+    /// Returns the size of the packet, or `None` if it is incomplete or its Remaining Length is
+    /// malformed.
+    #[must_use]
+    pub fn packet_bytes(self) -> Option<usize> {
+        self.0.len().checked_sub(self.following()?.0.len())
+    }
+
     fn publish_flags(self) -> Option<u8> {
         let first = self.0.first()?;
         (self.packet_type() == Some(PacketType::Publish)).then_some(first & 0x0F)

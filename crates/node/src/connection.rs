@@ -29,6 +29,7 @@ mod login;
 pub(crate) mod negotiated;
 mod next_packet;
 mod order;
+mod output;
 mod pending;
 mod permissions;
 mod publish;
@@ -322,7 +323,7 @@ impl Connection {
             let withheld_until = self.withheld_until().filter(|_| held);
             tokio::select! {
                 () = self.local.ended.cancelled() => return End::IncarnationOver,
-                written = wire::write(&mut self.wire.writer, &mut self.wire.output),
+                written = self.wire.output.write(&mut self.wire.writer),
                     if self.wire.has_output() => self.has_written(written, reads),
                 read = wire::read(&mut self.wire.reader, &mut self.wire.input, read_bytes_max),
                     if reads => self.has_read(read),
@@ -440,7 +441,7 @@ impl Connection {
             if !self.had_capacity {
                 return Ok(());
             }
-            if self.mailbox.is_closing() || self.is_publish_early() {
+            if self.mailbox.is_closing() || self.is_packet_early() {
                 return Ok(());
             }
             if !self.broker.lease.is_held() && !self.next_needs_no_lease() {

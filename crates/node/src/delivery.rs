@@ -13,6 +13,7 @@ pub(crate) mod mail;
 pub(crate) mod mailbox;
 pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;
+mod postponed;
 pub(crate) mod pressure;
 pub(crate) mod received;
 pub(crate) mod recent_disconnects;

@@ -70,7 +70,7 @@ use content::Prefetch;
 pub use notifications::Overview;
 use notifications::{Counters, Watches};
 use saving::{PendingChanges, Unsaved};
-use start::{Replay, log_load, replay_of};
+use start::{Replay, log_load, replay_of, verify};
 pub(crate) use start::{check_log, load_machine};
 pub(crate) use tables::SlotTables;
 
@@ -148,6 +148,9 @@ impl Replica {
             None => Machine::new(shard),
             Some(_) => load_machine(shard, &tables)?,
         };
+        if saved.is_some() && db.damage.is_suspected() {
+            verify(&db, shard, &machine, &tables)?;
+        }
         let watches = Watches::default();
         watches.update_overview(&machine);
         watches.applied(Counters::of(&machine));

@@ -19,6 +19,7 @@ pub mod db;
 pub mod directory_sync;
 pub mod entry;
 pub mod error;
+pub(crate) mod garbage;
 pub mod history;
 pub mod log_store;
 pub mod log_writer;

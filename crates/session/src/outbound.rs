@@ -437,6 +437,20 @@ impl Outbound {
         true
     }
 
+    /// Drops the oldest queued messages until the queue is within its limits, if that is the
+    /// policy. Returns false if the backlog pauses first.
+    pub(crate) fn drop_excess(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) -> bool {
+        while terms.limits.queue_overflow == QueueOverflow::DropOldest
+            && queue::is_overfull(self.queued(terms), &terms.limits)
+        {
+            let Some((position, delivery)) = self.pop_queued(terms) else {
+                return false;
+            };
+            give_up(position, &delivery, DropCause::QueueFullOldest, out);
+        }
+        true
+    }
+
     /// Removes a delivery, frees its ID, and refills the window.
     fn complete(&mut self, position: u64, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
         let Some(in_flight) = self.in_flight.remove(&position) else {

@@ -104,6 +104,11 @@ pub(crate) fn has_room(queued: BacklogExtent, size_bytes: u64, limits: &SessionL
         && queued.bytes.saturating_add(size_bytes) <= limits.queue_bytes_max
 }
 
+/// Returns whether a queue exceeds a limit.
+pub(crate) fn is_overfull(queued: BacklogExtent, limits: &SessionLimits) -> bool {
+    queued.len > u64::from(limits.queue_messages_max) || queued.bytes > limits.queue_bytes_max
+}
+
 /// Returns whether a message of this size fits in an empty queue.
 pub(crate) fn could_fit(size_bytes: u64, limits: &SessionLimits) -> bool {
     has_room(BacklogExtent::default(), size_bytes, limits)

@@ -123,6 +123,18 @@ impl Session {
         self.outbound.fill_window(terms, out);
     }
 
+    /// Continues an overflow under [`QueueOverflow::DropOldest`](crate::QueueOverflow) that
+    /// `backlog` interrupted by pausing. Returns false if it paused again.
+    pub fn drop_excess(
+        &mut self,
+        now: Timestamp,
+        backlog: &mut dyn Backlog,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        let terms = &mut self.terms(now, Some(backlog));
+        self.outbound.drop_excess(terms, out)
+    }
+
     /// Returns whether the session is connected and its window is not full.
     #[must_use]
     pub fn has_window_capacity(&self) -> bool {

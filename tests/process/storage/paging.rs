@@ -3,9 +3,12 @@
 
 use codec::{ProtocolVersion, Qos, ReasonCode};
 use testkit::cluster::READY_WITHIN;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Outgoing, wait_until};
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Outgoing, http, wait_until,
+};
 
 use crate::cli::commands::ask;
+use crate::harness::operator::wait_idle;
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -21,7 +24,7 @@ fn tiny() -> ClusterOptions {
 }
 
 /// Waits until the leader has set the layout.
-async fn wait_for_layout(cluster: &Cluster) {
+pub(crate) async fn wait_for_layout(cluster: &Cluster) {
     let has_set = |id| {
         let log = std::fs::read_to_string(cluster.log_file(id)).unwrap();
         log.contains("storage layout set")
@@ -211,4 +214,38 @@ async fn the_queue_of_a_cleaned_session_is_deleted_across_a_kill() {
         pending(&cluster, 1, "delete").await == Some(0.0)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_node_that_finds_a_corrupt_backlog_stops_and_then_stays_idle() {
+    let name = "a_node_that_finds_a_corrupt_backlog_stops_and_then_stays_idle";
+    let mut cluster = Cluster::start(name, tiny()).await;
+    wait_for_layout(&cluster).await;
+    subscribe_offline(&cluster, "sleeper", "t").await;
+    let noise = |_| (0..512).map(|_| format!("{:x}", rand::random::<u64>()));
+    let backlog: Vec<String> = (0..200).map(|number| noise(number).collect()).collect();
+    let mut sender = publisher(&cluster, 1, "sender", V5).await;
+    publish_all(&mut sender, Qos::AtLeastOnce, "t", &backlog).await;
+    ask(cluster.admin(1), &["compare"]).await;
+    cluster.terminate_and_wait(3).await;
+    let files = std::fs::read_dir(cluster.data_dir(3).join("state")).unwrap();
+    let files = files.map(|entry| entry.unwrap().path());
+    let largest = files.max_by_key(|path| path.metadata().unwrap().len());
+    let largest = largest.unwrap();
+    let mut bytes = std::fs::read(&largest).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 0xFF;
+    std::fs::write(&largest, bytes).unwrap();
+
+    // Startup reads no backlog, but a comparison does.
+    cluster.restart_all().await;
+    ask(cluster.admin(1), &["compare"]).await;
+    wait_until("node 3 has stopped", READY_WITHIN, async || {
+        http::get(cluster.admin(3), "/livez").await.is_none()
+    })
+    .await;
+    cluster.kill(3);
+    cluster.restart(3);
+    wait_idle(cluster.admin(3), "move its data directory aside").await;
+    expect_backlog(&cluster, 1, "sleeper", &backlog).await;
 }

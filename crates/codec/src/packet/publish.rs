@@ -175,6 +175,12 @@ impl<'a> Transmission<'a> {
     }
 
     pub(crate) fn write(&self, version: ProtocolVersion, writer: &mut Writer<'_>) {
+        self.write_head(version, writer);
+        writer.bytes(self.payload);
+    }
+
+    /// Writes everything between the fixed header and the payload.
+    pub(crate) fn write_head(&self, version: ProtocolVersion, writer: &mut Writer<'_>) {
         if let Err(error) = self.check(version) {
             return writer.refuse(error);
         }
@@ -185,7 +191,6 @@ impl<'a> Transmission<'a> {
         if version == ProtocolVersion::V5 {
             writer.properties(|writer| self.write_properties(writer));
         }
-        writer.bytes(self.payload);
     }
 
     fn check(&self, version: ProtocolVersion) -> Result<(), EncodeError> {

@@ -299,7 +299,8 @@ impl Sending<'_> {
             retained_version,
             since: None,
         };
-        let delivered = self.local.registry.deliver(&self.publisher, &live_message);
+        let registry = &self.local.registry;
+        let delivered = registry.deliver_unpaced(&self.publisher, &live_message);
         self.outcome.matched |= delivered.matched > 0;
         let Some(lagging) = delivered.lagging else {
             return;

@@ -350,7 +350,7 @@ impl Dispatch {
                 retained_version: stored.retained_version,
                 since: None,
             };
-            local.registry.deliver(&item.publisher, &live_message);
+            (local.registry).deliver_unpaced(&item.publisher, &live_message);
             return;
         };
         let message = stored.message.clone();

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{
-    Command, OutboxItem, OutboxTarget, ProposerId, Response, Shard, ShardId, model::command,
+    Command, Machine, OutboxItem, OutboxTarget, ProposerId, Response, Shard, ShardId,
+    model::command,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -218,12 +219,13 @@ pub(crate) async fn place_unplaced(broker: Arc<Broker>, shard: ShardId) {
 /// reading.
 pub(crate) async fn watch_bound(broker: Arc<Broker>) {
     loop {
-        let waiting =
-            |machine: &raft_store::Machine| machine.outbox_bytes().max(machine.fan_out_bytes());
-        let full = broker
-            .shards
-            .iter()
-            .any(|shard| shard.with_machine(waiting) > OUTBOX_BYTES_MAX);
+        let largest = |size: fn(&Machine) -> u64| {
+            let sizes = broker.shards.iter().map(|shard| shard.with_machine(size));
+            sizes.max().unwrap_or(0)
+        };
+        let fan_out_bytes = largest(Machine::fan_out_bytes);
+        broker.overload.set_fan_out_bytes(fan_out_bytes);
+        let full = largest(Machine::outbox_bytes).max(fan_out_bytes) > OUTBOX_BYTES_MAX;
         broker
             .outbox_full
             .send_if_modified(|known| std::mem::replace(known, full) != full);

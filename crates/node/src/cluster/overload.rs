@@ -8,9 +8,10 @@
 mod admission;
 mod connect_queue;
 mod level;
+mod subscription_pace;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 use self::connect_queue::ConnectQueue;
 pub(crate) use self::connect_queue::Ticket;
 use self::level::{Level, Thresholds, Usage};
+use self::subscription_pace::SubscriptionPace;
+pub(crate) use self::subscription_pace::TooLate;
 use crate::base::memory;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
@@ -49,6 +52,9 @@ pub(crate) struct Overload {
     /// The current [`Level`], which every PUBLISH reads.
     level: AtomicU8,
     reserve: Reserve,
+    has_many_fan_outs: AtomicBool,
+    /// Paces requests that involve many subscriptions.
+    pub(crate) subscriptions: SubscriptionPace,
 }
 
 impl Overload {
@@ -59,9 +65,23 @@ impl Overload {
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
             reserve: Reserve::default(),
+            has_many_fan_outs: AtomicBool::new(false),
+            subscriptions: SubscriptionPace::default(),
         };
         overload.set_limits(limits);
         overload
+    }
+
+    /// Records the size of the pending fan-outs of the shard that has the most.
+    pub(crate) fn set_fan_out_bytes(&self, bytes: u64) {
+        let is_high = bytes >= admission::FAN_OUT_BYTES_HIGH;
+        if self.has_many_fan_outs.swap(is_high, Ordering::Relaxed) != is_high {
+            count::overload(Resource::FanOut.label(), is_high);
+        }
+    }
+
+    fn has_many_fan_outs(&self) -> bool {
+        self.has_many_fan_outs.load(Ordering::Relaxed)
     }
 
     /// Applies new limits. A percentage refers to the memory available on this machine.

@@ -33,6 +33,8 @@ use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, SessionOutcome};
 use crate::transport::{Origin, Transport};
 
+pub(super) use load::wait_for_turn;
+
 /// Accepts a client whose CONNECT must arrive by `deadline`. Returns `None` if the client was
 /// rejected or has disconnected.
 pub(crate) async fn accept(

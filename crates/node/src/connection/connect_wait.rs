@@ -18,6 +18,7 @@ use crate::access::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
+use crate::connection::connect::wait_for_turn;
 use crate::connection::wire::Wire;
 use crate::delivery::connect_order::Turn;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -106,6 +107,7 @@ impl Arrival {
         let local = self.served(broker).await?;
         if let Some(client_id) = client_id {
             self.turn = Some(Turn::take(&local, client_id).await);
+            wait_for_turn(broker, client_id, self.deadline).await?;
             if wire.read_available() && self.is_overtaken(broker, &local, client_id).await {
                 return Err(OVERTAKEN);
             }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use codec::encoded_publish_len;
 use codec::{
     Ack, Packet, PacketId, PublishHeader, Qos, ReasonCode, Timestamp, TopicFilter, TopicForm,
 };
-use codec::{encode_publish, encoded_publish_len};
 use raft_store::{Acknowledgement, RetainedRest};
 use session::{Body, Delivery, DropCause, Input, Output, Resend, StoredMessage, Subscription};
 
@@ -359,7 +359,8 @@ impl Connection {
             }
         }
         let (qos, topic_form) = (header.qos, header.topic_form);
-        if let Err(error) = encode_publish(&header, message, version, &mut self.wire.output) {
+        let budget = &self.broker.pressure.budget;
+        if let Err(error) = self.wire.output.publish(&header, message, version, budget) {
             let client_id = self.client.client_id.as_str();
             tracing::error!(client_id, %error, "failed to encode PUBLISH");
             return;

@@ -47,6 +47,7 @@ impl Connection {
             }
         }
         self.send_final_acks(&end).await;
+        self.wait_for_turn_to_close().await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
         recent_disconnects::note(self.client.client_id.as_str(), end.cause());

@@ -1,8 +1,10 @@
 //! Per-client rate limits. The broker stops reading from a client that exceeds them, which applies
 //! TCP backpressure. No message is lost and the client is not disconnected.
 
+use std::time::Duration;
+
 use codec::PacketType;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::base::token_bucket::TokenBucket;
 use crate::config::LimitsConfig;
@@ -13,6 +15,20 @@ use crate::metrics::count;
 /// A client over its byte rate is read again when it has earned 1/20 of a second's allowance.
 /// Reading each byte as soon as it is allowed would cost one system call per byte.
 const SLICES_PER_SECOND: u64 = 20;
+
+/// Bytes of a SUBSCRIBE or UNSUBSCRIBE that count as one subscription before it is decoded.
+const BYTES_PER_SUBSCRIPTION: usize = 16;
+/// How long the end of a connection may wait for its turn, which also delays its will.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The turn of the next packet, if it is a large SUBSCRIBE or UNSUBSCRIBE.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum SubscribeTurn {
+    #[default]
+    None,
+    StartsAt(Instant),
+    Started,
+}
 
 /// The token buckets of one client.
 #[derive(Debug)]
@@ -75,16 +91,48 @@ const SLICE_BYTES_MAX: u64 = 64 * 1024;
 impl Connection {
     /// Returns when reading resumes if the client has exceeded a rate limit.
     pub(super) fn paused_until(&mut self) -> Option<Instant> {
+        if let SubscribeTurn::StartsAt(start) = self.subscriptions.turn {
+            if start <= Instant::now() {
+                self.subscriptions.turn = SubscribeTurn::Started;
+            }
+            return Some(start);
+        }
         let next = self.wire.peek().packet_type();
         let rates = self.rates.as_mut()?;
         rates.paused_until(next, Instant::now())
     }
 
-    /// Returns whether the next packet is a PUBLISH that would exceed the publish rate.
-    pub(super) fn is_publish_early(&mut self) -> bool {
+    /// Returns whether the next packet is a PUBLISH that would exceed the publish rate, or must wait
+    /// for its turn. Otherwise the caller must process it.
+    pub(super) fn is_packet_early(&mut self) -> bool {
         let next = self.wire.peek().packet_type();
+        if matches!(next, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
+            return self.waits_for_turn();
+        }
         let rates = self.rates.as_mut();
         rates.is_some_and(|rates| rates.publish_at(next, Instant::now()).is_some())
+    }
+
+    fn waits_for_turn(&mut self) -> bool {
+        let start = match self.subscriptions.turn {
+            SubscribeTurn::None => {
+                let count = self.wire.peek().packet_bytes().unwrap_or(0) / BYTES_PER_SUBSCRIPTION;
+                self.broker.overload.subscriptions.reserve(count)
+            }
+            SubscribeTurn::StartsAt(start) => Some(start).filter(|at| *at > Instant::now()),
+            SubscribeTurn::Started => None,
+        };
+        self.subscriptions.turn = start.map_or(SubscribeTurn::None, SubscribeTurn::StartsAt);
+        start.is_some()
+    }
+
+    /// Waits for a turn if ending the connection removes many subscriptions from the live plane.
+    pub(super) async fn wait_for_turn_to_close(&self) {
+        let count = self.session_store.subscription_count();
+        if let Some(start) = self.broker.overload.subscriptions.reserve(count) {
+            let start = sleep_until(start.min(Instant::now() + CLOSE_WAIT_MAX));
+            self.local.ended.run_until_cancelled(start).await;
+        }
     }
 
     /// Counts a PUBLISH against the client's publish rate.
@@ -120,7 +168,7 @@ impl Connection {
 mod tests {
     use super::*;
 
-    const SECOND: std::time::Duration = std::time::Duration::from_secs(1);
+    const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
     fn only_a_publish_waits_for_the_publish_rate() {

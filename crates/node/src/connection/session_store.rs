@@ -88,6 +88,13 @@ impl SessionStore {
         }
     }
 
+    pub(super) fn subscription_count(&self) -> usize {
+        match self {
+            Self::Hosted(hosted) => hosted.subscriptions,
+            Self::Transient(session) => session.subscription_count(),
+        }
+    }
+
     /// Returns the stall of a connection that no longer accepts QoS 1 and 2 PUBLISHes.
     pub(super) fn stall(&self) -> Option<Stall> {
         match self {

@@ -14,6 +14,7 @@ use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
+use crate::connection::output::Output;
 use crate::delivery::budget::{Budget, Share};
 use crate::metrics::count::{self, PacketCounts};
 use crate::transport::{Reader, Transport, Writer, discard};
@@ -57,16 +58,6 @@ pub(super) async fn read(
     .await
 }
 
-/// Writes buffered output. Frees the buffer once it is empty, because it may be large and the
-/// connection may go idle. Cancel-safe.
-pub(super) async fn write(writer: &mut Writer, output: &mut BytesMut) -> io::Result<usize> {
-    let written = writer.write(output).await?;
-    if output.is_empty() {
-        *output = BytesMut::new();
-    }
-    Ok(written)
-}
-
 /// The socket with its buffers.
 #[derive(Debug)]
 pub(super) struct Wire {
@@ -77,7 +68,7 @@ pub(super) struct Wire {
     /// Bytes read but not yet decoded.
     pub(super) input: BytesMut,
     /// Bytes waiting to be written.
-    pub(super) output: BytesMut,
+    pub(super) output: Output,
     /// Packets appended by `send` and not yet counted in the metrics.
     pub(super) packets_sent: PacketCounts,
     /// Turns bytes into MQTT packets.
@@ -97,7 +88,7 @@ impl Wire {
             reader,
             writer,
             input: BytesMut::new(),
-            output: BytesMut::new(),
+            output: Output::default(),
             packets_sent: PacketCounts::default(),
             decoder,
             has_ended: false,
@@ -106,11 +97,13 @@ impl Wire {
         }
     }
 
-    /// Charges the buffers to the budget, and returns their total size.
+    /// Charges the buffers to the budget, and returns their total size. That includes shared
+    /// payloads, which are charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let bytes = self.input.len().saturating_add(self.output.len());
-        self.share.set(bytes);
-        bytes
+        let input = self.input.len();
+        self.share
+            .set(input.saturating_add(self.output.own_bytes()));
+        input.saturating_add(self.output.len())
     }
 
     /// Returns a view of the next packet in the input buffer.
@@ -120,7 +113,7 @@ impl Wire {
 
     /// Appends a packet to the output buffer.
     pub(super) fn send(&mut self, packet: &Packet, version: ProtocolVersion) {
-        match encode(packet, version, &mut self.output) {
+        match encode(packet, version, self.output.end()) {
             Ok(()) => {
                 self.packets_sent.add(packet.packet_type());
                 count_reason_codes(packet);
@@ -159,7 +152,7 @@ impl Wire {
     /// # Errors
     /// Writing to the socket failed.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
-        self.writer.write_all_buf(&mut self.output).await?;
+        self.output.write_all(&mut self.writer).await?;
         self.writer.flush().await
     }
 
@@ -196,13 +189,13 @@ impl Wire {
             self.output.clear();
         }
         let write = async {
-            self.writer.write_all_buf(&mut self.output).await?;
+            self.output.write_all(&mut self.writer).await?;
             self.writer.shutdown().await
         };
         // Ignore errors: the client may be gone.
         drop(timeout(SHUTDOWN_TIMEOUT, write).await);
         self.input = BytesMut::new();
-        self.output = BytesMut::new();
+        self.output.clear();
         self.count();
     }
 

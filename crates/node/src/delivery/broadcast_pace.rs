@@ -43,6 +43,11 @@ impl BroadcastPace {
         round.full_since.is_some()
     }
 
+    /// Returns whether a message with this many deliveries belongs in a later round.
+    pub(crate) fn must_wait(&self, deliveries: usize) -> bool {
+        deliveries >= BROADCAST_SUBSCRIBERS_MIN && self.is_full()
+    }
+
     /// Returns whether the round is full and its subscribers have not had their turn.
     pub(crate) fn is_full(&self) -> bool {
         let mut round = self.0.lock();

@@ -8,10 +8,13 @@
 //! messages for those subscribers are dropped and the connections that use the most memory are
 //! closed (`cluster/slow_subscribers.rs`).
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Granularity of a share, so that a busy connection rarely updates the shared counter.
 const SHARE_STEP: usize = 16 * 1024;
@@ -28,6 +31,8 @@ const MESSAGE_OVERHEAD_BYTES: usize = 256;
 pub(crate) struct Budget {
     max: AtomicUsize,
     used: AtomicUsize,
+    /// The payloads that connections are writing, by their hash.
+    payloads: Mutex<HashMap<u64, Weak<SharedPayload>>>,
 }
 
 impl Budget {
@@ -36,6 +41,7 @@ impl Budget {
         Arc::new(Self {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
+            payloads: Mutex::default(),
         })
     }
 
@@ -84,12 +90,52 @@ impl Budget {
         })
     }
 
+    /// Returns the copy of a payload that all connections write from. It is counted until its last
+    /// reference is dropped.
+    pub(crate) fn share_payload(self: &Arc<Self>, payload: &Bytes) -> Arc<SharedPayload> {
+        let hash = xxh3_64(payload);
+        let known = self.payloads.lock().get(&hash).and_then(Weak::upgrade);
+        let is_same = |known: &Arc<SharedPayload>| {
+            std::ptr::eq(&raw const *known.bytes, &raw const **payload) || known.bytes == *payload
+        };
+        if let Some(known) = known.filter(is_same) {
+            return known;
+        }
+        self.add(payload.len());
+        let shared = Arc::new(SharedPayload {
+            bytes: payload.clone(),
+            hash,
+            budget: Arc::clone(self),
+        });
+        self.payloads.lock().insert(hash, Arc::downgrade(&shared));
+        shared
+    }
+
     fn add(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
     fn give_back(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+/// A payload that one or more connections are writing.
+#[derive(Debug)]
+pub(crate) struct SharedPayload {
+    pub(crate) bytes: Bytes,
+    hash: u64,
+    budget: Arc<Budget>,
+}
+
+impl Drop for SharedPayload {
+    fn drop(&mut self) {
+        self.budget.give_back(self.bytes.len());
+        let mut payloads = self.budget.payloads.lock();
+        let known = payloads.get(&self.hash);
+        if known.is_some_and(|known| known.strong_count() == 0) {
+            payloads.remove(&self.hash);
+        }
     }
 }
 

@@ -121,6 +121,8 @@ impl LocalIncarnation {
             let run = Arc::clone(proposer).run(Arc::clone(forwarder));
             local.spawn_until_ended(run);
         }
+        let own = Arc::clone(&local);
+        local.spawn_until_ended(async move { own.registry.deliver_postponed().await });
         local
     }
 

@@ -1,5 +1,7 @@
 //! The connections of this node: their mailboxes and their subscriptions on the live plane.
 
+mod deliver;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -8,7 +10,7 @@ use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 use raft_store::{ConnectionId, Epoch};
-use router::{Affinity, Match, Router, SharedTable};
+use router::{Affinity, Router, SharedTable};
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
@@ -17,9 +19,8 @@ use crate::delivery::budget::{Budget, LARGE_BYTES};
 use crate::delivery::connect_order::Turns;
 use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::mailbox::{LiveOutcome, Mailbox, SharedDelivery};
+use crate::delivery::postponed::Postponed;
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
-use crate::metrics::count;
-use crate::metrics::count::losses::{self, Direction, Loss};
 
 /// The connections of one incarnation of this node.
 #[derive(Debug, Default)]
@@ -35,6 +36,7 @@ pub(crate) struct Registry {
     pub(crate) turns: Turns,
     /// Paces messages with many subscribers.
     pub(crate) broadcasts: BroadcastPace,
+    postponed: Postponed,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
     /// Number of fences. Every message checks it, and it is almost always 0.
     fence_count: AtomicUsize,
@@ -58,47 +60,6 @@ struct LiveConnection {
 }
 
 impl LiveConnection {
-    /// Queues the message in the mailbox or drops it, and returns the outcome. Returns `None` if
-    /// the session's shard delivers it instead.
-    fn deliver(
-        &self,
-        matched: Match<ConnectionId>,
-        body: &Body,
-        live_message: &LiveMessage<'_>,
-        bytes: usize,
-    ) -> Option<LiveOutcome> {
-        let message = live_message.message;
-        let qos = effective_qos(message.qos, matched.qos);
-        if self.hosted && qos != Qos::AtMostOnce {
-            return None;
-        }
-        let delivery = Delivery {
-            body: body.clone(),
-            qos,
-            retain: matched.retain_as_published && message.retain,
-            identifiers: matched.identifiers,
-            share: None,
-        };
-        let outcome = self.mailbox.push_live(delivery, bytes, live_message.since);
-        match outcome {
-            LiveOutcome::Full(reason) => {
-                count::dropped(reason);
-                let loss = Loss {
-                    client_id: self.client_id.as_str(),
-                    user: self.user.as_deref(),
-                    topic: message.topic.as_str(),
-                    reason,
-                    direction: Direction::ToClient,
-                };
-                losses::record(&loss, true);
-                Some(outcome)
-            }
-            // QoS 0 messages may be dropped, so they never slow a publisher down.
-            LiveOutcome::Lagging if qos == Qos::AtMostOnce => Some(LiveOutcome::Taken),
-            LiveOutcome::Lagging | LiveOutcome::Taken => Some(outcome),
-        }
-    }
-
     /// Returns whether this member receives a shared subscription message through its node. A
     /// hosted session receives effective QoS 1 and 2 from its shard instead.
     fn takes_shared(&self, published: Qos, granted: Qos) -> bool {
@@ -135,26 +96,6 @@ impl LiveMessage<'_> {
             message,
             expires_at: self.expires_at,
             retained_version: self.retained_version,
-        }
-    }
-}
-
-/// The result of delivering a message on the live plane.
-#[derive(Debug, Default)]
-pub(crate) struct Delivered {
-    /// The message was a broadcast, and its publisher must wait for the next round.
-    pub(crate) must_pause: bool,
-    /// Number of local sessions that matched.
-    pub(crate) matched: u32,
-    /// The lagging QoS 1 or 2 subscriber with the largest backlog, if any.
-    pub(crate) lagging: Option<Arc<Mailbox>>,
-}
-
-impl Delivered {
-    fn record_lagging(&mut self, mailbox: &Arc<Mailbox>) {
-        let most = self.lagging.as_ref().map_or(0, |most| most.held_bytes());
-        if self.lagging.is_none() || mailbox.held_bytes() > most {
-            self.lagging = Some(Arc::clone(mailbox));
         }
     }
 }
@@ -287,47 +228,6 @@ impl Registry {
         } else {
             live.router.unsubscribe(&connection, filter);
         }
-    }
-
-    /// Delivers a message to every local connected session that receives it on the live plane.
-    /// Never waits.
-    pub(crate) fn deliver(
-        &self,
-        publisher: &ClientId,
-        live_message: &LiveMessage<'_>,
-    ) -> Delivered {
-        let message = live_message.message;
-        let mut delivered = Delivered::default();
-        let live = self.live.read();
-        let mut matches = Vec::new();
-        let is_publisher = |id: &ConnectionId| {
-            live.connections
-                .get(id)
-                .is_some_and(|connection| connection.client_id == *publisher)
-        };
-        live.router
-            .route(&message.topic, is_publisher, &mut matches);
-        delivered.must_pause = self.broadcasts.record(matches.len());
-        let mut body = None;
-        let bytes = message.size();
-        for matched in matches {
-            let Some(connection) = live.connections.get(&matched.subscriber) else {
-                continue;
-            };
-            let mailbox = &connection.mailbox;
-            let body = body.get_or_insert_with(|| {
-                let budget = &mailbox.pressure().budget;
-                Body::Here(Arc::new(live_message.stored(0, budget)))
-            });
-            let Some(outcome) = connection.deliver(matched, body, live_message, bytes) else {
-                continue;
-            };
-            delivered.matched = delivered.matched.saturating_add(1);
-            if outcome == LiveOutcome::Lagging {
-                delivered.record_lagging(mailbox);
-            }
-        }
-        delivered
     }
 
     /// Counts the subscriptions of local transient sessions: exact, wildcard and shared.

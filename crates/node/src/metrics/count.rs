@@ -333,8 +333,13 @@ pub(crate) fn redelivered() {
 
 /// Counts a message that was dropped because of a documented limit.
 pub(crate) fn dropped(cause: LossCause) {
-    SUMS.messages_dropped.add(1);
-    counter!(MESSAGES_DROPPED_TOTAL, "reason" => cause.row().label).increment(1);
+    dropped_many(cause, 1);
+}
+
+/// Counts several dropped deliveries.
+pub(crate) fn dropped_many(cause: LossCause, count: u64) {
+    SUMS.messages_dropped.add(count);
+    counter!(MESSAGES_DROPPED_TOTAL, "reason" => cause.row().label).increment(count);
 }
 
 /// Counts a message that a session dropped because of a documented limit.

@@ -112,6 +112,22 @@ impl FanOuts {
             || retained.is_some_and(|topic| self.retained.contains_key(topic))
     }
 
+    /// Returns whether this version of a retained topic, or a newer one, has yet to reach a session
+    /// that subscribes now. Older versions may precede it.
+    pub(super) fn will_reach(&self, session: &ClientId, topic: &TopicName, version: u64) -> bool {
+        let newest = self.retained.get(topic).and_then(BTreeSet::last);
+        let Some((number, fan_out)) = newest.and_then(|one| Some((one, self.get(*one)?))) else {
+            return false;
+        };
+        let is_passed = self.lanes.get(&fan_out.publisher).is_some_and(|lane| {
+            let position = units(lane.numbers.partition_point(|earlier| earlier < number));
+            let pass = lane.pass.as_ref();
+            pass.is_some_and(|pass| position < u64::from(pass.messages) && *session <= pass.after)
+        });
+        // A session's own messages may be excluded by No Local.
+        fan_out.retained_version >= Some(version) && !is_passed && fan_out.publisher != *session
+    }
+
     /// Returns whether a retained message waits for one on its topic in another lane.
     fn is_blocked(&self, number: u64, fan_out: &FanOut) -> bool {
         let numbers = fan_out
@@ -172,6 +188,12 @@ impl Machine {
     #[must_use]
     pub fn fan_out_bytes(&self) -> u64 {
         units(self.fan_outs.bytes)
+    }
+
+    /// Returns whether more than `count` sessions of this shard subscribe to a topic. O(`count`).
+    #[must_use]
+    pub fn has_more_subscribers(&self, topic: &TopicName, count: usize) -> bool {
+        (self.router).route(topic, None, count, |_| false, &mut Vec::new())
     }
 
     /// Leaves a message to steps, and returns the number of its fan-out.

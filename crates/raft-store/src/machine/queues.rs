@@ -15,6 +15,8 @@ use crate::model::state::StateKey;
 /// Deleting queues pauses while this many shared messages wait for a new member, because those are
 /// in memory.
 const UNPLACED_MAX: usize = 4096;
+/// Deleting queues also pauses at this size of the outbox, well before a full one pauses clients.
+const OUTBOX_BYTES_MAX: u64 = 16 << 20;
 /// Units of work that one session gets in a step before the next one has its turn.
 const FILL_TURN: u64 = 256;
 
@@ -39,7 +41,13 @@ fn new_queue(paging: &mut Paging, first: u64) -> Box<PagedQueue> {
         len: 0,
         bytes: 0,
         oldest_expires_at: None,
+        is_overfull: false,
     })
+}
+
+fn is_overflow(output: &Output) -> bool {
+    let cause = DropCause::QueueFullOldest;
+    *output == Output::Dropped { cause }
 }
 
 impl Backlog for SessionBacklog<'_> {
@@ -83,10 +91,12 @@ impl SessionRecord {
         held.saturating_add(self.queue.as_ref().map_or(0, |queue| queue.bytes))
     }
 
-    /// Returns whether queued deliveries wait although the window has capacity.
+    /// Returns whether steps must take deliveries from the queue: to send them, because the window
+    /// has capacity, or to drop them.
     pub(super) fn is_unfilled(&self) -> bool {
-        let session = self.session.as_deref();
-        self.queue.is_some() && session.is_some_and(Session::has_window_capacity)
+        let has_capacity = (self.session.as_deref()).is_some_and(Session::has_window_capacity);
+        let queue = self.queue.as_ref();
+        queue.is_some_and(|queue| has_capacity || queue.is_overfull)
     }
 
     /// Returns whether the session holds queued deliveries outside the segments.
@@ -125,9 +135,17 @@ impl Machine {
             pops_left: self.budget.allowance(),
             popped: 0,
         };
+        let before = outputs.len();
         for input in inputs {
             backlog.pops_left = backlog.pops_left.saturating_add(1);
             session.apply_with(now, input, Some(&mut backlog), outputs);
+        }
+        let has_overflowed = backlog.pops_left == 0 && outputs.iter().skip(before).any(is_overflow);
+        if has_overflowed || backlog.queue.as_ref().is_some_and(|one| one.is_overfull) {
+            let fits = session.drop_excess(now, &mut backlog, outputs);
+            if let Some(queue) = backlog.queue {
+                queue.is_overfull = !fits;
+            }
         }
         if backlog.queue.is_some() {
             session.fill_window(now, Some(&mut backlog), outputs);
@@ -210,6 +228,7 @@ impl Machine {
     fn is_deletion_paused(&self) -> bool {
         let unplaced = self.outbox.target(OutboxTarget::Unplaced);
         unplaced.is_some_and(|unplaced| unplaced.items.len() >= UNPLACED_MAX)
+            || self.outbox.bytes() >= OUTBOX_BYTES_MAX
     }
 
     /// Returns whether a step can delete deliveries of ended sessions.

@@ -157,7 +157,9 @@ impl Machine {
         let topic = &copy.message.topic;
         let read = self.reads.get(client_id);
         let wanted_from = read.and_then(|read| read.wanted_from.get(topic));
-        if wanted_from.is_some_and(|from| copy.version < *from) {
+        if wanted_from.is_some_and(|from| copy.version < *from)
+            || self.fan_outs.will_reach(client_id, topic, copy.version)
+        {
             return true;
         }
         let expires_at = self.expiry_in(copy.expires_in_ms);

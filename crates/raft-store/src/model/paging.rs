@@ -50,6 +50,8 @@ pub struct PagedQueue {
     pub bytes: u64,
     /// When the oldest delivery expires.
     pub oldest_expires_at: Option<Timestamp>,
+    /// Whether `drop_oldest` has deliveries left to drop.
+    pub is_overfull: bool,
 }
 
 /// Identifies a segment of a paged queue.

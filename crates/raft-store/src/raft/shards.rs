@@ -274,7 +274,8 @@ impl Shards {
     /// Returns whether the storage is working, and the duration of the fsync in progress.
     #[must_use]
     pub fn storage_health(&self) -> StorageHealth {
-        let failure = self.writer.failure().map(str::to_owned);
+        let failure = (self.writer.failure()).or_else(|| self.state.damage.corruption());
+        let failure = failure.map(str::to_owned);
         let failure = failure.or_else(|| {
             self.iter()
                 .find_map(|shard| shard.replica().failure().map(str::to_owned))
@@ -411,6 +412,7 @@ pub(crate) fn load(
         }
         replicas.push((store, Arc::new(replica)));
     }
+    state.damage.dismiss();
     Ok(Opened {
         writer,
         thread,

@@ -1,5 +1,6 @@
 //! Replica startup: loads the state from the tables, and determines which log entries to replay.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,18 @@ pub(crate) fn load_machine(
     tables: &Arc<SlotTables>,
 ) -> Result<Machine, StoreError> {
     Machine::load(shard, &tables.as_tables()).map_err(|error| tables.store_error(error))
+}
+
+/// Reads and checks every row of a shard. Blocks; O(size of the state).
+pub(super) fn verify(
+    db: &StateDb,
+    shard: ShardId,
+    machine: &Machine,
+    tables: &SlotTables,
+) -> Result<(), StoreError> {
+    tracing::warn!(shard = shard.0, "verifying the state after a failed read");
+    db.visit_live(shard, |_| ControlFlow::Continue(()))?;
+    machine.verify().map_err(|error| tables.store_error(error))
 }
 
 /// Checks that the log continues where the tables end, and does not end before them; see the

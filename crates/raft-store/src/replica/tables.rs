@@ -73,10 +73,13 @@ impl SlotTables {
 
     /// Converts an error of the state machine, preferring the database's error that caused it.
     pub(crate) fn store_error(&self, error: impl Into<StateError>) -> StoreError {
-        self.take_error().unwrap_or_else(|| StoreError::State {
-            path: self.db.path().to_owned(),
-            shard: self.shard,
-            reason: error.into().to_string(),
+        self.take_error().unwrap_or_else(|| {
+            self.db.damage.suspect();
+            StoreError::State {
+                path: self.db.path().to_owned(),
+                shard: self.shard,
+                reason: error.into().to_string(),
+            }
         })
     }
 

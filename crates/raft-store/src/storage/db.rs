@@ -35,6 +35,7 @@ use crate::model::ids::NodeId;
 use crate::storage::directory_sync;
 use crate::storage::error::StoreError;
 
+mod damage;
 mod log;
 mod state;
 

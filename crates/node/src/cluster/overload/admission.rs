@@ -24,11 +24,20 @@ const RESERVE_CHECKS_MAX: usize = 16;
 /// The subscriptions that a transient session is assumed to have. Only its node knows the number.
 const TRANSIENT_SUBSCRIPTIONS: usize = 16;
 
+/// From each size of a shard's pending fan-outs on, messages with more subscribers than this are
+/// rejected. A publisher that does not wait for acknowledgements would otherwise reach the size at
+/// which all connections pause.
+const FAN_OUT_LIMITS: [(u64, usize); 2] = [(32 << 20, 16), (FAN_OUT_BYTES_HIGH, 256)];
+/// Size of a shard's pending fan-outs at which new broadcasts are rejected.
+pub(crate) const FAN_OUT_BYTES_HIGH: u64 = 16 << 20;
+
 /// A resource that can be short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
     Memory,
     Disk,
+    /// The space for messages that have not reached all of their subscribers.
+    FanOut,
 }
 
 impl Resource {
@@ -37,6 +46,7 @@ impl Resource {
         match self {
             Self::Memory => "memory",
             Self::Disk => "disk",
+            Self::FanOut => "fan_out",
         }
     }
 
@@ -45,6 +55,7 @@ impl Resource {
         match self {
             Self::Memory => LossCause::MemoryHigh,
             Self::Disk => LossCause::Disk,
+            Self::FanOut => LossCause::QueueFull,
         }
     }
 
@@ -53,6 +64,7 @@ impl Resource {
         match self {
             Self::Memory => CloseCause::MemoryHigh,
             Self::Disk => CloseCause::Disk,
+            Self::FanOut => CloseCause::Overload,
         }
     }
 
@@ -63,6 +75,7 @@ impl Resource {
             Self::Disk => {
                 "not enough free disk space: see storage.min_free_disk and storage.disk_max"
             }
+            Self::FanOut => "too many broadcasts are in progress: retry later",
         }
     }
 
@@ -82,7 +95,7 @@ impl Resource {
     fn reject_connect(self, request: Request) -> Refused {
         self.count_rejection(request);
         Refused::of(match self {
-            Self::Memory => RejectCause::MemoryHigh,
+            Self::Memory | Self::FanOut => RejectCause::MemoryHigh,
             Self::Disk => RejectCause::Disk,
         })
     }
@@ -253,6 +266,10 @@ impl Broker {
         message: &Message,
         is_stored: impl FnOnce() -> bool,
     ) -> Result<(), Resource> {
+        if self.overload.has_many_fan_outs() && self.exceeds_fan_out_limits(message) {
+            Resource::FanOut.count_rejection(Request::Publish);
+            return Err(Resource::FanOut);
+        }
         let Some(short) = self.shortage(SessionKind::Hosted) else {
             return Ok(());
         };
@@ -281,6 +298,16 @@ impl Broker {
         }
         short.count_rejection(Request::Publish);
         Err(short)
+    }
+
+    fn exceeds_fan_out_limits(&self, message: &Message) -> bool {
+        let exceeds = |machine: &Machine| {
+            let mut limits = FAN_OUT_LIMITS.into_iter();
+            let limit = limits.find(|(bytes, _)| machine.fan_out_bytes() >= *bytes);
+            limit.is_some_and(|(_, count)| machine.has_more_subscribers(&message.topic, count))
+        };
+        let mut shards = self.shards.iter();
+        message.qos != Qos::AtMostOnce && shards.any(|shard| shard.with_machine(exceeds))
     }
 
     fn query<T: Default>(&self, shard: ShardId, read: impl FnOnce(&Machine) -> T) -> T {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
-use crate::cluster::overload::{SessionKind, Ticket};
+use crate::cluster::overload::{SessionKind, Ticket, TooLate};
 use crate::connection::enhanced_auth::Failure;
 use crate::connection::wire::{self, Wire};
 use crate::delivery::mailbox::Mailbox;
@@ -48,6 +48,24 @@ pub(super) async fn wait_for_rate(
         _ = admitted => broker.drain.admit().map_err(Failure::Refused),
         () = sleep_until(deadline) => Err(Failure::Refused(RATE_EXCEEDED)),
     }
+}
+
+/// Waits for a turn if the client's session has many subscriptions.
+///
+/// # Errors
+/// No turn is free before `deadline`.
+pub(in crate::connection) async fn wait_for_turn(
+    broker: &Broker,
+    client_id: &ClientId,
+    deadline: Instant,
+) -> Result<(), Refused> {
+    let count = broker.subscriptions_to_discard(client_id).unwrap_or(0);
+    let pace = &broker.overload.subscriptions;
+    let start = pace.reserve_by(count, Some(deadline));
+    if let Some(start) = start.map_err(|TooLate| RATE_EXCEEDED)? {
+        sleep_until(start).await;
+    }
+    Ok(())
 }
 
 /// Checks that a CONNECT does not create a session for which a resource is short. The sessions of

@@ -255,6 +255,24 @@ fn drop_oldest_reaches_a_lowered_limit_with_bounded_work() {
 }
 
 #[test]
+fn steps_finish_an_overflow_under_drop_oldest_across_a_restart() {
+    let mut tested = Tested::paged(8, 20);
+    queue(&mut tested, 300, None);
+    let (epoch, _) = tested.connect_with(|connect| {
+        connect.limits.queue_messages_max = 5;
+        connect.limits.queue_overflow = QueueOverflow::DropOldest;
+    });
+    tested.disconnect("c", epoch, Ending::Normal);
+    assert!(!tested.machine.needs_step());
+    tested.publish(message("t", "300", Qos::AtLeastOnce), None);
+    tested.restart();
+    let steps = tested.finish_steps();
+    let is_bounded = |step: &Vec<Effect>| dropped(step, DropCause::QueueFullOldest) <= 21;
+    assert!(steps.iter().all(is_bounded));
+    assert_eq!(listed(&tested, 11, 99), numbers(296..301));
+}
+
+#[test]
 fn a_layout_requires_cluster_version_6() {
     let mut tested = Tested::new();
     tested.answer(&Command::RaiseVersion { version: 5 });

@@ -392,3 +392,33 @@ fn a_session_that_waits_notes_only_what_may_come_twice_and_not_much_of_that() {
     assert_eq!(notes(&tested), 1024, "no barrier was answered");
     assert_eq!(tested.machine.queue_len(&client("c")), 1_989);
 }
+
+#[test]
+fn a_subscriber_that_a_fan_out_has_yet_to_reach_gets_no_retained_copy_ahead_of_it() {
+    for (others, expected) in [
+        ("d", ["1", "2"].as_slice()),
+        ("b", &["1", "2"]),
+        ("e", &["2"]),
+    ] {
+        let mut tested = Tested::paged(4, 20);
+        for number in 0..50 {
+            let name = format!("{others}{number}");
+            let epoch = tested.connect(&name);
+            tested.subscribe(&name, epoch, "t", Qos::AtLeastOnce);
+            tested.disconnect(&name, epoch, Ending::Normal);
+        }
+        for version in [1, 2] {
+            let message = message("t", &version.to_string(), Qos::AtLeastOnce);
+            tested.publish(message, Some(version));
+        }
+        // The pass starts before or after `c`, or has not started.
+        if others != "d" {
+            tested.apply(&Command::Step);
+        }
+        let epoch = tested.connect("c");
+        tested.subscribe_and_read("c", epoch, "t", Qos::AtLeastOnce, true);
+        let mut received = deliver(&mut tested, epoch, vec![copy("t", "2", 2)], true);
+        received.extend(sent(&tested.finish_steps().concat()));
+        assert_eq!(received, expected, "{others}");
+    }
+}

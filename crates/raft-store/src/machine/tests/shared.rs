@@ -454,3 +454,25 @@ fn a_sticky_group_keeps_a_publisher_with_one_member_also_after_a_restart() {
     assert_eq!(tested.machine.change_strategies(&wanted), None);
     assert!(shares(&tested.machine, &members).contains(&10));
 }
+
+#[test]
+fn deleting_a_shared_backlog_pauses_before_it_fills_the_outbox() {
+    let mut tested = Tested::paged(8, 1000);
+    let epoch = tested.connect("c");
+    tested.subscribe("c", epoch, SHARE, Qos::AtLeastOnce);
+    tested.disconnect("c", epoch, Ending::Normal);
+    let message = message("t", &"x".repeat(1 << 20), Qos::AtLeastOnce);
+    for _ in 0..20 {
+        tested.apply(&Command::PublishShared(command::PublishShared {
+            client_id: client("p"),
+            epoch: Some(Epoch(1)),
+            filter: filter(SHARE),
+            message: message.clone(),
+            expires_in_ms: None,
+        }));
+    }
+    tested.connect_with(|connect| connect.clean_start = true);
+    tested.finish_steps();
+    assert_eq!(tested.machine.outbox_bytes() >> 20, 16);
+    assert_eq!(tested.machine.pending_work().ended_queues, 1);
+}

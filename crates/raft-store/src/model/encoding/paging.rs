@@ -69,6 +69,7 @@ pub(super) fn queue_to_proto(queue: &PagedQueue) -> proto::PagedQueue {
         len: queue.len,
         bytes: queue.bytes,
         oldest_expires_at_ms: queue.oldest_expires_at.map(Timestamp::as_millis),
+        is_overfull: queue.is_overfull,
     }
 }
 
@@ -83,6 +84,7 @@ pub(super) fn queue_from_proto(queue: proto::PagedQueue) -> Result<PagedQueue, E
         len: queue.len,
         bytes: queue.bytes,
         oldest_expires_at: queue.oldest_expires_at_ms.map(Timestamp::from_millis),
+        is_overfull: queue.is_overfull,
     })
 }
 

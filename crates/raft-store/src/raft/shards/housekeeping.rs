@@ -12,6 +12,7 @@ use crate::raft::leadership::LeaderBalancer;
 use crate::raft::shard::Shard;
 use crate::raft::shards::Shards;
 use crate::replica::clock::kept::ClockFile;
+use crate::storage::garbage::Garbage;
 use crate::storage::retention::{LogPosition, Retention};
 
 /// Interval between housekeeping runs.
@@ -38,15 +39,8 @@ const PAUSE_SLACK_BYTES: u64 = 8 << 20;
 const SHORTAGE_INTERVAL: Duration = Duration::from_secs(2);
 /// A log below this size is not worth purging while disk space is low.
 const SHORTAGE_LOG_BYTES_MIN: u64 = 512 << 10;
-/// The largest state database that is compacted in full while disk space is low.
-const SHORTAGE_STATE_BYTES_MAX: u64 = 256 << 20;
 /// A full compaction is followed by a pause of this many times its duration.
 const COMPACTION_PAUSE_FACTOR: u32 = 10;
-/// The state is compacted when this many of its rows are deleted, and at least a third of them (a
-/// twentieth while disk space is low).
-const DELETIONS_MIN: u64 = 2048;
-const DELETED_SHARE_DIVISOR: u64 = 3;
-const SHORTAGE_DELETED_SHARE_DIVISOR: u64 = 20;
 
 /// Runs the periodic maintenance of a node's shards until they stop.
 pub(super) struct Housekeeping {
@@ -355,10 +349,7 @@ impl Reclaimer {
             && self.reclaimed_at.elapsed() >= RECLAIM_INTERVAL
     }
 
-    /// Compacts the state once a large share of its rows is deleted, which RocksDB does only when
-    /// more is written. Compacting after each flush of deletions would make draining a backlog
-    /// quadratic. While disk space is low, a smaller share is enough, and any change is enough for a
-    /// small state, which a few large rows may dominate.
+    /// Compacts the state when it is due, which RocksDB does only when more is written.
     fn compact_state(&mut self, free_bytes: Option<u64>, applied: u64) {
         let (due, compacted) = self.state_compaction;
         let started = Instant::now();
@@ -367,11 +358,14 @@ impl Reclaimer {
         }
         let state = &self.shards.state;
         let (values, deletions) = state.values_and_deletions();
-        let divisor = free_bytes.map_or(DELETED_SHARE_DIVISOR, |_| SHORTAGE_DELETED_SHARE_DIVISOR);
-        let has_many_deletions = deletions >= DELETIONS_MIN.max(values / divisor);
-        let is_small = |free: u64| state.disk_bytes() <= SHORTAGE_STATE_BYTES_MAX.min(free / 2);
-        if !has_many_deletions && (compacted == Some(applied) || !free_bytes.is_some_and(is_small))
-        {
+        let garbage = Garbage {
+            values,
+            deletions,
+            state_bytes: state.disk_bytes(),
+            has_changed: compacted != Some(applied),
+            age: started.duration_since(due),
+        };
+        if !garbage.is_worth_compacting(free_bytes) {
             return;
         }
         for shard in self.shards.iter() {

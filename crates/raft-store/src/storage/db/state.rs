@@ -8,6 +8,7 @@ use rocksdb::{
     IteratorMode, Options, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
 
+use super::damage::Damage;
 use super::{WritePressure, create_directory, open_error, size_property, write_pressure};
 use crate::model::ids::ShardId;
 use crate::storage::entry::{AppliedState, Slot, decode_applied, encode_applied};
@@ -38,6 +39,7 @@ pub struct StateDb {
     db: DB,
     path: PathBuf,
     cache_bytes_per_shard: u64,
+    pub(crate) damage: Damage,
 }
 
 impl StateDb {
@@ -53,6 +55,7 @@ impl StateDb {
         let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
         Ok(Self {
             db,
+            damage: Damage::of(&path),
             path,
             cache_bytes_per_shard,
         })
@@ -243,7 +246,8 @@ impl StateDb {
     pub fn flush(&self) -> Result<(), rocksdb::Error> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.db.flush_opt(&options)
+        let flushed = self.db.flush_opt(&options);
+        flushed.inspect_err(|error| self.damage.observe(error))
     }
 
     /// Returns the numbers of values and of deletions in the table files.
@@ -282,10 +286,11 @@ impl StateDb {
         let began = std::time::Instant::now();
         let written = self.db.write_opt(batch, &unlogged);
         metrics::histogram!("holdfast_storage_write_duration_seconds").record(began.elapsed());
-        written
+        written.inspect_err(|error| self.damage.observe(error))
     }
 
     fn read_error(&self, shard: ShardId, source: rocksdb::Error) -> StoreError {
+        self.damage.observe(&source);
         StoreError::Read {
             path: self.path.clone(),
             shard,

@@ -908,6 +908,7 @@ fn paged_queue() -> impl Strategy<Value = PagedQueue> {
             len,
             bytes,
             oldest_expires_at,
+            is_overfull: id % 2 == 1,
         },
     )
 }

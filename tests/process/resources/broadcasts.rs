@@ -1,0 +1,144 @@
+//! Messages with many subscribers, and clients with many subscriptions.
+
+use bytes::Bytes;
+use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
+use testkit::cluster::READY_WITHIN;
+use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
+
+use crate::harness::bulk::{Bulk, message};
+use crate::harness::scene::{all_of, options, payloads, publisher};
+use crate::storage::paging::wait_for_layout;
+
+const V5: ProtocolVersion = ProtocolVersion::V5;
+
+fn one_node() -> ClusterOptions {
+    ClusterOptions {
+        nodes: 1,
+        shards: 1,
+        ..options()
+    }
+}
+
+/// Connects 300 subscribers of `filter`.
+async fn subscribers(
+    cluster: &Cluster,
+    options: fn(String) -> ConnectOptions,
+    filter: &str,
+    qos: Qos,
+) -> Vec<Bulk> {
+    let address = cluster.mqtt(1);
+    let subscribers = payloads("subscriber", 0..300).into_iter().map(|name| {
+        let filters = [filter.to_owned()];
+        async move {
+            let mut client = Bulk::connect(address, &options(name)).await;
+            client.subscribe(&filters, qos).await;
+            client
+        }
+    });
+    all_of(subscribers).await
+}
+
+fn persistent(name: String) -> ConnectOptions {
+    ConnectOptions::persistent(name, V5)
+}
+
+fn transient(name: String) -> ConnectOptions {
+    ConnectOptions::transient(name, V5)
+}
+
+#[tokio::test]
+async fn a_large_broadcast_is_buffered_once_for_all_subscribers() {
+    let name = "a_large_broadcast_is_buffered_once_for_all_subscribers";
+    let options = ClusterOptions {
+        limits: "buffers_max_bytes = \"64MiB\"",
+        ..one_node()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let subscribers = subscribers(&cluster, persistent, "firmware", Qos::AtLeastOnce).await;
+    let payload: Bytes = (0..=250).cycle().take(900_000).collect();
+    let mut sender = Bulk::connect(cluster.mqtt(1), &transient("sender".to_owned())).await;
+    let published = sender.publish("firmware", 1, [payload.clone()].into_iter());
+    assert_eq!(published.await.acknowledged, 1);
+    // One at a time, so that the others are slow.
+    for mut subscriber in subscribers {
+        assert!(subscriber.take().await.unwrap().payload == payload);
+    }
+    let closed = "holdfast_connections_closed_total";
+    let closed = cluster.metric(1, closed, ("reason", "overload")).await;
+    assert!(closed < 1.0, "{closed}");
+}
+
+#[tokio::test]
+async fn postponed_qos2_broadcasts_arrive_once_and_in_order() {
+    let name = "postponed_qos2_broadcasts_arrive_once_and_in_order";
+    let cluster = Cluster::start(name, one_node()).await;
+    let subscribers = subscribers(&cluster, transient, "all", Qos::AtMostOnce).await;
+    let mut sender = Bulk::connect(cluster.mqtt(1), &persistent("sender".to_owned())).await;
+    let sent = payloads("message", 0..90);
+    for (id, payload) in (1..).zip(&sent) {
+        let publish = message("all", Qos::ExactlyOnce, id, payload.clone().into());
+        sender.send(&Packet::Publish(publish)).await;
+    }
+    for _ in &sent {
+        assert!(matches!(sender.recv().await, Some(Packet::Pubrec(_))));
+    }
+    // A message of another publisher and QoS does not overtake them either.
+    let mut other = publisher(&cluster, 1, "other", V5).await;
+    other.publish_qos1(1, "all", "last").await;
+    for mut subscriber in subscribers {
+        for payload in sent.iter().map(String::as_str).chain(["last"]) {
+            assert_eq!(subscriber.take().await.unwrap().payload, payload);
+        }
+    }
+}
+
+#[tokio::test]
+async fn broadcasts_that_nobody_waits_for_are_rejected_before_they_pause_other_clients() {
+    let name = "broadcasts_that_nobody_waits_for_are_rejected_before_they_pause_other_clients";
+    let options = ClusterOptions {
+        cluster: "entry_work = 4".to_owned(),
+        ..one_node()
+    };
+    let cluster = Cluster::start(name, options).await;
+    wait_for_layout(&cluster).await;
+    drop(subscribers(&cluster, persistent, "all/#", Qos::AtLeastOnce).await);
+    let topic = format!("all/{}", "x".repeat(60_000));
+    let mut senders = Vec::new();
+    for name in payloads("sender", 0..4) {
+        let mut sender = Bulk::connect(cluster.mqtt(1), &transient(name)).await;
+        for id in 1..=90 {
+            let publish = message(&topic, Qos::AtLeastOnce, id, Bytes::new());
+            sender.send(&Packet::Publish(publish)).await;
+        }
+        senders.push(sender);
+    }
+    wait_until("broadcasts are rejected", READY_WITHIN, async || {
+        let state = cluster.metric(1, "holdfast_overload_state", ("resource", "fan_out"));
+        state.await > 0.5
+    })
+    .await;
+    let mut other = publisher(&cluster, 1, "other", V5).await;
+    let code = other.publish_qos1(1, "all/a", "broadcast").await;
+    assert_eq!(code, ReasonCode::QuotaExceeded);
+    assert!(!other.publish_qos1(2, "own", "own").await.is_error());
+}
+
+#[tokio::test]
+async fn clients_with_many_subscriptions_take_turns_and_are_all_served() {
+    let name = "clients_with_many_subscriptions_take_turns_and_are_all_served";
+    let cluster = Cluster::start(name, one_node()).await;
+    let address = cluster.mqtt(1);
+    let clients = payloads("client", 0..20)
+        .into_iter()
+        .map(|name| async move {
+            let (filters, options) = (payloads(&name, 0..500), persistent(name));
+            let mut client = Bulk::connect(address, &options).await;
+            client.subscribe(&filters, Qos::AtLeastOnce).await;
+            drop(client);
+            let mut client = Bulk::connect(address, &options).await;
+            let publish = message(&filters[499], Qos::AtMostOnce, 0, "own".into());
+            client.send(&Packet::Publish(publish)).await;
+            assert_eq!(client.take().await.unwrap().payload, "own");
+        });
+    all_of(clients).await;
+}
