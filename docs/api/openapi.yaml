@@ -2177,7 +2177,7 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
     LimitReached:
-      description: A subscriber's queue is full, in which case other subscribers may have received the message; or the message was not published because of a retained message limit, or because memory or disk space is short.
+      description: A subscriber's queue is full, in which case other subscribers may have received the message; or the message was not published because of a retained message limit, too many pending broadcasts, or a shortage of memory or disk space.
       content:
         application/problem+json:
           schema:

@@ -46,7 +46,7 @@ pub(crate) const TABLE: [Metric; 101] = [
     ),
     counter(
         OVERLOAD_REJECTIONS_TOTAL,
-        "Requests rejected because memory or disk space is short, by request: session, connection, subscription, retained, publish or import.",
+        "Requests rejected because a resource (memory, disk or fan_out) is short, by request: session, connection, subscription, retained, publish or import.",
     ),
     gauge(
         OVERLOAD_STATE,
