@@ -104,9 +104,9 @@ async fn broadcasts_that_nobody_waits_for_are_rejected_before_they_pause_other_c
     drop(subscribers(&cluster, persistent, "all/#", Qos::AtLeastOnce).await);
     let topic = format!("all/{}", "x".repeat(60_000));
     let mut senders = Vec::new();
-    for name in payloads("sender", 0..4) {
+    for name in payloads("sender", 0..30) {
         let mut sender = Bulk::connect(cluster.mqtt(1), &transient(name)).await;
-        for id in 1..=90 {
+        for id in 1..=16 {
             let publish = message(&topic, Qos::AtLeastOnce, id, Bytes::new());
             sender.send(&Packet::Publish(publish)).await;
         }

@@ -239,11 +239,13 @@ async fn a_node_that_finds_a_corrupt_backlog_stops_and_then_stays_idle() {
 
     // Startup reads no backlog, but a comparison does.
     cluster.restart_all().await;
-    ask(cluster.admin(1), &["compare"]).await;
-    wait_until("node 3 has stopped", READY_WITHIN, async || {
+    let stopped = wait_until("node 3 has stopped", READY_WITHIN, async || {
         http::get(cluster.admin(3), "/livez").await.is_none()
-    })
-    .await;
+    });
+    tokio::select! {
+        _ = stopped => {}
+        _ = ask(cluster.admin(1), &["compare"]) => panic!("node 3 was compared"),
+    }
     cluster.kill(3);
     cluster.restart(3);
     wait_idle(cluster.admin(3), "move its data directory aside").await;

@@ -11,7 +11,6 @@ use bytes::BytesMut;
 use codec::{
     EncodeError, Message, ProtocolVersion, PublishHeader, encode_publish, encode_publish_head,
 };
-use tokio::task::yield_now;
 
 use crate::delivery::budget::{Budget, SharedPayload};
 use crate::transport::Writer;
@@ -26,8 +25,9 @@ const SLICE_BYTES: usize = 64 * 1024;
 pub(super) struct Output {
     ready: BytesMut,
     parts: VecDeque<Part>,
-    /// Whether a slice was taken since other tasks last had a turn.
-    has_had_turn: bool,
+    /// Whether the next slice has waited for a turn. It waits only once, because other events of a
+    /// busy connection may interrupt every wait.
+    has_waited: bool,
 }
 
 /// A shared payload, and the packets that follow it.
@@ -99,12 +99,15 @@ impl Output {
     /// Writes some of the output, or flushes `writer` if there is none. Frees the buffers once they
     /// are empty, because the connection may go idle. Cancel-safe.
     pub(super) async fn write(&mut self, writer: &mut Writer) -> io::Result<usize> {
-        if self.ready.is_empty() && !self.parts.is_empty() {
-            if std::mem::take(&mut self.has_had_turn) {
-                yield_now().await;
+        if self.ready.is_empty()
+            && let Some(part) = self.parts.front()
+        {
+            if !std::mem::replace(&mut self.has_waited, true) {
+                // Boxed, so that it takes no memory in connections without large payloads.
+                Box::pin(part.payload.turn()).await;
             }
+            self.has_waited = false;
             self.take_slice();
-            self.has_had_turn = true;
         }
         let written = writer.write(&mut self.ready).await?;
         if self.is_empty() {

@@ -14,6 +14,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::yield_now;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Granularity of a share, so that a busy connection rarely updates the shared counter.
@@ -25,14 +27,18 @@ pub(crate) const LARGE_BYTES: usize = 1024;
 /// Cost of a queued message in addition to its content: its mail or queue entry, and part of its
 /// body.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
+/// Number of connections that write a slice of a shared payload before other tasks have a turn.
+const SLICES_PER_TURN: usize = 32;
 
 /// The limit and current usage of a node's buffer memory.
 #[derive(Debug)]
 pub(crate) struct Budget {
     max: AtomicUsize,
     used: AtomicUsize,
-    /// The payloads that connections are writing, by their hash.
-    payloads: Mutex<HashMap<u64, Weak<SharedPayload>>>,
+    /// The payloads that connections are writing, each under two keys.
+    payloads: Mutex<HashMap<PayloadKey, Weak<SharedPayload>>>,
+    /// Limits the connections that write a slice of a payload in one turn of the node's tasks.
+    slice_turns: Semaphore,
 }
 
 impl Budget {
@@ -42,6 +48,7 @@ impl Budget {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
             payloads: Mutex::default(),
+            slice_turns: Semaphore::new(SLICES_PER_TURN),
         })
     }
 
@@ -93,21 +100,24 @@ impl Budget {
     /// Returns the copy of a payload that all connections write from. It is counted until its last
     /// reference is dropped.
     pub(crate) fn share_payload(self: &Arc<Self>, payload: &Bytes) -> Arc<SharedPayload> {
-        let hash = xxh3_64(payload);
-        let known = self.payloads.lock().get(&hash).and_then(Weak::upgrade);
-        let is_same = |known: &Arc<SharedPayload>| {
-            std::ptr::eq(&raw const *known.bytes, &raw const **payload) || known.bytes == *payload
-        };
-        if let Some(known) = known.filter(is_same) {
+        let find = |key| self.payloads.lock().get(&key).and_then(Weak::upgrade);
+        let address = PayloadKey::Address(payload.as_ptr().addr(), payload.len());
+        if let Some(known) = find(address) {
+            return known;
+        }
+        // Each connection has its own copy of a payload that it read from disk.
+        let hash = PayloadKey::Hash(xxh3_64(payload));
+        if let Some(known) = find(hash).filter(|known| known.bytes == *payload) {
             return known;
         }
         self.add(payload.len());
         let shared = Arc::new(SharedPayload {
             bytes: payload.clone(),
-            hash,
+            keys: [address, hash],
             budget: Arc::clone(self),
         });
-        self.payloads.lock().insert(hash, Arc::downgrade(&shared));
+        let entries = shared.keys.map(|key| (key, Arc::downgrade(&shared)));
+        self.payloads.lock().extend(entries);
         shared
     }
 
@@ -124,17 +134,37 @@ impl Budget {
 #[derive(Debug)]
 pub(crate) struct SharedPayload {
     pub(crate) bytes: Bytes,
-    hash: u64,
+    keys: [PayloadKey; 2],
     budget: Arc<Budget>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum PayloadKey {
+    /// Start and length, which no other content can have while the payload is alive.
+    Address(usize, usize),
+    Hash(u64),
+}
+
+impl SharedPayload {
+    /// Waits until the caller may write its next slice. Cancel-safe.
+    pub(crate) async fn turn(&self) {
+        // The semaphore is never closed.
+        let _permit = self.budget.slice_turns.acquire().await;
+        yield_now().await;
+    }
 }
 
 impl Drop for SharedPayload {
     fn drop(&mut self) {
         self.budget.give_back(self.bytes.len());
         let mut payloads = self.budget.payloads.lock();
-        let known = payloads.get(&self.hash);
-        if known.is_some_and(|known| known.strong_count() == 0) {
-            payloads.remove(&self.hash);
+        for key in self.keys {
+            if payloads
+                .get(&key)
+                .is_some_and(|one| one.strong_count() == 0)
+            {
+                payloads.remove(&key);
+            }
         }
     }
 }
