@@ -248,6 +248,6 @@ async fn a_node_that_finds_a_corrupt_backlog_stops_and_then_stays_idle() {
     }
     cluster.kill(3);
     cluster.restart(3);
-    wait_idle(cluster.admin(3), "move its data directory aside").await;
+    wait_idle(cluster.admin(3), "block checksum mismatch").await;
     expect_backlog(&cluster, 1, "sleeper", &backlog).await;
 }
