@@ -6,6 +6,8 @@
 
 mod storage;
 
+mod overflow;
+
 use std::collections::BTreeMap;
 
 use codec::{PacketId, Qos, ReasonCode, Timestamp};
@@ -421,34 +423,6 @@ impl Outbound {
             };
             give_up(position, &delivery, DropCause::Expired, out);
         }
-    }
-
-    /// Drops the oldest queued messages until one of this size fits, or the backlog pauses. A
-    /// message that would not even fit an empty queue drops nothing.
-    fn make_room(&mut self, size_bytes: u64, terms: &mut Terms<'_>, out: &mut Vec<Output>) -> bool {
-        if !queue::could_fit(size_bytes, &terms.limits) {
-            return false;
-        }
-        while !queue::has_room(self.queued(terms), size_bytes, &terms.limits)
-            && let Some((position, delivery)) = self.pop_queued(terms)
-        {
-            give_up(position, &delivery, DropCause::QueueFullOldest, out);
-        }
-        true
-    }
-
-    /// Drops the oldest queued messages until the queue is within its limits, if that is the
-    /// policy. Returns false if the backlog pauses first.
-    pub(crate) fn drop_excess(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) -> bool {
-        while terms.limits.queue_overflow == QueueOverflow::DropOldest
-            && queue::is_overfull(self.queued(terms), &terms.limits)
-        {
-            let Some((position, delivery)) = self.pop_queued(terms) else {
-                return false;
-            };
-            give_up(position, &delivery, DropCause::QueueFullOldest, out);
-        }
-        true
     }
 
     /// Removes a delivery, frees its ID, and refills the window.
