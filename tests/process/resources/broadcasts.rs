@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use testkit::cluster::READY_WITHIN;
-use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
 
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::scene::{all_of, options, payloads, publisher};
@@ -68,20 +68,41 @@ async fn a_large_broadcast_is_buffered_once_for_all_subscribers() {
     assert!(closed < 1.0, "{closed}");
 }
 
+/// Publishes QoS 2 messages to `all` in one write, so that they exceed a round. Returns their
+/// payloads once they are acknowledged.
+async fn postpone(cluster: &Cluster) -> Vec<String> {
+    let mut sender = Bulk::connect(cluster.mqtt(1), &persistent("sender".to_owned())).await;
+    let sent = payloads("message", 0..90);
+    let packets = (1..).zip(&sent).flat_map(|(id, payload)| {
+        let publish = message("all", Qos::ExactlyOnce, id, payload.clone().into());
+        wire::encode(&Packet::Publish(publish), V5)
+    });
+    sender.write(&packets.collect::<Vec<u8>>()).await;
+    for _ in &sent {
+        assert!(matches!(sender.recv().await, Some(Packet::Pubrec(_))));
+    }
+    sent
+}
+
+#[tokio::test]
+async fn a_later_subscription_receives_no_postponed_broadcast() {
+    let name = "a_later_subscription_receives_no_postponed_broadcast";
+    let cluster = Cluster::start(name, one_node()).await;
+    let _subscribers = subscribers(&cluster, transient, "all", Qos::AtMostOnce).await;
+    let mut late = Bulk::connect(cluster.mqtt(1), &transient("late".to_owned())).await;
+    postpone(&cluster).await;
+    late.subscribe(&["all".to_owned()], Qos::AtMostOnce).await;
+    let mut other = publisher(&cluster, 1, "other", V5).await;
+    other.publish_qos1(1, "all", "last").await;
+    assert_eq!(late.take().await.unwrap().payload, "last");
+}
+
 #[tokio::test]
 async fn postponed_qos2_broadcasts_arrive_once_and_in_order() {
     let name = "postponed_qos2_broadcasts_arrive_once_and_in_order";
     let cluster = Cluster::start(name, one_node()).await;
     let subscribers = subscribers(&cluster, transient, "all", Qos::AtMostOnce).await;
-    let mut sender = Bulk::connect(cluster.mqtt(1), &persistent("sender".to_owned())).await;
-    let sent = payloads("message", 0..90);
-    for (id, payload) in (1..).zip(&sent) {
-        let publish = message("all", Qos::ExactlyOnce, id, payload.clone().into());
-        sender.send(&Packet::Publish(publish)).await;
-    }
-    for _ in &sent {
-        assert!(matches!(sender.recv().await, Some(Packet::Pubrec(_))));
-    }
+    let sent = postpone(&cluster).await;
     // A message of another publisher and QoS does not overtake them either.
     let mut other = publisher(&cluster, 1, "other", V5).await;
     other.publish_qos1(1, "all", "last").await;

@@ -24,7 +24,7 @@ use self::connect_queue::ConnectQueue;
 pub(crate) use self::connect_queue::Ticket;
 use self::level::{Level, Thresholds, Usage};
 use self::subscription_pace::SubscriptionPace;
-pub(crate) use self::subscription_pace::TooLate;
+pub(crate) use self::subscription_pace::{Paced, TooLate};
 use crate::base::memory;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;

@@ -300,7 +300,7 @@ impl LiveReceiver {
             while batch.len() > 0 {
                 upto = with_deferred_wakeups(|| self.take_round(&mut batch))?;
                 if self.must_pause.swap(false, Ordering::Relaxed) {
-                    self.local.registry.broadcasts.ready().await;
+                    self.local.registry.ready().await;
                 }
             }
             unacknowledged = unacknowledged.saturating_add(taken);

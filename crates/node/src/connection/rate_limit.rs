@@ -7,6 +7,7 @@ use codec::PacketType;
 use tokio::time::{Instant, sleep_until};
 
 use crate::base::token_bucket::TokenBucket;
+use crate::cluster::overload::Paced;
 use crate::config::LimitsConfig;
 use crate::connection::Connection;
 use crate::connection::wire::READ_BYTES_MAX;
@@ -117,7 +118,10 @@ impl Connection {
         let start = match self.subscriptions.turn {
             SubscribeTurn::None => {
                 let count = self.wire.peek().packet_bytes().unwrap_or(0) / BYTES_PER_SUBSCRIPTION;
-                self.broker.overload.subscriptions.reserve(count)
+                self.broker
+                    .overload
+                    .subscriptions
+                    .reserve(Paced::Change, count)
             }
             SubscribeTurn::StartsAt(start) => Some(start).filter(|at| *at > Instant::now()),
             SubscribeTurn::Started => None,
@@ -129,7 +133,12 @@ impl Connection {
     /// Waits for a turn if ending the connection removes many subscriptions from the live plane.
     pub(super) async fn wait_for_turn_to_close(&self) {
         let count = self.session_store.subscription_count();
-        if let Some(start) = self.broker.overload.subscriptions.reserve(count) {
+        if let Some(start) = self
+            .broker
+            .overload
+            .subscriptions
+            .reserve(Paced::Close, count)
+        {
             let start = sleep_until(start.min(Instant::now() + CLOSE_WAIT_MAX));
             self.local.ended.run_until_cancelled(start).await;
         }

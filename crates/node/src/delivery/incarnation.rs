@@ -166,7 +166,7 @@ impl LocalIncarnation {
             Destination::Shard(shard) => self.proposer(shard).is_some_and(|queue| queue.is_full()),
             Destination::Peer(peer) => self.links.get(&peer).is_some_and(|queue| queue.is_full()),
             Destination::Shared => self.held.is_full(),
-            Destination::Subscribers => self.registry.broadcasts.is_full(),
+            Destination::Subscribers => self.registry.is_pausing(),
         }
     }
 
@@ -192,7 +192,7 @@ impl LocalIncarnation {
                 }
             }
             Destination::Shared => self.held.ready().await,
-            Destination::Subscribers => self.registry.broadcasts.ready().await,
+            Destination::Subscribers => self.registry.ready().await,
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) struct Registry {
     /// Orders the CONNECTs of each client.
     pub(crate) turns: Turns,
     /// Paces messages with many subscribers.
-    pub(crate) broadcasts: BroadcastPace,
+    broadcasts: BroadcastPace,
     postponed: Postponed,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
     /// Number of fences. Every message checks it, and it is almost always 0.
@@ -57,6 +57,8 @@ struct LiveConnection {
     /// Whether the session is hosted in a shard, which then delivers at effective QoS 1 and 2.
     hosted: bool,
     mailbox: Arc<Mailbox>,
+    /// Subscriptions made while messages were postponed, with the first number that each receives.
+    later: BTreeMap<TopicFilter, u64>,
 }
 
 impl LiveConnection {
@@ -177,6 +179,7 @@ impl Registry {
                 user: None,
                 hosted,
                 mailbox,
+                later: BTreeMap::new(),
             },
         );
     }
@@ -206,6 +209,12 @@ impl Registry {
         } else {
             live.router.subscribe(connection, filter, subscription)
         };
+        if replaced.is_none()
+            && let Some(first) = self.postponed.next_number()
+            && let Some(connection) = live.connections.get_mut(&connection)
+        {
+            connection.later.insert(filter.detached(), first);
+        }
         replaced.is_some()
     }
 
@@ -227,6 +236,9 @@ impl Registry {
             live.shared.unsubscribe(&connection, filter);
         } else {
             live.router.unsubscribe(&connection, filter);
+        }
+        if let Some(connection) = live.connections.get_mut(&connection) {
+            connection.later.remove(filter);
         }
     }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
-use crate::cluster::overload::{SessionKind, Ticket, TooLate};
+use crate::cluster::overload::{Paced, SessionKind, Ticket, TooLate};
 use crate::connection::enhanced_auth::Failure;
 use crate::connection::wire::{self, Wire};
 use crate::delivery::mailbox::Mailbox;
@@ -61,7 +61,7 @@ pub(in crate::connection) async fn wait_for_turn(
 ) -> Result<(), Refused> {
     let count = broker.subscriptions_to_discard(client_id).unwrap_or(0);
     let pace = &broker.overload.subscriptions;
-    let start = pace.reserve_by(count, Some(deadline));
+    let start = pace.reserve_by(Paced::Connect, count, Some(deadline));
     if let Some(start) = start.map_err(|TooLate| RATE_EXCEEDED)? {
         sleep_until(start).await;
     }

@@ -1,17 +1,30 @@
 //! Delivers a message to the local subscribers that receive it on the live plane.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use codec::{ClientId, Qos};
+use codec::{ClientId, Qos, TopicName};
 use raft_store::{CloseReason, ConnectionId};
 use router::Match;
 use session::{Body, Delivery, effective_qos};
 
 use super::{LiveConnection, LiveMessage, LiveTable, Registry};
 use crate::delivery::mailbox::{LiveOutcome, Mail, Mailbox};
+use crate::delivery::postponed::Pacing;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
+
+/// How often a paused publisher checks whether its postponed messages were delivered.
+const POSTPONED_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Where a message comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Publisher(Pacing),
+    /// The postponed messages, with its number there.
+    Postponed(u64),
+}
 
 /// The result of delivering a message on the live plane.
 #[derive(Debug, Default)]
@@ -93,15 +106,27 @@ impl LiveTable {
         (self.router).route(&message.message.topic, is_publisher, &mut matches);
         matches
     }
+
+    /// Returns whether a connection was subscribed to `topic` when message `number` was postponed.
+    /// A later subscription has already received newer retained messages (G4).
+    fn was_subscribed(&self, id: ConnectionId, topic: &TopicName, number: u64) -> bool {
+        let later = self
+            .connections
+            .get(&id)
+            .map(|connection| &connection.later);
+        later.filter(|later| !later.is_empty()).is_none_or(|later| {
+            self.router.subscriptions(&id).any(|(filter, _)| {
+                later.get(filter).is_none_or(|first| *first <= number)
+                    && router::covers(filter.as_str(), topic.as_str())
+            })
+        })
+    }
 }
 
 impl Registry {
     /// Delivers a message whose publisher waits if it is told to. Never waits itself.
     pub(crate) fn deliver(&self, publisher: &ClientId, message: &LiveMessage<'_>) -> Delivered {
-        if self.postponed.has(&message.message.topic) {
-            return self.postpone(publisher, message);
-        }
-        self.deliver_now(publisher, message, false)
+        self.deliver_or_postpone(publisher, message, Pacing::Paced)
     }
 
     /// Delivers a message whose publisher cannot wait. A broadcast may be postponed instead.
@@ -110,35 +135,64 @@ impl Registry {
         publisher: &ClientId,
         message: &LiveMessage<'_>,
     ) -> Delivered {
-        if self.postponed.has(&message.message.topic) {
-            return self.postpone(publisher, message);
+        self.deliver_or_postpone(publisher, message, Pacing::Unpaced)
+    }
+
+    /// Returns whether publishers that were told to pause must continue to.
+    pub(crate) fn is_pausing(&self) -> bool {
+        self.postponed.is_pausing() || self.broadcasts.is_full()
+    }
+
+    /// Waits until paused publishers may continue. Cancel-safe.
+    pub(crate) async fn ready(&self) {
+        while self.postponed.is_pausing() {
+            tokio::time::sleep(POSTPONED_POLL_INTERVAL).await;
         }
-        self.deliver_now(publisher, message, true)
+        self.broadcasts.ready().await;
     }
 
     /// Delivers the postponed messages, one round at a time. Never returns.
     pub(crate) async fn deliver_postponed(&self) {
         loop {
             self.broadcasts.ready().await;
-            let deliver = |publisher: &ClientId, message: &LiveMessage<'_>| {
-                self.deliver_now(publisher, message, false);
+            let deliver = |publisher: &ClientId, message: &LiveMessage<'_>, number| {
+                self.deliver_now(publisher, message, Source::Postponed(number));
             };
             self.postponed.deliver_next(deliver).await;
             tokio::task::consume_budget().await;
         }
     }
 
+    fn deliver_or_postpone(
+        &self,
+        publisher: &ClientId,
+        message: &LiveMessage<'_>,
+        pacing: Pacing,
+    ) -> Delivered {
+        if self.postponed.has(&message.message.topic) {
+            return self.postpone(publisher, message, pacing);
+        }
+        self.deliver_now(publisher, message, Source::Publisher(pacing))
+    }
+
     fn deliver_now(
         &self,
         publisher: &ClientId,
         message: &LiveMessage<'_>,
-        may_postpone: bool,
+        source: Source,
     ) -> Delivered {
         let live = self.live.read();
-        let matches = live.matches(publisher, message);
-        if may_postpone && self.broadcasts.must_wait(matches.len()) {
-            drop(live);
-            return self.postpone(publisher, message);
+        let mut matches = live.matches(publisher, message);
+        match source {
+            Source::Publisher(Pacing::Unpaced) if self.broadcasts.must_wait(matches.len()) => {
+                drop(live);
+                return self.postpone(publisher, message, Pacing::Unpaced);
+            }
+            Source::Publisher(_) => {}
+            Source::Postponed(number) => {
+                let topic = &message.message.topic;
+                matches.retain(|matched| live.was_subscribed(matched.subscriber, topic, number));
+            }
         }
         let mut delivered = Delivered {
             must_pause: self.broadcasts.record(matches.len()),
@@ -166,8 +220,13 @@ impl Registry {
         delivered
     }
 
-    fn postpone(&self, publisher: &ClientId, message: &LiveMessage<'_>) -> Delivered {
-        if !self.postponed.push(publisher, message) {
+    fn postpone(
+        &self,
+        publisher: &ClientId,
+        message: &LiveMessage<'_>,
+        pacing: Pacing,
+    ) -> Delivered {
+        if !self.postponed.push(publisher, message, pacing) {
             self.shed(publisher, message);
         }
         Delivered {
