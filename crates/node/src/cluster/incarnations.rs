@@ -37,6 +37,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             &broker.dispatch.routes,
             (broker.shards.count(), &broker.config.cluster.name),
             &broker.forwarder,
+            &broker.pressure.budget,
         );
         broker.lease.reset();
         broker.dispatch.set_incarnation(Some(Arc::clone(&local)));

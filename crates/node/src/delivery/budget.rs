@@ -121,6 +121,11 @@ impl Budget {
         shared
     }
 
+    /// Returns whether connections are waiting for a turn to write a shared payload.
+    pub(crate) fn has_waiting_writers(&self) -> bool {
+        self.slice_turns.available_permits() < SLICES_PER_TURN
+    }
+
     fn add(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
     }

@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{Announcement, AnnouncementSnapshot, NodeFence};
+use crate::delivery::budget::Budget;
 use crate::delivery::former_wills::FormerWills;
 use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
@@ -92,6 +93,7 @@ impl LocalIncarnation {
         routes: &Arc<RouteMap>,
         (shards, cluster): (u16, &str),
         forwarder: &Arc<Forwarder>,
+        budget: &Arc<Budget>,
     ) -> Arc<Self> {
         let proposer_id = ProposerId::Node {
             node: id.node,
@@ -103,7 +105,7 @@ impl LocalIncarnation {
         let local = Arc::new(Self {
             id,
             routes: Arc::clone(routes),
-            registry: Registry::default(),
+            registry: Registry::new(budget),
             held: HeldShared::default(),
             links: Links::default(),
             cluster: cluster.to_owned(),

@@ -23,7 +23,7 @@ use crate::delivery::postponed::Postponed;
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
 
 /// The connections of one incarnation of this node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Registry {
     next_connection: AtomicU64,
     mailboxes: DashMap<ConnectionId, Arc<Mailbox>>,
@@ -103,6 +103,22 @@ impl LiveMessage<'_> {
 }
 
 impl Registry {
+    /// Creates an empty registry for connections that share `budget`.
+    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
+        Self {
+            next_connection: AtomicU64::default(),
+            mailboxes: DashMap::default(),
+            facts: DashMap::default(),
+            live: RwLock::default(),
+            turn: AtomicU64::default(),
+            turns: Turns::default(),
+            broadcasts: BroadcastPace::new(budget),
+            postponed: Postponed::default(),
+            fences: Mutex::default(),
+            fence_count: AtomicUsize::default(),
+        }
+    }
+
     /// Registers a new connection.
     pub(crate) fn open(&self, mailbox: &Arc<Mailbox>) -> ConnectionId {
         let id = self

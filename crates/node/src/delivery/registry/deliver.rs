@@ -194,12 +194,12 @@ impl Registry {
                 matches.retain(|matched| live.was_subscribed(matched.subscriber, topic, number));
             }
         }
+        let bytes = message.message.size();
         let mut delivered = Delivered {
-            must_pause: self.broadcasts.record(matches.len()),
+            must_pause: self.broadcasts.record(matches.len(), bytes),
             ..Delivered::default()
         };
         let mut body = None;
-        let bytes = message.message.size();
         for matched in matches {
             let Some(connection) = live.connections.get(&matched.subscriber) else {
                 continue;
