@@ -25,12 +25,13 @@ use bytes::Bytes;
 use cluster::{Cluster, listen, wait_until};
 use futures::future::join_all;
 use futures::stream;
+use raft_store::model::encoding::encode_key;
 use raft_store::proto::holdfast::raft::v1 as wire;
 use raft_store::proto::holdfast::raft::v1::raft_client::RaftClient;
 use raft_store::proto::holdfast::raft::v1::snapshot_part::Part;
 use raft_store::{
     Applied, Command, Effect, Forwarder, Incarnation, NodeId, Proposer, ProposerId, Response,
-    ShardId, Waiter,
+    ShardId, StateKey, Waiter,
 };
 use session::Body;
 use tokio::sync::mpsc;
@@ -188,11 +189,17 @@ fn head() -> wire::SnapshotPart {
     }))
 }
 
-/// One row, of a state that makes no sense.
-fn chunk() -> wire::SnapshotChunk {
-    let rows = Bytes::from_static(b"\x03\0\0\0\x05\0\0\0keyvalue");
+/// Returns a chunk of one row with an empty value.
+fn chunk_with(key: &[u8]) -> wire::SnapshotChunk {
+    let length = u32::try_from(key.len()).unwrap().to_le_bytes();
+    let rows = Bytes::from([&length, &[0; 4], key].concat());
     let checksum = xxh3_64(&rows);
     wire::SnapshotChunk { rows, checksum }
+}
+
+/// Returns a chunk of one valid row.
+fn chunk() -> wire::SnapshotChunk {
+    chunk_with(&encode_key(&StateKey::Node(NodeId(7))))
 }
 
 async fn send(cluster: &Cluster, node: NodeId, parts: Vec<wire::SnapshotPart>) -> Code {
@@ -233,6 +240,8 @@ async fn a_damaged_snapshot_is_refused_and_changes_nothing() {
     };
     let end = |rows, checksum| part(Part::End(wire::SnapshotEnd { rows, checksum }));
     let all = xxh3_64(&good.checksum.to_le_bytes());
+    let invalid = chunk_with(b"\xff");
+    let all_invalid = xxh3_64(&invalid.checksum.to_le_bytes());
     let good = || part(Part::Chunk(good.clone()));
     let refused = [
         vec![head(), part(Part::Chunk(changed)), end(1, all)],
@@ -240,8 +249,8 @@ async fn a_damaged_snapshot_is_refused_and_changes_nothing() {
         vec![head(), good(), end(2, all)],
         vec![head(), good(), good(), end(2, all)],
         vec![head(), good()],
-        // Whole, but no state.
-        vec![head(), good(), end(1, all)],
+        // The checksums match, but the row is invalid.
+        vec![head(), part(Part::Chunk(invalid)), end(1, all_invalid)],
     ];
     for parts in refused {
         assert_eq!(send(&cluster, node, parts).await, Code::DataLoss);

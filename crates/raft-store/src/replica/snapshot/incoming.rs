@@ -7,6 +7,7 @@ use tokio::sync::OwnedMutexGuard;
 use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use crate::model::encoding::{EncodingError, decode_key, decode_record};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
@@ -60,6 +61,9 @@ pub enum SnapshotDamage {
     /// A chunk ends in the middle of a row.
     #[error("truncated row")]
     TruncatedRow,
+    /// A row cannot be decoded.
+    #[error("invalid row: {0}")]
+    InvalidRow(#[from] EncodingError),
     /// The number of rows differs from the count at the end of the snapshot.
     #[error("expected {expected} rows, found {found}")]
     RowCount {
@@ -302,6 +306,12 @@ impl Reception {
     /// Stores a chunk. Blocks.
     pub(crate) fn add(&mut self, chunk: &wire::SnapshotChunk) -> Result<(), ReceptionError> {
         let rows = self.arrived.add(chunk)?;
+        // Installation frees the old state first, so a row that fails then would stop the node.
+        for (key, value) in &rows {
+            let record =
+                decode_key(key).and_then(|key| decode_record(&key, chunk.rows.slice_ref(value)));
+            record.map_err(SnapshotDamage::InvalidRow)?;
+        }
         metrics::counter!("holdfast_raft_snapshot_bytes_total", "direction" => "received")
             .increment(u64::try_from(chunk.rows.len()).unwrap_or(0));
         let FillingSlot {
