@@ -21,6 +21,8 @@ pub(super) struct Unsent {
     unprocessed: Backlog,
     /// The total last reported to the mailbox, including the session's queue.
     reported: Backlog,
+    /// Whether mail was skipped. All later mail is then skipped too, or the client would see a gap.
+    has_skipped: bool,
 }
 
 impl Unsent {
@@ -64,8 +66,8 @@ impl Connection {
             let has_capacity = self.has_output_capacity();
             // Nothing is sent or acknowledged without the lease. A closing connection also skips
             // mail when its output buffer is full.
-            let counts = matches!(piece, Mail::Close(_))
-                || (held && (has_capacity || !self.mailbox.is_closing()));
+            self.unsent.has_skipped |= !held || (!has_capacity && self.mailbox.is_closing());
+            let counts = matches!(piece, Mail::Close(_)) || !self.unsent.has_skipped;
             if result.is_ok() && counts {
                 result = self.on_mail(piece);
             } else {

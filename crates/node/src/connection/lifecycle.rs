@@ -78,6 +78,8 @@ impl Connection {
                 .send_with_reason(&mut wire, disconnect, end.explanation());
         }
         session_store.leave(&local);
+        // Closing the socket may take long, and unsent messages count toward the buffer budget.
+        drop(session_store);
         // Runs concurrently with closing the socket, because the client's next connection may be
         // waiting for this one's will.
         let recorded = async {

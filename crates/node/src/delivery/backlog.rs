@@ -108,11 +108,13 @@ impl Flow {
         true
     }
 
-    /// Records that `taken` was sent and `waits` remains. Returns the acknowledgements to release.
+    /// Records that `taken` was sent and `waits` remains. Returns the acknowledgements to release:
+    /// one per message sent while the connection `is_far_behind`, and otherwise all.
     pub(crate) fn drained(
         &mut self,
         taken: Backlog,
         waits: Backlog,
+        is_far_behind: bool,
         limits: &LiveLimits,
     ) -> VecDeque<Hold> {
         if let Some((_, so_far)) = &mut self.watched {
@@ -121,7 +123,7 @@ impl Flow {
         if self.stuck && !waits.reaches(2 * MARK, limits) {
             self.stuck = false;
         }
-        let released = if waits.is_above_mark(limits) {
+        let released = if is_far_behind {
             taken.messages.min(self.holds.len())
         } else {
             self.holds.len()

@@ -224,10 +224,12 @@ impl Mailbox {
 
     /// Returns whether publishers should wait for this connection.
     fn lags(&self, queue: &Queue) -> bool {
-        let waits = queue.waits();
-        let is_far_behind = waits.is_above_mark(&self.limits)
-            || (waits.messages >= KEEPS_UP_MESSAGES && self.pressure.budget.is_tight());
-        is_far_behind && !queue.flow.is_stuck()
+        self.is_far_behind(queue.waits()) && !queue.flow.is_stuck()
+    }
+
+    fn is_far_behind(&self, waits: Backlog) -> bool {
+        waits.is_above_mark(&self.limits)
+            || (waits.messages >= KEEPS_UP_MESSAGES && self.pressure.budget.is_tight())
     }
 
     /// Delays the acknowledgement of a queued message. Returns the hold if the connection has
@@ -270,7 +272,8 @@ impl Mailbox {
             queue.behind = behind;
             queue.count();
             let waits = queue.waits();
-            queue.flow.drained(sent, waits, &self.limits)
+            let is_far_behind = self.is_far_behind(waits);
+            queue.flow.drained(sent, waits, is_far_behind, &self.limits)
         };
         release(released);
     }
@@ -470,6 +473,21 @@ mod tests {
         assert_eq!(released(&publisher), [0, 1, 2]);
         subscriber.settle(backlog(99));
         assert_eq!(released(&publisher), (3..50).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_tight_budget_paces_acknowledgements_below_the_mark_too() {
+        let pressure = Pressure::new(1 << 30);
+        let (subscriber, publisher) = lagging(90, &pressure);
+        let _kept = pressure.budget.keep(Vec::new(), 1 << 30);
+        subscriber.take(&mut VecDeque::new());
+        subscriber.settle(backlog(100));
+        assert_eq!(released(&publisher).len(), 89);
+        subscriber
+            .hold(Hold::Here(LiveWaiter::new(Arc::clone(&publisher), 90)))
+            .unwrap();
+        subscriber.settle(backlog(99));
+        assert_eq!(released(&publisher), [89]);
     }
 
     #[test]
