@@ -1,10 +1,13 @@
 # Each target installs its own prerequisites.
 #   make run                 build and start a local three-node cluster (DEMO: extra flags)
+#   make dev                 build an incremental development binary, and print its path
 #   make package             build a Debian package and an archive with a static binary, in dist/
 #   make check               test the pure crates and the state machine with debug assertions, and run tidy; no RocksDB
 #   make test                run `make check` and the storage, broker and cluster tests; no Docker, systemd or Prometheus
+#   make test ONLY=name      run the tests whose names contain `name`, against the development binary
 #   make test-deploy         test containers, packages, alert rules, Kubernetes and systemd; requires root
 #   make test-full SCALE=10  run all tests with their long variants, and randomized tests SCALE times as long
+#   make release-check       run `make test-full` and all mutants
 #   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   run each fuzz target (default: all) for FUZZ_SECONDS
 #   make bench               compare with Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
 #   make bench BENCH="--only fleet"   measure large fleets and backlogs, for docs/operations/sizing.md
@@ -18,17 +21,24 @@ SHELL := bash
 SCALE ?= 10
 FUZZ_SECONDS ?= 60
 TARGETS ?=
+# Only from the command line: a variable of that name in the environment must not shorten `make test`.
+ONLY :=
 DEMO ?=
 BENCH ?=
 CHAOS ?=
 
-.PHONY: package bench chaos reliability run check test test-deploy test-full fuzz lint deny fmt
+.PHONY: package bench chaos reliability run dev check test test-deploy test-full release-check fuzz lint deny fmt
 .DEFAULT_GOAL := run
 
 run:
 	@scripts/setup.sh run
 	@scripts/cargo.sh build --release --locked --bin holdfast
 	@. scripts/env.sh && exec "$$CARGO_TARGET_DIR/release/holdfast" demo $(DEMO)
+
+dev:
+	@scripts/setup.sh run
+	@scripts/dev.sh scripts/cargo.sh build --release --locked --bin holdfast
+	@scripts/dev.sh sh -c 'echo "$$CARGO_TARGET_DIR/release/holdfast"'
 
 package:
 	@scripts/setup.sh run
@@ -40,7 +50,11 @@ check:
 
 test:
 	@scripts/setup.sh test
+ifeq ($(ONLY),)
 	@scripts/test.sh check broker
+else
+	@scripts/dev.sh scripts/test.sh only '$(ONLY)'
+endif
 
 test-deploy:
 	@scripts/setup.sh deploy
@@ -50,6 +64,9 @@ test-full:
 	@scripts/setup.sh test
 	@scripts/setup.sh deploy
 	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/test.sh --full check broker deploy
+
+release-check:
+	@scripts/release_check.sh
 
 fuzz:
 	@scripts/setup.sh run

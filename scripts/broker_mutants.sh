@@ -33,7 +33,7 @@ if [ ! -d "$target" ] && [ -d "$CARGO_TARGET_DIR/release" ]; then
 fi
 (cd "$copy" && CARGO_TARGET_DIR="$target" scripts/cargo.sh build --release --locked -p node --bin holdfast)
 mutants="$target/release/holdfast"
-conformance="$(scripts/cargo.sh test --release --locked -p node --test conformance --no-run --message-format json |
+conformance="$(scripts/cargo.sh test --release --locked -p node -p suites --test conformance --no-run --message-format json |
     sed -n 's|.*"executable":"\([^"]*/conformance-[^"]*\)".*|\1|p' | tail -n 1)"
 
 # run MUTANT TEST: succeeds if the test passes with this mutant; `none` selects no mutant.

@@ -8,11 +8,12 @@ cd "$(dirname "$0")/.."
 # See scripts/unity/c++.
 PATH="$PWD/scripts/unity:$PATH"
 
+build_directory="${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}"
 # The number of C++ files in RocksDB and its bindings, used only for the progress report.
 files_all=343
 
-rocksdb_out() { compgen -G "$CARGO_TARGET_DIR/release/build/librocksdb-sys-*/out"; }
-rocksdb_is_built() { compgen -G "$CARGO_TARGET_DIR/release/build/librocksdb-sys-*/out/librocksdb.a" >/dev/null; }
+rocksdb_out() { compgen -G "$build_directory/release/build/librocksdb-sys-*/out"; }
+rocksdb_is_built() { compgen -G "$build_directory/release/build/librocksdb-sys-*/out/librocksdb.a" >/dev/null; }
 
 show_progress() {
     local shown=0 files
@@ -32,7 +33,7 @@ if [[ " $* " = *" --no-default-features "* ]] || rocksdb_is_built; then
 fi
 
 echo "The first build compiles RocksDB from source and takes about 20 minutes on two cores. It is kept in" >&2
-echo "$CARGO_TARGET_DIR, so later builds take a few minutes." >&2
+echo "$build_directory, so later builds take a few minutes." >&2
 show_progress &
 progress=$!
 trap 'kill "$progress" 2>/dev/null || true' EXIT

@@ -8,6 +8,12 @@ CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOLDFAST_CACHE/target}"
 export HOLDFAST_CACHE CARGO_TARGET_DIR
 export RUSTC_WORKSPACE_WRAPPER="${RUSTC_WORKSPACE_WRAPPER-$PWD/scripts/rustc.sh}"
 
+# The revision of a binary is the last commit that changed its sources, so other commits recompile nothing.
+if [ -z "${HOLDFAST_REVISION:-}" ] && [ -e .git ]; then
+    HOLDFAST_REVISION="$(git log -1 --format=%h --abbrev=7 -- crates proto Cargo.toml Cargo.lock 2>/dev/null || true)"
+    export HOLDFAST_REVISION="${HOLDFAST_REVISION:-unknown}"
+fi
+
 # rustup installs here without changing the PATH of shells that are already open.
 if ! command -v cargo >/dev/null 2>&1 && [ -x "${CARGO_HOME:-$HOME/.cargo}/bin/cargo" ]; then
     PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"

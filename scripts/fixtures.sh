@@ -14,5 +14,5 @@ fi
 binary="$(scripts/setup/previous_release.sh "$commit")"
 mkdir -p "$directory"
 HOLDFAST_TEST_BINARY="$binary" HOLDFAST_TEST_WRITE_FIXTURES="$directory" \
-    scripts/cargo.sh test --release --locked -p node --test process -- earlier_releases::the_
+    scripts/dev.sh scripts/test.sh only earlier_releases::the_
 ls -l "$directory"

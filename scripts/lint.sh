@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the format and lints of the Rust code and the dashboard, and audits the dependencies.
+# Checks the format and lints of the Rust code, the dashboard and the scripts, and audits the dependencies.
 # Warnings are errors. Clippy uses the release profile, like every other build (see Cargo.toml).
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -13,5 +13,9 @@ cargo fmt --all --check
 # To apply Biome's fixes: "$(scripts/setup/biome.sh)" check --write
 biome="$(scripts/setup/biome.sh)"
 "$biome" ci --error-on-warnings
-scripts/cargo.sh clippy --release --locked --workspace --all-targets -- -D warnings
+scripts/lint_scripts.sh
+# Cargo applies this setting only to the workspace's crates, so the dependencies are not recompiled.
+# The revision does not affect any lint.
+CARGO_INCREMENTAL=1 HOLDFAST_REVISION=development \
+    scripts/cargo.sh clippy --release --locked --workspace --all-targets -- -D warnings
 scripts/deny.sh

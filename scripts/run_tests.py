@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Builds and runs test suites, and reports their results and times. Called by scripts/test.sh.
 
-A suite is one test program, named DIRECTORY/TARGET, for example node/process. Results are appended
+A suite is one test program, named DIRECTORY/TARGET, for example suites/process. Results are appended
 to the file that HOLDFAST_TEST_RESULTS names, so that one summary can cover several runs.
 """
 
@@ -13,22 +13,24 @@ import re
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
+# Keeps __pycache__ out of the checkout.
+sys.dont_write_bytecode = True
+
+import test_pool
+import test_targets
+
 ROOT = Path(__file__).resolve().parent.parent
 SCALE = int(os.environ.get("HOLDFAST_TEST_SCALE", "1"))
-CORES = len(os.sched_getaffinity(0))
 
-# These tests mostly wait for timeouts. Each runs in its own process, several per core.
-CONCURRENT_SUITES = {"node/process"}
-TESTS_PER_CORE_MAX = 3
-# Beyond one test per core, another starts only if this fraction of the CPU was idle in the last interval.
-IDLE_MIN = 0.3
-IDLE_INTERVAL_S = 0.5
-POLL_INTERVAL_S = 0.05
+# Each test of these suites runs in its own process; the other suites run whole.
+SPLIT_SUITES = {"suites/process", "suites/interop"}
+# Nothing runs beside these suites.
+ALONE_SUITES = {"suites/nemesis", "suites/deploy"}
 TEST_TIMEOUT_S = 600 * SCALE
+SUITE_TIMEOUT_S = 3 * TEST_TIMEOUT_S
 FAILURE_LINES_MAX = 400
 # The summary ends with the first panic messages of each failed test program.
 PANICS_MAX = 5
@@ -41,6 +43,7 @@ class Result:
 
     name: str
     seconds: float = 0.0
+    cpu_seconds: float = 0.0
     passed: int = 0
     failed: int = 0
     skipped: int = 0
@@ -93,169 +96,111 @@ class Result:
             self.notes += [f"  {place} {message[:PANIC_CHARACTERS_MAX]}" for place, message in panics[:PANICS_MAX]]
 
 
-@dataclasses.dataclass
-class Suite:
-    name: str
-    command: list
-    directory: Path
-    sources: Path = ROOT
+def cargo_test(options: argparse.Namespace) -> list[str]:
+    packages = [flag for package in options.package for flag in ("-p", package)]
+    return [str(ROOT / "scripts/cargo.sh"), "test", "--locked", *packages, *options.cargo]
 
 
-def build(cargo_arguments):
-    """Returns the suites that `cargo test` would run, except doctests; None if the build fails."""
-    command = [ROOT / "scripts/cargo.sh", "test", *cargo_arguments]
-    command += ["--no-run", "--message-format", "json-render-diagnostics"]
+def select(options: argparse.Namespace) -> list[test_targets.Target]:
+    targets = test_targets.of_packages(options.package, with_features="--no-default-features" not in options.cargo)
+    targets = [target for target in targets if target.suite not in options.exclude]
+    if options.suite:
+        targets = [target for target in targets if target.suite in options.suite]
+    return [target for target in targets if target.may_contain(options.only)]
+
+
+def build(options: argparse.Namespace, targets: list[test_targets.Target]) -> dict[test_targets.Target, str] | None:
+    """Returns the test program of each target; None if the build fails."""
+    flags = [flag for flags in sorted({target.flags for target in targets}) for flag in flags]
+    command = [*cargo_test(options), *flags, "--no-run", "--message-format", "json-render-diagnostics"]
     cargo = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
     if cargo.returncode != 0:
         return None
-    suites = []
-    for message in map(json.loads, cargo.stdout.splitlines()):
-        if message.get("executable") and message["profile"]["test"]:
-            directory, target = Path(message["manifest_path"]).parent, message["target"]
-            name = f"{directory.name}/{'lib' if target['kind'] == ['lib'] else target['name']}"
-            suites.append(Suite(name, [message["executable"]], directory, Path(target["src_path"]).parent))
-    return sorted(suites, key=lambda suite: suite.name)
+    programs = {
+        (Path(message["manifest_path"]).parent, message["target"]["name"]): message["executable"]
+        for message in map(json.loads, cargo.stdout.splitlines())
+        if message.get("executable") and message["profile"]["test"]
+    }
+    return {target: programs[target.directory, target.name] for target in targets}
 
 
-def run_whole(suite, arguments, result):
-    """Runs a suite in one process, as cargo does."""
-    lines = []
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    with subprocess.Popen(suite.command + arguments, cwd=suite.directory, errors="replace", **pipes) as process:
-        for line in process.stdout:
-            print(line, end="")
-            lines.append(line)
-    result.count("".join(lines), process.returncode)
-
-
-class Test:
-    """One running test, in a process group of its own together with its brokers."""
-
-    def __init__(self, suite, name, arguments):
-        self.name = name
-        self.output = tempfile.TemporaryFile("w+", errors="replace")
-        self.started = time.monotonic()
-        self.process = subprocess.Popen(
-            [*suite.command, *arguments, "--exact", name],
-            cwd=suite.directory,
-            stdin=subprocess.DEVNULL,
-            stdout=self.output,
-            stderr=self.output,
-            start_new_session=True,
-        )
-
-    def kill(self):
-        try:
-            os.killpg(self.process.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            pass
-
-    def collect(self, result):
-        """Returns whether the test has ended; if so, prints and counts its result."""
-        seconds = time.monotonic() - self.started
-        if seconds > TEST_TIMEOUT_S:
-            self.kill()
-        pid, status, usage = os.wait4(self.process.pid, os.WNOHANG)
-        if pid == 0:
-            return False
-        self.process.returncode = os.waitstatus_to_exitcode(status)
-        with self.output:
-            self.output.seek(0)
-            output = self.output.read()
-        before = dataclasses.replace(result)
-        result.count(output, self.process.returncode)
-        if self.process.returncode < 0:
-            # It had no chance to stop its brokers.
-            self.kill()
-            result.notes.append(f"FAILED: {self.name} was killed after {seconds:.0f} s")
-        if result.failed > before.failed:
-            verdict = "FAILED"
-            print(output)
-        else:
-            verdict = "skipped" if result.skipped > before.skipped else "ok"
-            # Without the lines of libtest, the figures that the test reported remain.
-            print(re.sub(r"(?m)^(running 1 test|test .*)?\n", "", output), end="")
-        print(f"test {self.name} ... {verdict} ({seconds:.1f} s, {usage.ru_utime + usage.ru_stime:.1f} s CPU)")
-        return True
-
-
-class IdleMeter:
-    """Measures the idle time of the CPUs that this process may use."""
-
-    def __init__(self):
-        self.restart()
-
-    def restart(self):
-        self.since, self.idle_s = time.monotonic(), self.read_idle_s()
-
-    @staticmethod
-    def read_idle_s():
-        ours = {f"cpu{number}" for number in os.sched_getaffinity(0)}
-        rows = (line.split() for line in Path("/proc/stat").read_text().splitlines())
-        return sum(int(row[4]) for row in rows if row[0] in ours) / os.sysconf("SC_CLK_TCK")
-
-    def has_capacity(self):
-        """True at most once per interval."""
-        elapsed, before = time.monotonic() - self.since, self.idle_s
-        if elapsed < IDLE_INTERVAL_S:
-            return False
-        self.restart()
-        return self.idle_s - before >= IDLE_MIN * CORES * elapsed
-
-
-def needs_idle_machine(suite, name):
+def needs_idle_machine(target: test_targets.Target, name: str) -> bool:
     """Whether the test's module sets `ClusterOptions::alone`, which only works within one process."""
-    source = suite.sources.joinpath(*name.split("::")[:-1]).with_suffix(".rs")
+    source = target.sources.joinpath(*name.split("::")[:-1]).with_suffix(".rs")
     return source.exists() and "alone: true" in source.read_text()
 
 
-def run_concurrently(suite, arguments, result):
-    """Runs each test in its own process. On a busy machine, only one test per core runs at a time."""
-    listing = subprocess.check_output([*suite.command, "--list", "--format", "terse"], text=True)
-    names = re.findall(r"^(\S+): test$", listing, re.M)
-    alone = [name for name in names if needs_idle_machine(suite, name)]
-    shared = [name for name in names if name not in alone]
-    for pending, tests_min, tests_max in [(shared, CORES, CORES * TESTS_PER_CORE_MAX), (alone, 1, 1)]:
-        running, meter = [], IdleMeter()
-        try:
-            while pending or running:
-                if pending and (len(running) < tests_min or (meter.has_capacity() and len(running) < tests_max)):
-                    running.append(Test(suite, pending.pop(0), arguments))
-                    meter.restart()
-                time.sleep(POLL_INTERVAL_S)
-                running = [test for test in running if not test.collect(result)]
-        finally:
-            for test in running:
-                test.kill()
+def jobs_of(target: test_targets.Target, program: str, options: argparse.Namespace) -> list[test_pool.Job]:
+    command = [program, *(["--include-ignored"] if options.include_ignored else [])]
+    filtered = [*command, *([options.only] if options.only else [])]
+    if target.suite not in SPLIT_SUITES:
+        alone = target.suite in ALONE_SUITES
+        return [test_pool.Job(target.suite, "", filtered, target.directory, SUITE_TIMEOUT_S, alone)]
+    listing = subprocess.check_output([*filtered, "--list", "--format", "terse"], text=True)
+    return [
+        test_pool.Job(
+            target.suite,
+            name,
+            [*command, "--exact", name],
+            target.directory,
+            TEST_TIMEOUT_S,
+            needs_idle_machine(target, name),
+        )
+        for name in re.findall(r"^(\S+): test$", listing, re.M)
+    ]
 
 
-def record(result, started):
-    result.seconds = time.monotonic() - started
+def report(outcome: test_pool.Outcome, result: Result) -> None:
+    """Prints the outcome of a job, and adds it to the result of its suite."""
+    before = dataclasses.replace(result)
+    result.count(outcome.output, outcome.status)
+    result.seconds += outcome.seconds
+    result.cpu_seconds += outcome.cpu_seconds
+    if outcome.status < 0:
+        result.notes.append(f"FAILED: {outcome.job.name} was killed after {outcome.seconds:.0f} s")
+    if result.failed > before.failed:
+        verdict = "FAILED"
+        print(outcome.output)
+    elif result.passed == before.passed and result.skipped == before.skipped:
+        return
+    else:
+        verdict = "ok" if result.passed > before.passed else "skipped"
+        # Without the lines of libtest, the figures that the tests reported remain.
+        print(re.sub(r"(?m)^(running \d+ tests?|test .*)?\n", "", outcome.output), end="")
+    print(f"{outcome.job.name} ... {verdict} ({outcome.seconds:.1f} s, {outcome.cpu_seconds:.1f} s CPU)")
+
+
+def record(result: Result) -> None:
     with open(os.environ["HOLDFAST_TEST_RESULTS"], "a") as results:
         print(json.dumps(dataclasses.asdict(result)), file=results)
 
 
-def run(options):
+def run(options: argparse.Namespace) -> None:
     """Failures do not change the exit status: `summary` reports them."""
     started = time.monotonic()
-    suites = build(options.cargo)
-    result = Result(f"{options.group}: build")
-    if suites is None:
-        result.failed, result.notes = 1, ["FAILED: the tests do not compile"]
-    record(result, started)
-    if suites is None:
+    targets = select(options)
+    if not targets:
         return
+    programs = build(options, targets)
+    built = Result(f"{options.group}: build", time.monotonic() - started)
+    if programs is None:
+        built.failed, built.notes = 1, ["FAILED: the tests do not compile"]
+    record(built)
+    if programs is None:
+        return
+    started = time.monotonic()
+    jobs = [job for target, program in programs.items() for job in jobs_of(target, program, options)]
     if options.doctests:
-        suites.append(Suite("doctests", [ROOT / "scripts/cargo.sh", "test", *options.cargo, "--doc", "--"], ROOT))
-    arguments = ["--include-ignored"] if options.include_ignored else []
-    for suite in suites:
-        if suite.name in options.exclude:
-            continue
-        result, started = Result(f"{options.group}: {suite.name}"), time.monotonic()
-        print(f"---- {result.name}")
-        (run_concurrently if suite.name in CONCURRENT_SUITES else run_whole)(suite, arguments, result)
+        jobs.append(test_pool.Job("doctests", "", [*cargo_test(options), "--doc"], ROOT, SUITE_TIMEOUT_S, False))
+    results = {suite: Result(f"{options.group}: {suite}") for suite in sorted({job.suite for job in jobs})}
+    durations = Path(os.environ["HOLDFAST_CACHE"]) / "durations" / f"{options.group}.json"
+    for outcome in test_pool.run(jobs, durations):
+        report(outcome, results[outcome.job.suite])
+    for result in results.values():
         if result.passed or result.failed or result.skipped:
-            record(result, started)
+            record(result)
+    cpu_seconds = sum(result.cpu_seconds for result in results.values())
+    record(Result(f"{options.group}: all suites, concurrently", time.monotonic() - started, cpu_seconds))
 
 
 def summary(_options):
@@ -265,9 +210,10 @@ def summary(_options):
     # Repeated here because a log is read from its end.
     for line in [line for result in results for line in result.failure_output][-FAILURE_LINES_MAX:]:
         print(line)
-    print(f"{'time':>7} {'passed':>7} {'failed':>7} {'skipped':>7}  suite")
+    print(f"{'time':>7} {'CPU':>7} {'passed':>7} {'failed':>7} {'skipped':>7}  suite")
     for result in results:
-        print(f"{result.seconds:5.0f} s {result.passed:7} {result.failed:7} {result.skipped:7}  {result.name}")
+        times = f"{result.seconds:5.0f} s {result.cpu_seconds:5.0f} s"
+        print(f"{times} {result.passed:7} {result.failed:7} {result.skipped:7}  {result.name}")
     for result in results:
         for note in result.notes:
             print(f"{result.name}: {note}")
@@ -280,13 +226,16 @@ def summary(_options):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     commands = parser.add_subparsers(required=True)
-    command = commands.add_parser("run", help="build and run the suites that the cargo arguments select")
+    command = commands.add_parser("run", help="build and run the suites of some packages")
     command.set_defaults(action=run)
     command.add_argument("--group", required=True, help="prefix of the suite names in the summary")
+    command.add_argument("-p", "--package", action="append", required=True, help="run the suites of this package")
+    command.add_argument("--suite", action="append", default=[], help="run only this suite")
     command.add_argument("--exclude", action="append", default=[], metavar="SUITE", help="do not run this suite")
+    command.add_argument("--only", default="", metavar="TEXT", help="run only the tests whose names contain this text")
     command.add_argument("--doctests", action="store_true", help="also run the doctests")
     command.add_argument("--include-ignored", action="store_true", help="also run tests marked #[ignore]")
-    command.add_argument("cargo", nargs="+", help="arguments of `cargo test`, after --")
+    command.add_argument("cargo", nargs="+", help="further arguments of `cargo test`, after --")
     commands.add_parser("summary", help="print the time and results of each suite").set_defaults(action=summary)
     options = parser.parse_args()
     sys.stdout.reconfigure(line_buffering=True)

@@ -53,7 +53,8 @@ else
     need "mosquitto_pub and mosquitto_sub, to try the broker" mosquitto-clients has mosquitto_sub
 fi
 if [ "$purpose" = lint ]; then
-    need "Python 3 with venv, to install cargo-deny" python3-venv has_venv
+    need "Python 3 with venv, to install cargo-deny, Ruff and mypy" python3-venv has_venv
+    need "ShellCheck" shellcheck has shellcheck
     need "Node.js, to run Biome" nodejs has node
     need "npm, to install Biome" npm has npm
 fi

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # `test.sh [--full] GROUP...` runs the groups check, broker and deploy (docs/TESTING.md), and ends with
 # the time and results of each suite. `--full` adds the long variants.
+# `test.sh only TEXT` runs the tests of `make test` whose names contain TEXT.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 usage() {
-    echo "usage: test.sh [--full] check|broker|deploy..." >&2
+    echo "usage: test.sh [--full] check|broker|deploy... | only TEXT" >&2
     exit 2
 }
 
@@ -39,31 +40,51 @@ prepare() {
     if path="$("${@:3}")"; then export "$1=$path"; else unavailable "$2"; fi
 }
 
-check() {
-    python3 -B -m doctest scripts/run_tests.py
-    run --group check --doctests -- \
-        --locked --no-default-features -p codec -p session -p router -p raft-store -p testkit
+# Cargo resolves features per set of packages, so every release build of tests selects the same set.
+packages=(-p raft-store -p node -p suites -p benches)
+pure_packages=(-p codec -p session -p router -p raft-store -p testkit)
+# The suites of `packages` that belong to other groups.
+not_deploy=(--exclude suites/deploy)
+not_check=(--exclude raft-store/determinism --exclude raft-store/model --exclude raft-store/proposer)
+
+build_broker() {
+    scripts/cargo.sh build --release --locked --bin holdfast
+    export HOLDFAST_TEST_BINARY="${HOLDFAST_TEST_BINARY:-$CARGO_TARGET_DIR/release/holdfast}"
 }
 
-broker() {
-    local release releases=(f5c8e6f)
+prepare_clients() {
     prepare HOLDFAST_PYTHON "Python with paho-mqtt" scripts/setup/python.sh
     prepare HOLDFAST_NODE_MODULES "Node.js with mqtt.js" scripts/setup/node.sh
     prepare HOLDFAST_SCHEMATHESIS schemathesis scripts/setup/schemathesis.sh
+    export HOLDFAST_TEST_RELEASES="$HOLDFAST_CACHE/previous"
+    [ -n "$full" ] || export HOLDFAST_NEMESIS_S="${HOLDFAST_NEMESIS_S:-90}"
+}
+
+check() {
+    python3 -B -m doctest scripts/run_tests.py scripts/test_pool.py scripts/test_targets.py
+    run --group check --doctests "${pure_packages[@]}" -- --no-default-features
+}
+
+broker() {
+    local release releases=(031b394 f5c8e6f)
+    prepare_clients
     [ -z "$full" ] || releases+=(5d46e09)
     for release in "${releases[@]}"; do
         scripts/setup/previous_release.sh "$release" >/dev/null || unavailable "release $release"
     done
-    export HOLDFAST_TEST_RELEASES="$HOLDFAST_CACHE/previous"
-
+    build_broker
     if [ -n "$full" ]; then
-        run --group broker --doctests --exclude node/deploy -- --release --locked --workspace
-        return
+        run --group broker --doctests "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
+    else
+        run --group broker --doctests "${packages[@]}" "${not_deploy[@]}" "${not_check[@]}" -- --release
     fi
-    # Exclude the suites that `check` runs.
-    HOLDFAST_NEMESIS_S="${HOLDFAST_NEMESIS_S:-90}" run --group broker --doctests --exclude node/deploy \
-        --exclude raft-store/determinism --exclude raft-store/model --exclude raft-store/proposer -- \
-        --release --locked -p raft-store -p node -p benches
+}
+
+# Tests that need an earlier release are skipped unless it is already built.
+only() {
+    prepare_clients
+    build_broker
+    run --group only --only "$1" "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
 }
 
 deploy() {
@@ -77,9 +98,15 @@ deploy() {
     fi
     engine=yes
     scripts/engine.sh start || unavailable "a Docker engine"
-    run --group deploy -- --release --locked -p node --test deploy
+    build_broker
+    run --group deploy "${packages[@]}" --suite suites/deploy -- --release
 }
 
+if [ "$1" = only ]; then
+    [ $# -eq 2 ] || usage
+    only "$2"
+    set --
+fi
 for group in "$@"; do
     case "$group" in
         check | broker | deploy) "$group" ;;

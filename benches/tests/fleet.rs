@@ -6,7 +6,7 @@ use std::process::Command;
 #[test]
 #[ignore = "make test-full"]
 fn every_fleet_row_is_measured_and_verified() {
-    // `cargo test --workspace` builds both programs into the parent of this test's directory.
+    // Cargo builds both programs into the parent of this test's directory.
     let test = std::env::current_exe().unwrap();
     let programs = test.parent().and_then(Path::parent).unwrap();
     let built = || programs.join("holdfast");

@@ -31,15 +31,20 @@ export_source() {
     fi
 }
 
-# Shares the target directory, and so the compiled dependencies, with this checkout. The separate wrapper
+# Shares the build directory, and so the compiled dependencies, with this checkout. The separate wrapper
 # keeps the workspace artifacts of the two apart, and builds those of the release with little optimization.
 build() {
     local wrapper="$source/rustc-wrapper.sh"
-    printf '%s\n' '#!/bin/sh' 'exec "$@" -C opt-level=1 -C debuginfo=0' >"$wrapper"
+    printf '%s\n' '#!/bin/sh' 'exec "$@" -C opt-level=1 -C lto=off -C debuginfo=0' >"$wrapper"
     chmod +x "$wrapper"
     echo "previous: building release $commit"
-    (cd "$source" && RUSTC_WORKSPACE_WRAPPER="$wrapper" HOLDFAST_REVISION="$commit" cargo build --release --bin holdfast)
-    cp "$CARGO_TARGET_DIR/release/holdfast" "$directory/holdfast.new"
+    (
+        cd "$source"
+        export CARGO_BUILD_BUILD_DIR="${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}"
+        export CARGO_TARGET_DIR="$source/target" RUSTC_WORKSPACE_WRAPPER="$wrapper" HOLDFAST_REVISION="$commit"
+        cargo build --release --bin holdfast
+    )
+    cp "$source/target/release/holdfast" "$directory/holdfast.new"
     mv "$directory/holdfast.new" "$directory/holdfast"
     rm -rf "$source"
 }

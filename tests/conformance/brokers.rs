@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use testkit::cluster::SEVERAL_SHARDS;
 use testkit::{Cluster, ClusterOptions};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, RwLock};
 
@@ -55,16 +56,16 @@ impl Brokers {
 
 /// Starts a broker.
 pub(crate) async fn start(configuration: &Configuration, nodes: u16) -> Cluster {
-    let binary = env!("CARGO_BIN_EXE_holdfast");
     let directory = root().join("tests/conformance");
     let auth = configuration.auth;
     let options = ClusterOptions {
         nodes,
+        // Between nodes, the scripts also cover the paths between shards.
+        shards: if nodes > 1 { SEVERAL_SHARDS } else { 1 },
         limits: configuration.limits,
         auth: auth.replace("{conformance}", &directory.display().to_string()),
         shared: true,
-        target: "conformance",
-        ..ClusterOptions::new(binary)
+        ..ClusterOptions::default()
     };
     Cluster::start("conformance", options).await
 }

@@ -41,6 +41,6 @@ pub(crate) fn check(shown: &[Shown]) -> Result<(), String> {
         return std::fs::write(root().join(DOCUMENT), text).map_err(|error| error.to_string());
     }
     Err(format!(
-        "{DOCUMENT} is out of date: UPDATE=1 cargo test --release -p node --test conformance document"
+        "{DOCUMENT} is out of date: UPDATE=1 make test ONLY=document"
     ))
 }

@@ -2,8 +2,8 @@
 //! and on three, and some also while nodes are killed.
 //!
 //! ```text
-//! cargo test --release -p node --test conformance -- connect/          all scripts of an area
-//! cargo test --release -p node --test conformance -- ::5.0::cluster    one version and form
+//! make test ONLY=connect/          all scripts of an area
+//! make test ONLY=::5.0::cluster    one version and form
 //! ```
 //!
 //! `scripts` contains the scripts, and `statements` the requirements whose ids they cite.

@@ -150,7 +150,7 @@ impl Scenario {
             "{path}, {why}\n\
              ---- packets ----\n{history}\
              ---- what the nodes logged about it ----\n{logs}\
-             ---- again: cargo test --release -p node --test conformance -- --exact {name}\n"
+             ---- again: make test ONLY={name}\n"
         )
     }
 }

@@ -230,6 +230,7 @@ async fn secrets_are_rotated_and_an_invalid_configuration_spares_the_running_pod
 }
 
 #[tokio::test]
+#[ignore = "make test-full"]
 async fn the_chart_of_5d46e09_is_upgraded_with_its_values() {
     upgrade_from(
         "the_chart_of_5d46e09_is_upgraded_with_its_values",
@@ -239,10 +240,20 @@ async fn the_chart_of_5d46e09_is_upgraded_with_its_values() {
 }
 
 #[tokio::test]
+#[ignore = "make test-full"]
 async fn the_chart_of_f5c8e6f_is_upgraded_with_its_values() {
     upgrade_from(
         "the_chart_of_f5c8e6f_is_upgraded_with_its_values",
         "f5c8e6f",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn the_chart_of_031b394_is_upgraded_with_its_values() {
+    upgrade_from(
+        "the_chart_of_031b394_is_upgraded_with_its_values",
+        "031b394",
     )
     .await;
 }

@@ -10,7 +10,7 @@ use testkit::ports::Port;
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, http, skip, wait_until};
 
 use crate::metrics::{AWAITED, documented};
-use crate::tools::{binary, checkout, installed, printed, python, read, run, succeeded};
+use crate::tools::{checkout, installed, printed, python, read, run, succeeded};
 
 /// For a start of Prometheus and two scrapes on a busy machine.
 const SCRAPED_WITHIN: Duration = Duration::from_secs(60);
@@ -174,7 +174,7 @@ async fn prometheus_scrapes_a_cluster() {
     let (Some(program), Some(promtool)) = (installed("prometheus"), installed("promtool")) else {
         return skip(name, "prometheus is not installed");
     };
-    let cluster = Cluster::start(name, ClusterOptions::new(binary())).await;
+    let cluster = Cluster::start(name, ClusterOptions::default()).await;
     traffic(&cluster).await;
     let prometheus = Prometheus::start(&program, &cluster);
     wait_until("three nodes are scraped", SCRAPED_WITHIN, async || {

@@ -11,7 +11,7 @@ pub(crate) static MACHINE: RwLock<()> = RwLock::const_new(());
 
 /// The binary under test.
 pub(crate) fn binary() -> PathBuf {
-    testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast"))
+    testkit::binary_under_test()
 }
 
 /// A file of the checkout.

@@ -56,8 +56,7 @@ fn options(nodes: u16, limits: &'static str) -> ClusterOptions {
     ClusterOptions {
         nodes,
         limits,
-        target: "hostile",
-        ..ClusterOptions::new(env!("CARGO_BIN_EXE_holdfast"))
+        ..ClusterOptions::default()
     }
 }
 

@@ -42,8 +42,7 @@ const ALL: [&str; 3] = ["v31", "v311", "v5"];
 
 fn options() -> ClusterOptions {
     ClusterOptions {
-        target: "interop",
-        ..ClusterOptions::new(env!("CARGO_BIN_EXE_holdfast"))
+        ..ClusterOptions::default()
     }
 }
 

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 use self::clients::Clients;
 use self::faults::{Nemesis, Plan};
 use self::operator::Operator;
-use crate::binary;
 
 /// The rounds, which repeat. Each ends with [`Plan::Empty`].
 const ROUNDS: [(Anonymous, [Plan; 2]); 4] = [
@@ -44,11 +43,10 @@ async fn nothing_revoked_is_admitted_accepted_or_delivered() {
         let options = ClusterOptions {
             alone: true,
             proxied: true,
-            target: "nemesis",
             shards: 2,
             snapshot_after: SNAPSHOT_AFTER,
             auth: format!("anonymous = {}", anonymous == Anonymous::Admitted),
-            ..ClusterOptions::new(binary())
+            ..ClusterOptions::default()
         };
         let cluster = Cluster::start(name, options).await;
         Box::pin(round(cluster, number, anonymous, plans)).await;

@@ -15,8 +15,6 @@ use testkit::{
 };
 use tokio::process::Command;
 
-use crate::binary;
-
 const BACKUP_EVERY: Duration = Duration::from_secs(2);
 const PUBLISH_EVERY: Duration = Duration::from_millis(200);
 /// Of each publisher: together they stay below the limit of a queue, however long the run is.
@@ -83,7 +81,7 @@ impl Backups {
             let promised = |by: &Sender| (by.name().to_owned(), by.log().received.len());
             let promised = self.publishers.iter().map(promised).collect();
             let file = self.directory.path().join(format!("{number}.tar.zst"));
-            let mut command = Command::new(binary());
+            let mut command = Command::new(testkit::binary_under_test());
             command.args(["backup", "create", "--url", url]).arg(&file);
             let output = command.kill_on_drop(true).output().await.unwrap();
             assert_eq!(file.exists(), output.status.success(), "{output:?}");
@@ -116,8 +114,7 @@ impl Backup {
     async fn restore(&self, name: &'static str, nodes: u16) -> usize {
         let options = ClusterOptions {
             nodes,
-            target: "nemesis",
-            ..ClusterOptions::new(binary())
+            ..ClusterOptions::sharded()
         };
         let cluster = Cluster::restored(name, options, &self.file).await;
         let addresses = cluster.mqtt_from(nodes);

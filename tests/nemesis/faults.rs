@@ -9,7 +9,6 @@ use testkit::recording::{Fault, Recording};
 use testkit::{Cluster, NodeId, let_pass, wait_until};
 use tokio::time::Instant;
 
-use crate::binary;
 use crate::features::Features;
 use crate::plans::{Deck, Plan, shuffle};
 
@@ -34,7 +33,7 @@ impl Inventory {
         cluster.kill_all();
         // These can serve alone; the first one remains one voter of three.
         for id in &members[1..] {
-            let mut command = tokio::process::Command::new(binary());
+            let mut command = tokio::process::Command::new(testkit::binary_under_test());
             command.args(["recover", "--force-new-cluster", "--keep", &id.to_string()]);
             command.arg("--config").arg(cluster.configuration(*id));
             let output = command.output().await.expect("it starts");
@@ -115,7 +114,7 @@ impl Nemesis<'_> {
     /// After all of that every member must have the same data.
     pub(crate) async fn compare(&self) {
         let url = format!("http://{}", self.cluster.admin(self.members()[0]));
-        let mut command = tokio::process::Command::new(binary());
+        let mut command = tokio::process::Command::new(testkit::binary_under_test());
         command.args(["compare", "--url", &url]);
         let output = command.output().await.expect("it starts");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -207,7 +206,7 @@ impl Nemesis<'_> {
     pub(crate) async fn ask(&self, node: NodeId, arguments: &[&str]) {
         let url = format!("http://{}", self.cluster.admin(node));
         wait_until(&format!("{arguments:?}"), ANSWERED_WITHIN, async || {
-            let mut command = tokio::process::Command::new(binary());
+            let mut command = tokio::process::Command::new(testkit::binary_under_test());
             command.args(arguments).args(["--url", &url]);
             let output = command.output().await.expect("it starts");
             let said = String::from_utf8_lossy(&output.stderr).into_owned();

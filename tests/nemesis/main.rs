@@ -33,10 +33,8 @@ mod profile;
 mod round;
 mod wire;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use testkit::cluster::binary_under_test;
 use testkit::{Cluster, ClusterOptions, scale};
 
 use crate::backups::Backups;
@@ -51,13 +49,12 @@ async fn random_faults_break_no_promise_to_random_clients() {
     let options = ClusterOptions {
         alone: true,
         named: true,
-        target: "nemesis",
         nodes: 5,
         founders: 3,
         // Sizes so small that queues are always paged, and most fan-outs take steps.
         storage: "segment_messages = 2\nstate_cache = 0",
         cluster: "entry_work = 3".to_owned(),
-        ..ClusterOptions::new(binary())
+        ..ClusterOptions::sharded()
     };
     let mut cluster = Cluster::start(name, options).await;
     let mut inventory = Inventory::prepare(&mut cluster).await;
@@ -72,10 +69,6 @@ async fn random_faults_break_no_promise_to_random_clients() {
         () = backups.keep_taking() => {}
     }
     backups.judge(name, cluster).await;
-}
-
-fn binary() -> PathBuf {
-    binary_under_test(option_env!("CARGO_BIN_EXE_holdfast").unwrap_or("holdfast"))
 }
 
 /// Of a round, in seconds: `HOLDFAST_NEMESIS_S`, for trying things out.

@@ -1,6 +1,7 @@
 //! System tests with the real binary: three processes, real RocksDB, kill -9, and clients that
-//! control and record every packet. Each scenario runs for MQTT 3.1.1 and 5.0 with clients in every
-//! shard, so the killed node leads the shards of some clients but not of others.
+//! control and record every packet. Clusters have one shard, like the broker's default. Failover
+//! scenarios have several, and run for MQTT 3.1.1 and 5.0 with clients in every shard, so the killed
+//! node leads the shards of some clients but not of others.
 //!
 //! A failing test prints its seed, all packets and the tails of the nodes' logs.
 //! `HOLDFAST_TEST_SEED` reproduces the random choices, and `HOLDFAST_TEST_SCALE` lengthens the

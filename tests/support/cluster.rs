@@ -42,6 +42,9 @@ pub type NodeId = u16;
 const CLUSTERS_MAX: u32 = 2;
 static CLUSTERS: Semaphore = Semaphore::const_new(CLUSTERS_MAX as usize);
 
+/// More shards than nodes, so that every node leads some shards and follows in others.
+pub const SEVERAL_SHARDS: u16 = 4;
+
 /// Timeout for all nodes of a new or healed cluster to become ready, on a busy machine.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Until a process has ended after SIGTERM.
@@ -99,26 +102,42 @@ pub struct ClusterOptions {
     pub named: bool,
     /// An archive with the initial data directories; see [`Cluster::pack_directories`].
     pub directories: Option<PathBuf>,
-    /// The test target, for the command that reproduces a failed test.
-    pub target: &'static str,
 }
 
-/// The broker that a test starts: `built`, unless the environment variable `HOLDFAST_TEST_BINARY`
-/// names another one.
+/// The broker that a test starts: `HOLDFAST_TEST_BINARY`, or else the binary that Cargo last built
+/// in the profile of the running test. `make test` builds the binary and sets the variable.
+///
+/// # Panics
+/// When the path of the running program is unknown.
 #[must_use]
-pub fn binary_under_test(built: impl Into<PathBuf>) -> PathBuf {
-    std::env::var_os("HOLDFAST_TEST_BINARY").map_or_else(|| built.into(), PathBuf::from)
+pub fn binary_under_test() -> PathBuf {
+    if let Some(binary) = std::env::var_os("HOLDFAST_TEST_BINARY") {
+        return binary.into();
+    }
+    let test = std::env::current_exe().expect("the running program has a path");
+    let deps = test.parent().expect("a program is in a directory");
+    deps.with_file_name("holdfast")
 }
 
 impl ClusterOptions {
-    /// Three nodes of [`binary_under_test`], four shards, 100 messages in flight.
+    /// The default cluster with [`SEVERAL_SHARDS`], for tests of what happens between shards.
     #[must_use]
-    pub fn new(binary: impl Into<PathBuf>) -> Self {
+    pub fn sharded() -> Self {
         Self {
-            binary: binary_under_test(binary),
+            shards: SEVERAL_SHARDS,
+            ..Self::default()
+        }
+    }
+}
+
+impl Default for ClusterOptions {
+    /// Three nodes of [`binary_under_test`], one shard, 100 messages in flight.
+    fn default() -> Self {
+        Self {
+            binary: binary_under_test(),
             nodes: 3,
             founders: u16::MAX,
-            shards: 4,
+            shards: 1,
             inflight_max: 100,
             limits: "",
             snapshot_after: 100_000,
@@ -136,7 +155,6 @@ impl ClusterOptions {
             proxied: false,
             named: false,
             directories: None,
-            target: "process",
         }
     }
 }
@@ -757,9 +775,8 @@ impl Cluster {
             Err(error) => format!("not kept: {error}"),
         };
         text.push_str(&format!("---- whole history and logs: {kept} ----\n"));
-        let again = format!("HOLDFAST_TEST_SEED={seed} cargo test --release -p node");
-        let target = self.options.target;
-        text.push_str(&format!("---- again: {again} --test {target} {name} ----"));
+        let again = format!("HOLDFAST_TEST_SEED={seed} make test ONLY={name}");
+        text.push_str(&format!("---- again: {again} ----"));
         text
     }
 

@@ -220,7 +220,7 @@ pub fn document(lists: &[(&str, Vec<Statement>)], shown: &[Shown]) -> String {
         "# Conformance\n\n\
          This page maps each normative statement of the MQTT standard to its tests.\n\
          It is generated from the test headers in `tests/conformance`: \
-         `UPDATE=1 cargo test -p node --test conformance document`.\n\
+         `UPDATE=1 make test ONLY=document`.\n\
          [TESTING.md](TESTING.md) explains the forms and how to run a single test.\n",
     );
     for label in LABELS {

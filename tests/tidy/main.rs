@@ -23,7 +23,6 @@ mod layout;
 mod links;
 mod log_targets;
 mod metrics;
-mod mutants;
 mod publish_walk;
 mod purity;
 mod repository;
@@ -102,11 +101,6 @@ fn nothing_names_a_machine_or_leaves_work_marked() {
 #[test]
 fn nothing_grows_without_bound_and_no_test_sleeps() {
     assert_none(&banned::check(&Repository::read()));
-}
-
-#[test]
-fn mutants_of_the_broker_apply_and_name_their_tests() {
-    assert_none(&mutants::check(&Repository::read()));
 }
 
 #[test]

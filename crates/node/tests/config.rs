@@ -13,7 +13,7 @@ use std::process::{Child, Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn holdfast(arguments: &[&str]) -> Command {
-    let mut command = Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")));
+    let mut command = Command::new(testkit::binary_under_test());
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("HOLDFAST_") {
             command.env_remove(name);

@@ -163,7 +163,7 @@ async fn generated_secrets_need_a_finalized_upgrade() {
     let fixtures = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
     let options = ClusterOptions {
         directories: Some(fixtures.join("f5c8e6f/3-stopped.tar.gz")),
-        ..options()
+        ..ClusterOptions::sharded()
     };
     let cluster = Cluster::start("generated_secrets_need_a_finalized_upgrade", options).await;
     let (admin, add) = (cluster.admin(1), ["users", "add", "meter", "--generate"]);

@@ -11,7 +11,7 @@ use crate::harness::access::{
     transient,
 };
 use crate::harness::scene::options;
-use crate::upgrade::rolling_upgrade::PREVIOUS;
+use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
@@ -103,7 +103,7 @@ async fn a_pending_will_is_authorized_when_it_is_due() {
 #[tokio::test]
 async fn a_will_of_the_previous_release_is_authorized_when_its_session_ends() {
     let name = "a_will_of_the_previous_release_is_authorized_when_its_session_ends";
-    let Some(binary) = PREVIOUS.binary(name) else {
+    let Some(binary) = VERSION_5.binary(name) else {
         return;
     };
     let auth = "anonymous = false\n".to_owned();

@@ -39,7 +39,7 @@ async fn cluster(name: &'static str, nodes: u16) -> Cluster {
 
 /// `holdfast hash-password --scram`; what it prints.
 fn hash_password(arguments: &[&str]) -> String {
-    let mut child = Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")))
+    let mut child = Command::new(testkit::binary_under_test())
         .args(["hash-password", "--scram"])
         .args(arguments)
         .stdin(Stdio::piped())

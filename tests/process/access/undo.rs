@@ -13,7 +13,7 @@ use crate::access::acl::{delivered, suback, with_will};
 use crate::cli::commands::ask;
 use crate::harness::access::{change, cluster, connected, counted, rule, store_rules};
 use crate::harness::scene;
-use crate::upgrade::rolling_upgrade::PREVIOUS;
+use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const WITHHELD: &str = "holdfast_acl_withheld_messages_total";
@@ -189,7 +189,7 @@ async fn upgraded_with_backlog(
     backlog: &[(&str, Range<u16>)],
 ) -> Option<(Cluster, ConnectOptions)> {
     let single = ClusterOptions {
-        binary: PREVIOUS.binary(name)?,
+        binary: VERSION_5.binary(name)?,
         nodes: 1,
         auth: "anonymous = true\n".to_owned(),
         ..scene::options()

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::cli::commands::{Ran, ask, ask_json, run};
 use crate::harness::access::{Files, RELOADED, change, cluster, connected, reload, transient};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
-use crate::upgrade::rolling_upgrade::PREVIOUS;
+use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const IN_TIME: Duration = Duration::from_secs(60);
@@ -300,7 +300,7 @@ async fn replaced_users_keep_their_groups() {
 #[tokio::test]
 async fn access_changes_are_safe_on_a_node_of_the_previous_release() {
     let name = "access_changes_are_safe_on_a_node_of_the_previous_release";
-    let Some(binary) = PREVIOUS.binary(name) else {
+    let Some(binary) = VERSION_5.binary(name) else {
         return;
     };
     let options = ClusterOptions {

@@ -9,7 +9,7 @@ use testkit::{
 };
 
 use crate::cli::commands::{ask, ask_json, run};
-use crate::harness::scene::{options, payloads, publish_all, publisher};
+use crate::harness::scene::{payloads, publish_all, publisher, sharded};
 
 const IN_TIME: Duration = Duration::from_secs(60);
 const MESSAGES: u64 = 200;
@@ -18,7 +18,7 @@ fn growing(founders: u16) -> ClusterOptions {
     ClusterOptions {
         nodes: 5,
         founders,
-        ..options()
+        ..sharded()
     }
 }
 

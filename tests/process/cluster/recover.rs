@@ -6,7 +6,7 @@ use codec::{ProtocolVersion, Qos};
 use testkit::{Client, Cluster, ConnectOptions, NodeId, Receiver, oracle, wait_until};
 
 use crate::cli::commands::{ask, run};
-use crate::harness::scene::{client_ids, options, payloads, publish_all, publisher};
+use crate::harness::scene::{client_ids, payloads, publish_all, publisher, sharded};
 
 const IN_TIME: Duration = Duration::from_secs(60);
 const MESSAGES: u64 = 100;
@@ -36,7 +36,7 @@ async fn expect_all(cluster: &Cluster, receiver: &Receiver, messages: u64) {
 #[tokio::test]
 async fn one_node_goes_on_alone_and_the_others_join_it_again() {
     let name = "one_node_goes_on_alone_and_the_others_join_it_again";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let sleeper = ConnectOptions::persistent("sleeper", ProtocolVersion::V5);
     let mut client = Client::connect_any(&[cluster.mqtt(1)], &sleeper, cluster.history()).await;
     client.subscribe("kept/#", Qos::ExactlyOnce).await;

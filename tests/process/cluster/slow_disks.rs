@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::load::Load;
-use crate::harness::scene::{leader_of_some, options, spread_leaders};
+use crate::harness::scene::{leader_of_some, sharded, spread_leaders};
 
 /// How long each fsync takes, and the upper `election_timeout` that operators are told to set for
 /// it: twenty times as much, at least the default.
@@ -35,7 +35,7 @@ async fn start(name: &'static str, upper: Duration) -> Cluster {
     let options = ClusterOptions {
         shim: true,
         cluster: format!("election_timeout = [\"{lower}ms\", \"{upper}ms\"]"),
-        ..options()
+        ..sharded()
     };
     Cluster::start(name, options).await
 }

@@ -11,7 +11,7 @@ use testkit::{
 use crate::harness::boundary::{Actor, BOUNDARIES, check_witness, witnesses};
 use crate::harness::load::Load;
 use crate::harness::resumption_time::ResumptionTimes;
-use crate::harness::scene::{all_of, options, publisher, tag};
+use crate::harness::scene::{all_of, publisher, sharded, tag};
 
 /// Rounds of kills at all packet boundaries: each node once.
 const BOUNDARY_ROUNDS: usize = 3;
@@ -27,7 +27,7 @@ async fn no_guarantee_breaks_wherever_a_node_is_killed() {
         name,
         ClusterOptions {
             alone: true,
-            ..options()
+            ..sharded()
         },
     )
     .await;
@@ -49,7 +49,7 @@ const HASTY_SPAN_MS: u64 = 700;
 #[tokio::test]
 async fn nothing_is_lost_when_nodes_die_faster_than_they_recover() {
     let name = "nothing_is_lost_when_nodes_die_faster_than_they_recover";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let load = Load::start(&cluster, "k-hasty").await;
     for _ in 0..HASTY_KILLS * scale() {
         let wait = cluster.random().below(HASTY_SPAN_MS);
@@ -73,7 +73,7 @@ const SLEEP_SPAN_MS: u64 = 3_500;
 #[tokio::test]
 async fn nothing_is_lost_or_repeated_when_nodes_sleep_at_random() {
     let name = "nothing_is_lost_or_repeated_when_nodes_sleep_at_random";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let load = Load::start(&cluster, "k-sleep").await;
     for _ in 0..SLEEPS * scale() {
         let ids = cluster.ids();

@@ -10,7 +10,7 @@ use testkit::{
     Client, Cluster, ConnectOptions, Delivery, NodeId, Outgoing, Receiver, VERSIONS, oracle,
 };
 
-use crate::harness::scene::{client_ids, options, payloads, publish_all, publisher, resent, tag};
+use crate::harness::scene::{client_ids, payloads, publish_all, publisher, resent, sharded, tag};
 
 /// Messages in each state when the leader dies.
 const EACH: usize = 3;
@@ -199,7 +199,7 @@ impl Subject {
 #[tokio::test]
 async fn a_connection_survives_the_death_of_its_shards_leader() {
     let name = "a_connection_survives_the_death_of_its_shards_leader";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let leaders = cluster.leaders().await;
     let victim = leaders[&1];
     let [near, far] = cluster.others(victim)[..] else {
@@ -258,7 +258,7 @@ async fn burst(client: &mut Client, qos: Qos, topic: &str) {
 #[tokio::test]
 async fn live_subscribers_get_what_was_acknowledged_just_before_the_publishers_node_died() {
     let name = "live_subscribers_get_what_was_acknowledged_just_before_the_publishers_node_died";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     for victim in cluster.ids() {
         let mut receivers = Vec::new();
         for node in cluster.others(victim) {

@@ -10,7 +10,7 @@ use testkit::{
     oracle,
 };
 
-use crate::harness::scene::{client_ids, leader_of_some, options, spread_leaders, tag};
+use crate::harness::scene::{client_ids, leader_of_some, sharded, spread_leaders, tag};
 
 /// Every message uses this id: as soon as it is free, it is used again.
 const ID: u16 = 5;
@@ -176,7 +176,7 @@ async fn check(receivers: &[Receiver], publishers: &[Publisher], first: u64) {
 #[tokio::test]
 async fn a_qos2_publisher_goes_on_through_another_node() {
     let mut cluster =
-        Cluster::start("a_qos2_publisher_goes_on_through_another_node", options()).await;
+        Cluster::start("a_qos2_publisher_goes_on_through_another_node", sharded()).await;
     let mut home = leader_of_some(&spread_leaders(&cluster).await);
     let persistent = persistent_subscribers(&cluster).await;
     let mut publishers = Vec::new();

@@ -8,7 +8,7 @@ use testkit::{
 };
 
 use crate::harness::scene::{
-    leader_of_some, options, payloads, publish_all, publisher, resent, spread_leaders, tag,
+    leader_of_some, payloads, publish_all, publisher, resent, sharded, spread_leaders, tag,
 };
 
 /// Our own window, which is all that 3.1.1 has.
@@ -171,7 +171,7 @@ impl Subscriber {
 async fn unacknowledged_qos1_messages_resume_on_another_node() {
     let options = ClusterOptions {
         inflight_max: INFLIGHT_MAX,
-        ..options()
+        ..sharded()
     };
     let mut cluster = Cluster::start(
         "unacknowledged_qos1_messages_resume_on_another_node",

@@ -8,7 +8,7 @@ use testkit::client::delivery;
 use testkit::{Client, Cluster, ConnectOptions, Delivery, NodeId};
 
 use crate::harness::scene::{
-    client_ids, leader_of_some, options, payloads, publish_all, publisher, resent, spread_leaders,
+    client_ids, leader_of_some, payloads, publish_all, publisher, resent, sharded, spread_leaders,
 };
 
 /// Handshakes complete before: their ids are free.
@@ -188,7 +188,7 @@ impl Subscriber {
 #[tokio::test]
 async fn qos2_handshakes_resume_at_their_step_on_another_node() {
     let name = "qos2_handshakes_resume_at_their_step_on_another_node";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [second, third] = cluster.others(home)[..] else {
         panic!("three nodes")

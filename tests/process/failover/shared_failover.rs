@@ -11,7 +11,7 @@ use testkit::{
 
 use crate::harness::exchange::Sent;
 use crate::harness::scene::{
-    client_ids, leader_of_some, options, payloads, publisher, resent, spread_leaders, tag,
+    client_ids, leader_of_some, payloads, publisher, resent, sharded, spread_leaders, tag,
 };
 use crate::mqtt::shared::{
     Case, IN_TIME, QOS_1_AND_2, connect, dropped, expect_publishes, good_member, got, got_in_all,
@@ -90,7 +90,7 @@ enum Step {
 #[tokio::test]
 async fn when_the_node_of_a_member_dies_qos_1_goes_elsewhere_and_sent_qos_2_does_not() {
     let name = "when_the_node_of_a_member_dies_qos_1_goes_elsewhere_and_sent_qos_2_does_not";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")
@@ -148,7 +148,7 @@ async fn when_the_node_of_a_member_dies_qos_1_goes_elsewhere_and_sent_qos_2_does
 #[tokio::test]
 async fn what_did_not_reach_the_node_of_a_member_goes_elsewhere() {
     let name = "what_did_not_reach_the_node_of_a_member_goes_elsewhere";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let leaders = spread_leaders(&cluster).await;
     let home = leader_of_some(&leaders);
     let [near, far] = cluster.others(home)[..] else {
@@ -244,7 +244,7 @@ impl Scene {
 #[tokio::test]
 async fn nothing_is_lost_or_doubled_when_a_node_with_publishers_and_members_is_killed() {
     let name = "nothing_is_lost_or_doubled_when_a_node_with_publishers_and_members_is_killed";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let nodes = [&[home], cluster.others(home).as_slice()].concat();
     let mut members = Vec::new();

@@ -12,7 +12,7 @@ use testkit::{
 };
 
 use crate::harness::scene::{
-    all_of, client_ids, leader_of_some, options, payloads, publish_all, publisher, resent,
+    all_of, client_ids, leader_of_some, payloads, publish_all, publisher, resent, sharded,
     spread_leaders, tag,
 };
 
@@ -35,7 +35,7 @@ async fn expect_taken_over(client: &mut Client, version: ProtocolVersion) {
 #[tokio::test]
 async fn a_client_id_on_another_node_closes_the_older_connection() {
     let name = "a_client_id_on_another_node_closes_the_older_connection";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut source = publisher(&cluster, 3, "g-source", ProtocolVersion::V5).await;
     for (version, _, client_id) in client_ids("g-move", cluster.shards()) {
         let topic = format!("g/{client_id}");
@@ -85,7 +85,7 @@ async fn a_client_id_on_another_node_closes_the_older_connection() {
 
 #[tokio::test]
 async fn of_simultaneous_connects_exactly_one_stays() {
-    let cluster = Cluster::start("of_simultaneous_connects_exactly_one_stays", options()).await;
+    let cluster = Cluster::start("of_simultaneous_connects_exactly_one_stays", sharded()).await;
     for (version, _, client_id) in client_ids("g-race", cluster.shards()) {
         let options = ConnectOptions::persistent(client_id, version);
         let attempts = cluster.ids().into_iter().map(|node| {
@@ -418,7 +418,7 @@ async fn check_witness(witness: &Receiver, client_id: &str) {
 #[tokio::test]
 async fn what_a_node_reads_after_it_slept_changes_nothing() {
     let name = "what_a_node_reads_after_it_slept_changes_nothing";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     for millis in [500, 2_000, 8_000] {
         let leaders = spread_leaders(&cluster).await;
         let home = leader_of_some(&leaders);

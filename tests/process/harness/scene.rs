@@ -25,7 +25,12 @@ pub(crate) enum End {
 
 /// The default cluster of the binary under test.
 pub(crate) fn options() -> ClusterOptions {
-    ClusterOptions::new(env!("CARGO_BIN_EXE_holdfast"))
+    ClusterOptions::default()
+}
+
+/// The default cluster with several shards.
+pub(crate) fn sharded() -> ClusterOptions {
+    ClusterOptions::sharded()
 }
 
 /// For names: `v3` or `v5`.

@@ -15,7 +15,7 @@ use crate::harness::access::{add_users, connected};
 use crate::harness::mosquitto::Mosquitto;
 use crate::harness::operator::insist;
 use crate::harness::scene::{options, payloads, publish_all, publisher};
-use crate::upgrade::rolling_upgrade::PREVIOUS;
+use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const IN_TIME: Duration = Duration::from_secs(60);
@@ -203,7 +203,7 @@ async fn a_bridge_keeps_to_the_limits_of_the_other_broker() {
 #[tokio::test]
 async fn a_bridge_ends_a_session_that_a_client_created_under_its_client_id() {
     let name = "a_bridge_ends_a_session_that_a_client_created_under_its_client_id";
-    let Some(previous) = PREVIOUS.binary(name) else {
+    let Some(previous) = VERSION_5.binary(name) else {
         return;
     };
     let single = || ClusterOptions {

@@ -10,7 +10,7 @@ use testkit::{
 };
 
 use crate::harness::exchange::{Sent, Taker, take, text, texts};
-use crate::harness::scene::{leader_of_some, options, publisher, spread_leaders, tag};
+use crate::harness::scene::{leader_of_some, publisher, sharded, spread_leaders, tag};
 
 const IN_TIME: Duration = Duration::from_secs(30);
 
@@ -105,7 +105,7 @@ async fn check_intervals(
 #[tokio::test]
 async fn a_queued_message_counts_its_expiry_down_across_failover_and_full_restart() {
     let name = "a_queued_message_counts_its_expiry_down_across_failover_and_full_restart";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")
@@ -169,7 +169,7 @@ async fn a_queued_message_counts_its_expiry_down_across_failover_and_full_restar
 #[tokio::test]
 async fn after_a_boot_the_log_says_how_late_it_was() {
     let name = "after_a_boot_the_log_says_how_late_it_was";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let sleepers = sleepers(&cluster, 1, "boot").await;
     let from = Instant::now();
     let mut source = publisher(&cluster, 2, "e-boot-source", ProtocolVersion::V5).await;
@@ -252,7 +252,7 @@ fn has_ended(watcher: &Receiver, client_id: &str) -> bool {
 #[tokio::test]
 async fn a_session_ends_after_its_interval_when_its_node_or_its_leader_is_killed() {
     let name = "a_session_ends_after_its_interval_when_its_node_or_its_leader_is_killed";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")
@@ -316,7 +316,7 @@ async fn a_session_ends_after_its_interval_when_its_node_or_its_leader_is_killed
 #[tokio::test]
 async fn a_session_ends_after_its_interval_when_all_nodes_are_killed_meanwhile() {
     let name = "a_session_ends_after_its_interval_when_all_nodes_are_killed_meanwhile";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let watcher = watcher(&cluster, 1).await;
     let mut sessions = Vec::new();
     for shard in 0..cluster.shards() {
@@ -412,7 +412,7 @@ async fn publish_marked(source: &mut Client, topic: &str) -> Vec<(String, Qos, b
 async fn copies_keep_their_identifiers_and_flags_and_sessions_their_options_across_a_failover() {
     let name =
         "copies_keep_their_identifiers_and_flags_and_sessions_their_options_across_a_failover";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")

@@ -12,7 +12,7 @@ use testkit::proxy::Mode;
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Receiver, wait_until};
 
 use crate::harness::exchange::{Sent, publishes, take, text};
-use crate::harness::scene::{client_ids, leader_of_some, options, publisher, spread_leaders, tag};
+use crate::harness::scene::{client_ids, leader_of_some, publisher, sharded, spread_leaders, tag};
 
 const IN_TIME: Duration = Duration::from_secs(30);
 const QOS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
@@ -227,7 +227,7 @@ async fn a_device_that_is_back_is_online_for_everybody() {
     let name = "a_device_that_is_back_is_online_for_everybody";
     let options = ClusterOptions {
         proxied: true,
-        ..options()
+        ..sharded()
     };
     let mut cluster = Cluster::start(name, options).await;
     let watchers = watchers(&cluster, "move", &[1, 2, 3]).await;
@@ -252,7 +252,7 @@ async fn a_device_that_is_back_is_online_for_everybody() {
 #[tokio::test]
 async fn a_device_is_online_again_whichever_nodes_have_died() {
     let name = "a_device_is_online_again_whichever_nodes_have_died";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")
@@ -300,7 +300,7 @@ async fn a_late_message_of_an_older_connection_is_not_the_last_one() {
     let name = "a_late_message_of_an_older_connection_is_not_the_last_one";
     let options = ClusterOptions {
         proxied: true,
-        ..options()
+        ..sharded()
     };
     let mut cluster = Cluster::start(name, options).await;
     let mut watchers = Vec::new();

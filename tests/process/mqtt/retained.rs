@@ -14,7 +14,7 @@ use testkit::{
 
 use crate::harness::exchange::{Sent, Taker, publishes, take_up_to, text, texts};
 use crate::harness::scene::{
-    all_of, client_ids, leader_of_some, options, publisher, spread_leaders, tag,
+    all_of, client_ids, leader_of_some, publisher, sharded, spread_leaders, tag,
 };
 
 const IN_TIME: Duration = Duration::from_secs(30);
@@ -92,7 +92,7 @@ async fn expect_stored(
 #[tokio::test]
 async fn a_retained_message_is_read_through_every_node_once_it_is_acknowledged() {
     let name = "a_retained_message_is_read_through_every_node_once_it_is_acknowledged";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut number = 0;
     for (version, shard, client_id) in client_ids("r-set", cluster.shards()) {
         let options = match shard % 2 {
@@ -132,7 +132,7 @@ async fn a_retained_message_is_read_through_every_node_once_it_is_acknowledged()
 #[tokio::test]
 async fn the_retain_flag_tells_a_stored_copy_from_a_live_one() {
     let name = "the_retain_flag_tells_a_stored_copy_from_a_live_one";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut source = publisher(&cluster, 1, "r-flag-source", ProtocolVersion::V5).await;
     for (version, shard, client_id) in client_ids("r-flag", cluster.shards()) {
         let topic = format!("r-flag/{client_id}");
@@ -218,7 +218,7 @@ async fn subscribe_and_read(
 #[tokio::test]
 async fn retain_handling_says_when_what_is_stored_is_sent() {
     let name = "retain_handling_says_when_what_is_stored_is_sent";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut source = publisher(&cluster, 3, "r-handling-source", ProtocolVersion::V5).await;
     for (version, shard, client_id) in client_ids("r-handling", cluster.shards()) {
         let topic = format!("r-handling/{client_id}");
@@ -287,7 +287,7 @@ async fn check_wildcard(cluster: &Cluster, number: &mut usize, expected: &BTreeS
 #[tokio::test]
 async fn a_wildcard_reads_all_shards_also_after_all_nodes_died() {
     let name = "a_wildcard_reads_all_shards_also_after_all_nodes_died";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let mut expected = BTreeSet::new();
     for version in VERSIONS {
         let id = format!("r-wild-{}", tag(version));
@@ -311,7 +311,7 @@ async fn a_wildcard_reads_all_shards_also_after_all_nodes_died() {
 #[tokio::test]
 async fn a_retained_message_counts_its_expiry_down_and_goes() {
     let name = "a_retained_message_counts_its_expiry_down_and_goes";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut source = publisher(&cluster, 1, "r-expiry", ProtocolVersion::V5).await;
     let topics: Vec<String> = (0..8).map(|number| format!("r-expiry/{number}")).collect();
     for topic in &topics {
@@ -369,7 +369,7 @@ async fn retained_messages_end_when_the_broker_says() {
     let name = "retained_messages_end_when_the_broker_says";
     let options = ClusterOptions {
         limits: "retained_expiry = [\"lab/+ 1s\", \"# 1h\"]",
-        ..options()
+        ..sharded()
     };
     let cluster = Cluster::start(name, options).await;
     let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V311).await;
@@ -403,7 +403,7 @@ async fn retained_messages_end_when_the_broker_says() {
 #[tokio::test]
 async fn a_retained_message_resent_through_another_node_is_stored_and_delivered_once() {
     let name = "a_retained_message_resent_through_another_node_is_stored_and_delivered_once";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")
@@ -527,7 +527,7 @@ async fn race(cluster: &mut Cluster, round: usize) {
 #[tokio::test]
 async fn a_new_subscriber_never_ends_on_a_stale_value() {
     let name = "a_new_subscriber_never_ends_on_a_stale_value";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     for round in 0..ROUNDS * usize::try_from(testkit::scale()).unwrap() {
         race(&mut cluster, round).await;
     }
@@ -542,7 +542,7 @@ async fn a_new_subscriber_never_ends_on_a_stale_value() {
 #[tokio::test]
 async fn retained_messages_that_are_stored_together_arrive_in_the_order_published() {
     let name = "retained_messages_that_are_stored_together_arrive_in_the_order_published";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut taker = newcomer(&cluster, 2, 0).await;
     taker.subscribe("order/#", Qos::AtLeastOnce).await;
     let mut source = publisher(&cluster, 1, "order", ProtocolVersion::V5).await;

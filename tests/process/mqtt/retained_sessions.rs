@@ -9,7 +9,7 @@ use codec::{ProtocolVersion, Qos, RetainHandling, SubscriptionOptions};
 use testkit::{Client, Cluster, ConnectOptions, NodeId, VERSIONS, wait_until};
 
 use crate::harness::exchange::{Sent, Taker, text};
-use crate::harness::scene::{all_of, client_ids, options, publisher, tag};
+use crate::harness::scene::{all_of, client_ids, publisher, sharded, tag};
 
 const TOPICS: usize = 300;
 /// After so many messages the connection is lost.
@@ -20,7 +20,7 @@ const CLUSTER_VERSION: f64 = 4.0;
 
 /// A cluster with retained messages at QoS 1 and 2, whose members know that they are all new.
 async fn start(name: &'static str) -> Cluster {
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let mut sources = Vec::new();
     for part in 0..4_usize {
         let (node, id) = (cluster.ids()[part % 3], format!("rs-{part}"));

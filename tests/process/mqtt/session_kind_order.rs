@@ -9,7 +9,7 @@ use testkit::cluster::READY_WITHIN;
 use testkit::proxy::Mode;
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Outgoing, Receiver, wait_until};
 
-use crate::harness::scene::{client_ids, options};
+use crate::harness::scene::{client_ids, sharded};
 
 const IN_TIME: Duration = Duration::from_secs(30);
 /// Longer than a reconnection takes, shorter than the election timeout.
@@ -28,7 +28,7 @@ impl Scene {
     async fn start(name: &'static str) -> Self {
         let options = ClusterOptions {
             proxied: true,
-            ..options()
+            ..sharded()
         };
         let cluster = Cluster::start(name, options).await;
         let mut leaders = cluster.leaders().await;

@@ -11,7 +11,7 @@ use testkit::{
 };
 
 use crate::harness::exchange::{Sent, take, texts};
-use crate::harness::scene::{options, payloads, publish_all, publisher, tag};
+use crate::harness::scene::{payloads, publish_all, publisher, sharded, tag};
 
 pub(crate) const IN_TIME: Duration = Duration::from_secs(30);
 /// Of sessions that are to end soon after their connection.
@@ -157,7 +157,7 @@ async fn publish_at_every_qos(cluster: &Cluster) -> Vec<String> {
 #[tokio::test]
 async fn each_message_goes_to_exactly_one_member() {
     let name = "each_message_goes_to_exactly_one_member";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let (mut group, mut other_group) = (Vec::new(), Vec::new());
     for node in cluster.ids() {
         for version in VERSIONS {
@@ -250,7 +250,7 @@ pub(crate) async fn publish_numbers(
 #[tokio::test]
 async fn at_qos_1_what_a_member_did_not_acknowledge_goes_to_another() {
     let name = "at_qos_1_what_a_member_did_not_acknowledge_goes_to_another";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     for (number, (leaving, version)) in LEAVINGS.into_iter().enumerate() {
         // The publisher is on the member's node, or on another one.
         for from in [1, 2] {
@@ -280,7 +280,7 @@ const WINDOW: u16 = 2;
 pub(crate) fn small_window() -> ClusterOptions {
     ClusterOptions {
         inflight_max: WINDOW,
-        ..options()
+        ..sharded()
     }
 }
 
@@ -379,7 +379,7 @@ async fn at_qos_2_what_was_sent_to_a_member_goes_to_nobody_else_and_the_rest_doe
 #[tokio::test]
 async fn with_the_last_member_the_group_and_its_messages_end() {
     let name = "with_the_last_member_the_group_and_its_messages_end";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     for (number, (leaving, version)) in LEAVINGS.into_iter().enumerate() {
         let topic = format!("s-last/{number}");
         let id = topic.replace('/', "-");
@@ -459,7 +459,7 @@ impl Offline {
 #[tokio::test]
 async fn connected_members_come_first_and_offline_ones_last() {
     let name = "connected_members_come_first_and_offline_ones_last";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let watcher = ConnectOptions::persistent("s-first-watcher", ProtocolVersion::V5);
     let filters = [("s-first-will", Qos::AtLeastOnce)];
     let addresses = vec![cluster.mqtt(1)];

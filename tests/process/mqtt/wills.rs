@@ -14,7 +14,7 @@ use testkit::{
 };
 
 use crate::harness::exchange::{Sent, Taker, take, text};
-use crate::harness::scene::{client_ids, leader_of_some, options, spread_leaders, tag};
+use crate::harness::scene::{client_ids, leader_of_some, sharded, spread_leaders, tag};
 
 const IN_TIME: Duration = Duration::from_secs(30);
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
@@ -93,7 +93,7 @@ fn node_of(cluster: &Cluster, number: usize) -> NodeId {
 #[tokio::test]
 async fn a_will_is_published_once_unless_the_client_says_good_bye() {
     let name = "a_will_is_published_once_unless_the_client_says_good_bye";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let watchers = watchers(&cluster, &[1, 3]).await;
     let mut expected = Vec::new();
     let mut silent = Vec::new();
@@ -162,7 +162,7 @@ fn with_will() -> Packet {
 #[tokio::test]
 async fn a_takeover_publishes_the_will_unless_it_may_wait() {
     let name = "a_takeover_publishes_the_will_unless_it_may_wait";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let watchers = watchers(&cluster, &[2]).await;
     let mut expected = Vec::new();
     let mut stay = Vec::new();
@@ -204,7 +204,7 @@ const A_BIT: Duration = Duration::from_millis(200);
 #[tokio::test]
 async fn a_will_waits_for_its_delay_or_the_end_of_the_session() {
     let name = "a_will_waits_for_its_delay_or_the_end_of_the_session";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let watchers = watchers(&cluster, &[2]).await;
     let (mut expected, mut resumed) = (Vec::new(), Vec::new());
     let mut begun = Vec::new();
@@ -259,7 +259,7 @@ async fn a_will_waits_for_its_delay_or_the_end_of_the_session() {
 #[tokio::test]
 async fn the_wills_of_a_dead_node_are_published_once() {
     let name = "the_wills_of_a_dead_node_are_published_once";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let home = leader_of_some(&spread_leaders(&cluster).await);
     let [near, far] = cluster.others(home)[..] else {
         panic!("three nodes")
@@ -304,7 +304,7 @@ async fn the_wills_of_a_dead_node_are_published_once() {
 #[tokio::test]
 async fn a_pending_will_outlives_the_leader_of_its_shard() {
     let name = "a_pending_will_outlives_the_leader_of_its_shard";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let leaders = spread_leaders(&cluster).await;
     let home = leader_of_some(&leaders);
     let [near, far] = cluster.others(home)[..] else {
@@ -375,7 +375,7 @@ fn check_complete(publish: &Publish, version: ProtocolVersion, retain: bool) {
 #[tokio::test]
 async fn a_retained_will_arrives_complete_and_is_stored() {
     let name = "a_retained_will_arrives_complete_and_is_stored";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     for (number, (version, _, client_id)) in client_ids("w-retained", cluster.shards())
         .into_iter()
         .enumerate()

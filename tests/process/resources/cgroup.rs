@@ -14,7 +14,6 @@ use self::groups::MemoryGroups;
 use crate::harness::scene::{all_of, options};
 
 const MIB: u64 = 1 << 20;
-const LIMIT_BYTES: u64 = 512 * MIB;
 const LIMITS: &str = "connect_rate = 0\nqueue_max_messages = 2000\nqueue_overflow = \"reject\"";
 /// Messages per queue before memory is exhausted.
 const EARLY_MESSAGES: usize = 1_000;
@@ -24,17 +23,34 @@ const BROADCAST_SUBSCRIBERS: usize = 100;
 const ENTRIES_IN_FLIGHT: f64 = 200.0;
 const IN_TIME: Duration = Duration::from_secs(120);
 
+/// What a cluster goes through while it is at its limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Faults {
+    None,
+    RestartAndSnapshot,
+}
+
 #[tokio::test]
 async fn a_cluster_at_its_memory_limit_loses_nothing_and_recovers() {
     let name = "a_cluster_at_its_memory_limit_loses_nothing_and_recovers";
+    fill_and_drain(name, 256 * MIB, Faults::None).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn a_cluster_at_its_memory_limit_survives_a_restart_and_a_snapshot() {
+    let name = "a_cluster_at_its_memory_limit_survives_a_restart_and_a_snapshot";
+    fill_and_drain(name, 512 * MIB, Faults::RestartAndSnapshot).await;
+}
+
+async fn fill_and_drain(name: &'static str, limit_bytes: u64, faults: Faults) {
     // Declared before the cluster, because a cgroup can be removed only after its node has exited.
-    let groups = match MemoryGroups::create(&options(), LIMIT_BYTES) {
+    let groups = match MemoryGroups::create(&options(), limit_bytes) {
         Ok(groups) => groups,
         Err(error) => return skip(name, &error.to_string()),
     };
     let limited = ClusterOptions {
         binary: groups.launcher(),
-        shards: 1,
         limits: LIMITS,
         snapshot_after: 2_000,
         alone: true,
@@ -50,7 +66,7 @@ async fn a_cluster_at_its_memory_limit_loses_nothing_and_recovers() {
             .collect();
         report(&format!("{name}: {stage}: peaks of {peaks:?} MiB"));
     };
-    wait_for_detected_limit(&cluster).await;
+    wait_for_detected_limit(&cluster, limit_bytes).await;
 
     let queues = create_queues(&nodes).await;
     let subscriptions = all_of(each(&nodes, Subscriptions::prepare)).await;
@@ -69,15 +85,17 @@ async fn a_cluster_at_its_memory_limit_loses_nothing_and_recovers() {
     // Pressure that all nodes share must leave them ready.
     cluster.wait_ready().await;
 
-    cluster.kill_all();
-    cluster.restart_all().await;
-    // A restart frees buffers, so the nodes are filled again before each further stage.
-    sessions.extend(fill_with_sessions(&nodes, "second").await);
-    checkpoint(&cluster, "restarted");
+    if faults == Faults::RestartAndSnapshot {
+        cluster.kill_all();
+        cluster.restart_all().await;
+        // A restart frees buffers, so the nodes are filled again before each further stage.
+        sessions.extend(fill_with_sessions(&nodes, "second").await);
+        checkpoint(&cluster, "restarted");
 
-    catch_up_by_snapshot(&mut cluster, &retained[0]).await;
-    sessions.extend(fill_with_sessions(&nodes, "third").await);
-    checkpoint(&cluster, "caught up by snapshot");
+        catch_up_by_snapshot(&mut cluster, &retained[0]).await;
+        sessions.extend(fill_with_sessions(&nodes, "third").await);
+        checkpoint(&cluster, "caught up by snapshot");
+    }
 
     all_of(queues.into_iter().map(|queue| queue.drain(nodes.clone()))).await;
     let retained = all_of(retained.into_iter().map(Retained::delete_half)).await;
@@ -103,7 +121,7 @@ fn each<T>(nodes: &[SocketAddr], task: impl Fn(SocketAddr) -> T) -> Vec<T> {
 }
 
 /// Waits until each node has derived `limits.memory_high` from its cgroup.
-async fn wait_for_detected_limit(cluster: &Cluster) {
+async fn wait_for_detected_limit(cluster: &Cluster, limit_bytes: u64) {
     for id in cluster.ids() {
         wait_until(
             "the node reports the limit of its cgroup",
@@ -111,7 +129,7 @@ async fn wait_for_detected_limit(cluster: &Cluster) {
             async || {
                 cluster.metrics(id).await.iter().any(|sample| {
                     sample.name == "holdfast_memory_limit_bytes"
-                        && (1.0..LIMIT_BYTES as f64).contains(&sample.value)
+                        && (1.0..limit_bytes as f64).contains(&sample.value)
                 })
             },
         )

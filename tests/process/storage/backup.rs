@@ -15,7 +15,7 @@ use testkit::{
 use tokio::task::JoinSet;
 
 use crate::cli::commands::{ask, run};
-use crate::harness::scene::{client_ids, options, payloads, publish_all, publisher};
+use crate::harness::scene::{client_ids, payloads, publish_all, publisher, sharded};
 
 const IN_TIME: Duration = Duration::from_secs(60);
 /// Messages of a publisher before the backup.
@@ -63,7 +63,7 @@ async fn publish_on(
 
 /// A cluster of so many nodes with the data of a backup.
 pub(crate) async fn restored(name: &'static str, nodes: u16, file: &Path) -> Cluster {
-    Cluster::restored(name, ClusterOptions { nodes, ..options() }, file).await
+    Cluster::restored(name, ClusterOptions { nodes, ..sharded() }, file).await
 }
 
 /// A backup that a command has made, beside the cluster's directories.
@@ -89,7 +89,7 @@ async fn save(cluster: &Cluster, node: NodeId) -> Saved {
 #[tokio::test]
 async fn a_backup_of_a_busy_cluster_makes_clusters_of_one_three_and_five_nodes() {
     let name = "a_backup_of_a_busy_cluster_makes_clusters_of_one_three_and_five_nodes";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let sleeper = ConnectOptions::persistent("sleeper", ProtocolVersion::V5);
     let mut client = Client::connect_any(&[cluster.mqtt(3)], &sleeper, cluster.history()).await;
     client.subscribe("kept/#", Qos::ExactlyOnce).await;
@@ -166,7 +166,7 @@ async fn connect(cluster: &Cluster, options: &ConnectOptions) -> Client {
 #[tokio::test]
 async fn packet_ids_that_clients_still_know_lose_no_message_after_a_restore() {
     let name = "packet_ids_that_clients_still_know_lose_no_message_after_a_restore";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, sharded()).await;
     let device = ConnectOptions::persistent("device", ProtocolVersion::V5);
     let mut client = Client::connect_any(&[cluster.mqtt(1)], &device, cluster.history()).await;
     client.subscribe("to/device", Qos::ExactlyOnce).await;
@@ -218,7 +218,7 @@ async fn what_is_no_backup_or_no_empty_directory_is_refused() {
     let name = "what_is_no_backup_or_no_empty_directory_is_refused";
     let options = ClusterOptions {
         nodes: 1,
-        ..options()
+        ..sharded()
     };
     let mut cluster = Cluster::start(name, options).await;
     let saved = save(&cluster, 1).await;

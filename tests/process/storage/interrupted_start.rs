@@ -18,7 +18,7 @@ type Environment = Vec<(OsString, OsString)>;
 
 /// Opens a directory as a start does, and reads everything in it.
 fn check(directory: &Path, environment: Environment) -> Output {
-    let binary = binary_under_test(env!("CARGO_BIN_EXE_holdfast"));
+    let binary = binary_under_test();
     let mut command = Command::new(binary);
     command.arg("check").arg(directory).arg("--json");
     command.envs(environment).output().expect("it starts")

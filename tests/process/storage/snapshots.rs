@@ -11,7 +11,7 @@ use testkit::{
 
 use crate::harness::load::Load;
 use crate::harness::scene::{
-    client_ids, leader_of_some, options, payloads, publish_all, publisher, resent, spread_leaders,
+    client_ids, leader_of_some, payloads, publish_all, publisher, resent, sharded, spread_leaders,
 };
 
 const IN_TIME: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ const IN_TIME: Duration = Duration::from_secs(60);
 fn short_logs(snapshot_after: u64) -> ClusterOptions {
     ClusterOptions {
         snapshot_after,
-        ..options()
+        ..sharded()
     }
 }
 

@@ -284,8 +284,7 @@ async fn a_node_does_not_start_with_a_certificate_that_is_of_no_use() {
     std::fs::copy(&files.ca, &files.server.cert).unwrap();
     let CertificateFiles { cert, key } = &files.server;
     let run = |settings: [String; 4]| {
-        let mut command =
-            std::process::Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")));
+        let mut command = std::process::Command::new(testkit::binary_under_test());
         command.current_dir(directory.path());
         command.args(["run", "--set", "admin.bind=127.0.0.1:0"]);
         for setting in settings {

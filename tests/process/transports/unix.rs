@@ -60,14 +60,13 @@ async fn a_socket_in_use_and_another_file_are_left_alone() {
         (&path, "another process is listening on this socket"),
         (&file, "is not a socket"),
     ] {
-        let output =
-            std::process::Command::new(testkit::binary_under_test(env!("CARGO_BIN_EXE_holdfast")))
-                .current_dir(directory.path())
-                .args(["run", "--set", "listener.0.kind=unix", "--set"])
-                .arg(format!("listener.0.bind={}", path.display()))
-                .args(["--set", "admin.bind=127.0.0.1:0"])
-                .output()
-                .unwrap();
+        let output = std::process::Command::new(testkit::binary_under_test())
+            .current_dir(directory.path())
+            .args(["run", "--set", "listener.0.kind=unix", "--set"])
+            .arg(format!("listener.0.bind={}", path.display()))
+            .args(["--set", "admin.bind=127.0.0.1:0"])
+            .output()
+            .unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{said}");
         assert!(said.contains(why), "{said}");

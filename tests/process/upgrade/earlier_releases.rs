@@ -4,6 +4,7 @@
 //! `scripts/fixtures.sh` writes them by running these tests with the binary of the release.
 
 mod managed;
+mod paged;
 mod story;
 
 use std::path::{Path, PathBuf};
@@ -15,14 +16,14 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Receiver, oracle,
 use self::managed::Remote;
 use crate::cli::commands::ask;
 use crate::harness::access::{Files, connected, transient};
-use crate::harness::scene::{End, options, payloads, publish_all, publisher};
+use crate::harness::scene::{End, payloads, publish_all, publisher, sharded};
 
 const IN_TIME: Duration = Duration::from_secs(60);
 /// Messages queued for the session `sleeper` in each backup.
 const SAVED: u64 = 20;
 
 /// What the fixtures of a release contain.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
 enum Contents {
     /// Data directories with the [`story`].
     Story,
@@ -32,14 +33,17 @@ enum Contents {
     User,
     /// Data directories and a backup that all have the [`story`] and the [`managed`] state.
     Managed,
+    /// Also the [`paged`] state.
+    Paged,
 }
 
 /// The releases that have fixtures, by commit, oldest first.
-const RELEASES: [(&str, Contents); 4] = [
+const RELEASES: [(&str, Contents); 5] = [
     ("5d46e09", Contents::Story),
     ("3ff60db", Contents::Backup),
     ("1915a1b", Contents::User),
     ("f5c8e6f", Contents::Managed),
+    ("031b394", Contents::Paged),
 ];
 
 fn fixtures() -> PathBuf {
@@ -57,14 +61,15 @@ fn story_options(files: &Files, nodes: u16, bridge: &str) -> ClusterOptions {
     ClusterOptions {
         nodes,
         auth: files.key("password_file", "passwd") + "anonymous = true\n" + bridge,
-        ..options()
+        ..sharded()
     }
 }
 
-/// Starts a cluster and fills it with everything that a new fixture contains.
+/// Starts a cluster and fills it with everything that a new fixture contains, except the [`paged`]
+/// state, which must come last.
 async fn populated(name: &'static str, nodes: u16, files: &Files, remote: &mut Cluster) -> Cluster {
     let options = story_options(files, nodes, &managed::bridge_to(remote.mqtt(1)));
-    let cluster = Cluster::start(name, options).await;
+    let cluster = Cluster::start(name, paged::with_slow_steps(options)).await;
     story::begin(&cluster).await;
     managed::create(&cluster, remote).await;
     if nodes > 1 {
@@ -78,6 +83,7 @@ async fn populated(name: &'static str, nodes: u16, files: &Files, remote: &mut C
 async fn write_directories(name: &'static str, nodes: u16, end: End, archive: &Path) {
     let (files, mut remote) = (Files::new(), managed::remote_broker(name).await);
     let mut cluster = populated(name, nodes, &files, &mut remote).await;
+    paged::create(&cluster).await;
     match end {
         End::Killed => cluster.kill_all(),
         End::Stopped => {
@@ -87,11 +93,14 @@ async fn write_directories(name: &'static str, nodes: u16, end: End, archive: &P
         }
     }
     cluster.pack_directories(archive);
+    // Proves that the fan-out had not ended when the directories were packed.
+    cluster.restart_all().await;
+    paged::wait_for_fan_out(&cluster).await;
 }
 
 /// The remote broker of the bridge and the bridge's configuration, if the fixture has a bridge.
 async fn remote_for(name: &'static str, contents: Contents) -> (Option<Remote>, String) {
-    if contents != Contents::Managed {
+    if contents < Contents::Managed {
         return (None, String::new());
     }
     let remote = Remote::start(name).await;
@@ -121,6 +130,9 @@ async fn open_directories(name: &'static str, nodes: u16, end: End) {
         }
         if let Some(remote) = &remote {
             managed::verify(&cluster, remote).await;
+        }
+        if contents == Contents::Paged {
+            paged::verify(&cluster).await;
         }
         if nodes > 1 {
             ask(cluster.admin(1), &["upgrade", "finalize"]).await;
@@ -178,11 +190,13 @@ async fn write_backup(name: &'static str, file: &Path) {
         &payloads("m", 0..SAVED),
     )
     .await;
+    paged::create(&cluster).await;
     ask(
         cluster.admin(3),
         &["backup", "create", file.to_str().unwrap()],
     )
     .await;
+    paged::wait_for_fan_out(&cluster).await;
 }
 
 #[tokio::test]
@@ -196,7 +210,7 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
             Contents::Story => continue,
             Contents::Backup | Contents::User => 1,
             // Nodes 2 and 3 receive the users and rules in a snapshot.
-            Contents::Managed => 3,
+            Contents::Managed | Contents::Paged => 3,
         };
         let files = Files::new();
         let (remote, bridge) = remote_for(name, contents).await;
@@ -212,6 +226,9 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
         if let Some(remote) = &remote {
             story::go_on_restored(&cluster).await;
             managed::verify(&cluster, remote).await;
+        }
+        if contents == Contents::Paged {
+            paged::verify(&cluster).await;
         }
     }
 }

@@ -7,14 +7,14 @@ use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, NodeId, wait_until};
 
 use crate::cli::commands::{Ran, ask, ask_json, run};
-use crate::harness::scene::options;
+use crate::harness::scene::sharded;
 
 /// Three nodes of this release on the data directories that an earlier one has left.
 async fn upgraded_from(name: &'static str, release: &str) -> Cluster {
     let fixtures = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
     let options = ClusterOptions {
         directories: Some(fixtures.join(release).join("3-stopped.tar.gz")),
-        ..options()
+        ..sharded()
     };
     Cluster::start(name, options).await
 }
@@ -113,7 +113,7 @@ async fn a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own() {
     let name = "a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own";
     let mut ids = Vec::new();
     for nodes in [1, 3] {
-        let cluster = Cluster::start(name, ClusterOptions { nodes, ..options() }).await;
+        let cluster = Cluster::start(name, ClusterOptions { nodes, ..sharded() }).await;
         ask(cluster.admin(nodes), &["compare"]).await;
         let status = status(&cluster, nodes).await;
         assert!(status["version"]["next"].is_null(), "{status}");

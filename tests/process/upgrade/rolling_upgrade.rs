@@ -13,7 +13,7 @@ use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
 use crate::cli::commands::ask;
 use crate::harness::access::Files;
 use crate::harness::load::{Load, note_acknowledged};
-use crate::harness::scene::{End, options, payloads, publish_all, publisher};
+use crate::harness::scene::{End, options, payloads, publish_all, publisher, sharded};
 use crate::storage::paging::{expect_backlog, pending, subscribe_offline};
 
 /// Messages that every publisher has acknowledged before the next node is replaced.
@@ -26,7 +26,12 @@ pub(crate) struct Release {
     version: u64,
 }
 
-pub(crate) const PREVIOUS: Release = Release {
+const PREVIOUS: Release = Release {
+    commit: "031b394",
+    version: 6,
+};
+/// The last release without paged queues, cluster IDs and the history of ACL rules.
+pub(crate) const VERSION_5: Release = Release {
     commit: "f5c8e6f",
     version: 5,
 };
@@ -73,7 +78,7 @@ impl Upgrade {
         let old = release.binary(name)?;
         let options = ClusterOptions {
             binary: old.clone(),
-            ..options()
+            ..sharded()
         };
         let cluster = Cluster::start(name, options).await;
         let load = Load::start(&cluster, "upgrade").await;
@@ -188,7 +193,7 @@ async fn upgrade_with_rollbacks(name: &'static str, release: Release, end: End) 
     upgrade.replace(3, end, Binary::New).await;
     assert_eq!(upgrade.version(3).await["active"], release.version);
     upgrade.replace(1, end, Binary::New).await;
-    if release == PREVIOUS {
+    if release != FIRST {
         upgrade.administer().await;
     }
     // It still can during `cluster.upgrade_grace`.
@@ -222,7 +227,7 @@ async fn an_upgrade_by_kills_loses_and_repeats_nothing() {
 #[tokio::test]
 async fn a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migration() {
     let name = "a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migration";
-    let Some(mut upgrade) = Upgrade::start(name, PREVIOUS).await else {
+    let Some(mut upgrade) = Upgrade::start(name, VERSION_5).await else {
         return;
     };
     subscribe_offline(&upgrade.cluster, "sleeper", "backlog").await;
@@ -287,6 +292,20 @@ async fn a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open() {
     upgrade.replace(2, End::Stopped, Binary::Old).await;
     assert_eq!(upgrade.version(1).await["active"], PREVIOUS.version);
     upgrade.finish().await;
+}
+
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn an_upgrade_from_version_5_loses_and_repeats_nothing() {
+    let name = "an_upgrade_from_version_5_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, VERSION_5, End::Stopped).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn an_upgrade_by_kills_from_version_5_loses_and_repeats_nothing() {
+    let name = "an_upgrade_by_kills_from_version_5_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, VERSION_5, End::Killed).await;
 }
 
 #[tokio::test]

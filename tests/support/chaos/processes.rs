@@ -30,7 +30,8 @@ impl Processes {
             nodes: MEMBERS + 1,
             founders: MEMBERS,
             proxied: true,
-            ..ClusterOptions::new(binary)
+            binary: binary.to_owned(),
+            ..ClusterOptions::sharded()
         };
         Self {
             cluster: Cluster::start("reliability", options).await,

@@ -17,7 +17,7 @@ use super::{
 use crate::harness::cases;
 use crate::harness::operator::{add, insist, wait_members};
 use crate::harness::scene::End;
-use crate::upgrade::rolling_upgrade::PREVIOUS;
+use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const ALL: [NodeId; 3] = [1, 2, 3];
 /// In both histories, if one descends from the other.
@@ -326,7 +326,7 @@ fn a_directory_of_another_history_stays_out_and_keeps_its_data() {
 #[test]
 fn a_history_without_a_cluster_id_does_not_mix_with_one_that_has_an_id() {
     let name = "a_history_without_a_cluster_id_does_not_mix_with_one_that_has_an_id";
-    let Some(previous) = PREVIOUS.binary(name) else {
+    let Some(previous) = VERSION_5.binary(name) else {
         return;
     };
     let all = cases_of(&[Origin::OtherClusterWithoutId, Origin::MajorityWithoutId]);

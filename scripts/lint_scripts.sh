@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Checks Python files with Ruff and mypy, and shell scripts with ShellCheck, except for those listed in
+# scripts/unlinted. Tests need no type annotations, so mypy skips them.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/env.sh
+
+requirements=("ruff==0.17.8" "mypy==2.5.0")
+tools="$HOLDFAST_CACHE/linters/$(IFS=,; echo "${requirements[*]}")"
+if [ ! -x "$tools/bin/ruff" ] || [ ! -x "$tools/bin/mypy" ]; then
+    rm -rf "$tools"
+    python3 -m venv "$tools"
+    "$tools/bin/pip" install --quiet --disable-pip-version-check "${requirements[@]}"
+fi
+
+# files SUFFIX: prints the files with this suffix that are checked.
+files() {
+    find . -name "*.$1" -not -path './.git/*' -not -path './target/*' -not -path '*/node_modules/*' -printf '%P\n' |
+        grep -vxFf scripts/unlinted | sort
+}
+
+mapfile -t python < <(files py)
+mapfile -t typed < <(files py | grep -Ev '(^|/)tests/')
+mapfile -t shell < <(files sh)
+"$tools/bin/ruff" format --no-cache --check "${python[@]}"
+"$tools/bin/ruff" check --no-cache "${python[@]}"
+"$tools/bin/mypy" --strict --follow-imports=silent --cache-dir "$tools/mypy" "${typed[@]}"
+shellcheck --external-sources "${shell[@]}"
