@@ -17,10 +17,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 CPUS = os.sched_getaffinity(0)
-JOBS_PER_CORE_MAX = 4
+JOBS_PER_CORE_MAX = 5
 # Beyond one job per core, another starts only if this fraction of the CPU was idle in the last interval.
-IDLE_MIN = 0.25
-IDLE_INTERVAL_S = 0.5
+IDLE_MIN = 0.15
+IDLE_INTERVAL_S = 0.35
 POLL_INTERVAL_S = 0.05
 
 

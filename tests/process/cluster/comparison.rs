@@ -7,7 +7,7 @@ use testkit::{Cluster, wait_until};
 
 use crate::cli::commands::{ask, ask_json, run};
 use crate::harness::exchange::Sent;
-use crate::harness::scene::{options, publisher};
+use crate::harness::scene::{publisher, sharded};
 
 const IN_TIME: std::time::Duration = std::time::Duration::from_secs(60);
 
@@ -29,7 +29,7 @@ fn damage(data_dir: &Path) {
 #[tokio::test]
 async fn a_copy_that_differs_is_found_and_named() {
     let name = "a_copy_that_differs_is_found_and_named";
-    let mut cluster = Cluster::start(name, options()).await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
     for (topic, id) in ["a", "b", "c", "d", "e"].into_iter().zip(1..) {
         let sent = Sent::new(topic, format!("{topic} is right"), Qos::AtLeastOnce);

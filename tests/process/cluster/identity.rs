@@ -137,7 +137,11 @@ async fn an_emptied_node_is_back_by_itself_with_everything() {
 /// again in such a cluster needs the key.
 #[tokio::test]
 async fn a_node_has_as_many_shards_as_its_cluster() {
-    let mut cluster = Cluster::start("a_node_has_as_many_shards_as_its_cluster", options()).await;
+    let mut cluster = Cluster::start(
+        "a_node_has_as_many_shards_as_its_cluster",
+        testkit::ClusterOptions::sharded(),
+    )
+    .await;
     cluster.reconfigure(3, |text| text.replace("shards = 4\n", ""));
     cluster.terminate_and_wait(3).await;
     cluster.restart(3);

@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
-    const REGENERATE: &str = "UPDATE=1 cargo test --release -p node --lib cli::reference";
+    const REGENERATE: &str = "UPDATE=1 make test ONLY=cli::reference";
 
     /// Renders `docs/cli.md`.
     fn markdown() -> String {

@@ -1,6 +1,6 @@
 //! A snapshot test of configuration errors: invalid files, and the message for each.
 //!
-//! `UPDATE=1 cargo test --release -p node --lib error_messages` regenerates `error_messages.snap`.
+//! `UPDATE=1 make test ONLY=error_messages` regenerates `error_messages.snap`.
 
 use std::fmt::Write as _;
 
@@ -141,7 +141,7 @@ fn each_error_names_the_location_the_key_and_the_fix() {
         "# Test snapshot: configuration errors\n\n\
          Each case is a configuration file with one error, followed by the message that `holdfast run` and `holdfast config check` print for it.\n\
          The test in `error_messages.rs` compares this file with the current messages.\n\
-         Do not edit it: regenerate it with `UPDATE=1 cargo test --release -p node --lib error_messages`.\n",
+         Do not edit it: regenerate it with `UPDATE=1 make test ONLY=error_messages`.\n",
     );
     let mut failures = Vec::new();
     for text in INVALID_FILES {
@@ -163,7 +163,7 @@ fn each_error_names_the_location_the_key_and_the_fix() {
     let written = std::fs::read_to_string(SNAPSHOT).unwrap_or_default();
     assert!(
         written == snapshot,
-        "{SNAPSHOT} is out of date: UPDATE=1 cargo test --release -p node --lib error_messages"
+        "{SNAPSHOT} is out of date: UPDATE=1 make test ONLY=error_messages"
     );
 }
 
