@@ -101,8 +101,12 @@ def cargo_test(options: argparse.Namespace) -> list[str]:
     return [str(ROOT / "scripts/cargo.sh"), "test", "--locked", *packages, *options.cargo]
 
 
+def has_features(options: argparse.Namespace) -> bool:
+    return "--no-default-features" not in options.cargo
+
+
 def select(options: argparse.Namespace) -> list[test_targets.Target]:
-    targets = test_targets.of_packages(options.package, with_features="--no-default-features" not in options.cargo)
+    targets = test_targets.of_packages(options.package, with_features=has_features(options))
     targets = [target for target in targets if target.suite not in options.exclude]
     if options.suite:
         targets = [target for target in targets if target.suite in options.suite]
@@ -112,6 +116,9 @@ def select(options: argparse.Namespace) -> list[test_targets.Target]:
 def build(options: argparse.Namespace, targets: list[test_targets.Target]) -> dict[test_targets.Target, str] | None:
     """Returns the test program of each target; None if the build fails."""
     flags = [flag for flags in sorted({target.flags for target in targets}) for flag in flags]
+    if not has_features(options):
+        # Cargo looks for a named target in every package, and fails on a namesake that requires a feature.
+        flags = ["--tests"]
     command = [*cargo_test(options), *flags, "--no-run", "--message-format", "json-render-diagnostics"]
     cargo = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
     if cargo.returncode != 0:

@@ -43,6 +43,17 @@ pub(crate) struct Published {
 impl Bulk {
     /// Connects; panics when the node does not accept.
     pub(crate) async fn connect(address: SocketAddr, options: &ConnectOptions) -> Self {
+        match Self::try_connect(address, options).await {
+            Ok((bulk, _)) => bulk,
+            Err(code) => panic!("{}: rejected with {code:?}", options.client_id),
+        }
+    }
+
+    /// Returns the connection and whether its session was present, or the code of the rejection.
+    pub(crate) async fn try_connect(
+        address: SocketAddr,
+        options: &ConnectOptions,
+    ) -> Result<(Self, bool), ReasonCode> {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let (reader, writer) = stream.into_split();
@@ -56,7 +67,10 @@ impl Bulk {
         bulk.send(&Packet::Connect(Box::new(options.packet())))
             .await;
         match bulk.recv().await {
-            Some(Packet::Connack(connack)) if connack.reason_code == ReasonCode::Success => bulk,
+            Some(Packet::Connack(connack)) => match connack.reason_code {
+                ReasonCode::Success => Ok((bulk, connack.session_present)),
+                code => Err(code),
+            },
             other => panic!("{}: {other:?} instead of CONNACK", options.client_id),
         }
     }

@@ -14,6 +14,7 @@ use self::groups::MemoryGroups;
 use crate::harness::scene::{all_of, options};
 
 const MIB: u64 = 1 << 20;
+const LIMIT_BYTES: u64 = 512 * MIB;
 const LIMITS: &str = "connect_rate = 0\nqueue_max_messages = 2000\nqueue_overflow = \"reject\"";
 /// Messages per queue before memory is exhausted.
 const EARLY_MESSAGES: usize = 1_000;
@@ -33,19 +34,19 @@ enum Faults {
 #[tokio::test]
 async fn a_cluster_at_its_memory_limit_loses_nothing_and_recovers() {
     let name = "a_cluster_at_its_memory_limit_loses_nothing_and_recovers";
-    fill_and_drain(name, 256 * MIB, Faults::None).await;
+    fill_and_drain(name, Faults::None).await;
 }
 
 #[tokio::test]
 #[ignore = "make test-full"]
 async fn a_cluster_at_its_memory_limit_survives_a_restart_and_a_snapshot() {
     let name = "a_cluster_at_its_memory_limit_survives_a_restart_and_a_snapshot";
-    fill_and_drain(name, 512 * MIB, Faults::RestartAndSnapshot).await;
+    fill_and_drain(name, Faults::RestartAndSnapshot).await;
 }
 
-async fn fill_and_drain(name: &'static str, limit_bytes: u64, faults: Faults) {
+async fn fill_and_drain(name: &'static str, faults: Faults) {
     // Declared before the cluster, because a cgroup can be removed only after its node has exited.
-    let groups = match MemoryGroups::create(&options(), limit_bytes) {
+    let groups = match MemoryGroups::create(&options(), LIMIT_BYTES) {
         Ok(groups) => groups,
         Err(error) => return skip(name, &error.to_string()),
     };
@@ -66,7 +67,7 @@ async fn fill_and_drain(name: &'static str, limit_bytes: u64, faults: Faults) {
             .collect();
         report(&format!("{name}: {stage}: peaks of {peaks:?} MiB"));
     };
-    wait_for_detected_limit(&cluster, limit_bytes).await;
+    wait_for_detected_limit(&cluster).await;
 
     let queues = create_queues(&nodes).await;
     let subscriptions = all_of(each(&nodes, Subscriptions::prepare)).await;
@@ -121,7 +122,7 @@ fn each<T>(nodes: &[SocketAddr], task: impl Fn(SocketAddr) -> T) -> Vec<T> {
 }
 
 /// Waits until each node has derived `limits.memory_high` from its cgroup.
-async fn wait_for_detected_limit(cluster: &Cluster, limit_bytes: u64) {
+async fn wait_for_detected_limit(cluster: &Cluster) {
     for id in cluster.ids() {
         wait_until(
             "the node reports the limit of its cgroup",
@@ -129,7 +130,7 @@ async fn wait_for_detected_limit(cluster: &Cluster, limit_bytes: u64) {
             async || {
                 cluster.metrics(id).await.iter().any(|sample| {
                     sample.name == "holdfast_memory_limit_bytes"
-                        && (1.0..limit_bytes as f64).contains(&sample.value)
+                        && (1.0..LIMIT_BYTES as f64).contains(&sample.value)
                 })
             },
         )

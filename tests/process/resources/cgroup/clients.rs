@@ -5,16 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use codec::{
-    Connack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicFilter, Unsubscribe,
+    Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicFilter, Unsubscribe,
 };
-use testkit::{ConnectOptions, wire};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use testkit::{ConnectOptions, let_pass};
 
 use crate::harness::bulk::{self, Bulk, message};
 use crate::harness::scene::all_of;
@@ -32,6 +29,7 @@ const FILTERS_PER_CONNECTION: usize = 25;
 /// Unacknowledged messages per publisher.
 const BATCH_MESSAGES: u16 = 50;
 const CONCURRENT_CONNECTIONS: usize = 8;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 const IN_TIME: Duration = Duration::from_secs(40);
 
 /// The sessions that one node accepted in one round.
@@ -88,14 +86,7 @@ impl Sessions {
             let prefix = prefix.clone();
             async move {
                 for number in (first..count).step_by(CONCURRENT_CONNECTIONS) {
-                    let connack =
-                        connack(node, &ending(&padded(&prefix, number, NAME_BYTES))).await;
-                    assert_eq!(
-                        connack.reason_code,
-                        ReasonCode::Success,
-                        "{prefix}/{number}"
-                    );
-                    assert!(connack.session_present, "{prefix}/{number} is lost");
+                    resume(node, &ending(&padded(&prefix, number, NAME_BYTES))).await;
                 }
             }
         }))
@@ -137,7 +128,7 @@ impl Subscriptions {
         assert!(self.count > 0, "no subscription was granted");
         for first in (0..self.count).step_by(FILTERS_PER_CONNECTION) {
             let options = persistent(&self.client_id(holder_of(first)));
-            let mut client = Bulk::connect(self.node, &options).await;
+            let mut client = resume(self.node, &options).await;
             let numbers = first..self.count.min(first + FILTERS_PER_CONNECTION);
             let expected = vec![ReasonCode::Success; numbers.len()];
             let filters =
@@ -200,7 +191,7 @@ impl Retained {
 
     /// Deletions shrink the state, so none may be rejected.
     pub(super) async fn delete_half(mut self) -> Self {
-        let mut client = Bulk::connect(self.node, &persistent(&self.prefix())).await;
+        let mut client = resume(self.node, &persistent(&self.prefix())).await;
         self.deleted = self.stored.split_off(&self.stored.len().div_ceil(2));
         for number in &self.deleted {
             client.send(&self.packet(*number, Bytes::new())).await;
@@ -327,29 +318,21 @@ impl Queue {
 
 /// Returns whether the node accepts a new persistent session.
 pub(super) async fn create_session(node: SocketAddr, id: &str) -> bool {
-    is_accepted(connack(node, &persistent(id)).await.reason_code)
+    let connected = Bulk::try_connect(node, &persistent(id)).await;
+    connected.err().is_none_or(is_accepted)
 }
 
-/// Connects, and closes the connection after the CONNACK, which may be a rejection.
-async fn connack(node: SocketAddr, options: &ConnectOptions) -> Connack {
-    let mut stream = TcpStream::connect(node).await.unwrap();
-    let connect = Packet::Connect(Box::new(options.packet()));
-    stream
-        .write_all(&wire::encode(&connect, VERSION))
-        .await
-        .unwrap();
-    let (mut decoder, mut input) = (wire::decoder(VERSION), BytesMut::new());
+/// Resumes a session that has no backlog. A node rejects that while its memory is exhausted, which
+/// it can be for a moment even as the state shrinks, so the client retries.
+async fn resume(node: SocketAddr, options: &ConnectOptions) -> Bulk {
+    let deadline = Instant::now() + IN_TIME;
     loop {
-        match decoder.decode(&mut input).unwrap() {
-            Some(Packet::Connack(connack)) => return *connack,
-            Some(other) => panic!("{other:?} instead of CONNACK"),
-            None => {}
+        match Bulk::try_connect(node, options).await {
+            Ok((client, true)) => return client,
+            Ok((_, false)) => panic!("{} is lost", options.client_id),
+            Err(ReasonCode::ServerBusy) if Instant::now() < deadline => let_pass(RETRY_DELAY).await,
+            Err(code) => panic!("{}: rejected with {code:?}", options.client_id),
         }
-        let read = timeout(IN_TIME, stream.read_buf(&mut input)).await;
-        assert!(
-            read.expect("CONNACK arrives in time").unwrap() > 0,
-            "closed before CONNACK"
-        );
     }
 }
 
