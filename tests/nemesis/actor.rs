@@ -458,7 +458,7 @@ impl Actor {
             Publishes::News | Publishes::Nothing => self.world.topics.news(),
         };
         let topic = topic(self.random.choose(&topics).as_str());
-        let least = u64::from(self.profile.publishes != Publishes::News) * 10;
+        let least = u64::from(self.profile.publishes == Publishes::Shared) * 10;
         let qos = match least + self.random.below(100 - least) {
             0..10 => Qos::AtMostOnce,
             10..55 => Qos::AtLeastOnce,

@@ -35,6 +35,7 @@ mod wire;
 
 use std::time::Duration;
 
+use testkit::cluster::{ReachedThresholds, Thresholds};
 use testkit::{Cluster, ClusterOptions, scale};
 
 use crate::backups::Backups;
@@ -49,6 +50,7 @@ async fn random_faults_break_no_promise_to_random_clients() {
     let options = ClusterOptions {
         alone: true,
         named: true,
+        thresholds: Thresholds::Drawn,
         nodes: 5,
         founders: 3,
         // Sizes so small that queues are always paged, and most fan-outs take steps.
@@ -59,6 +61,7 @@ async fn random_faults_break_no_promise_to_random_clients() {
     let mut cluster = Cluster::start(name, options).await;
     let mut inventory = Inventory::prepare(&mut cluster).await;
     let mut backups = Backups::begin(&cluster).await;
+    let mut reached = ReachedThresholds::of(&cluster);
     let rounds = async {
         for number in 1..=scale() {
             round::round(&mut cluster, &mut inventory, number, length()).await;
@@ -67,7 +70,9 @@ async fn random_faults_break_no_promise_to_random_clients() {
     tokio::select! {
         () = rounds => {}
         () = backups.keep_taking() => {}
+        () = reached.keep_scraping() => {}
     }
+    reached.judge();
     backups.judge(name, cluster).await;
 }
 

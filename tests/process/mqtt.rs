@@ -5,6 +5,7 @@ mod expiry;
 mod former_wills;
 mod rejected_packets;
 mod retained;
+mod retained_order;
 mod retained_sessions;
 mod session_kind_order;
 pub(crate) mod shared;

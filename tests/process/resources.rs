@@ -2,6 +2,7 @@
 
 mod broadcasts;
 mod cgroup;
+mod fan_out;
 mod limits;
 mod memory;
 mod open_files;

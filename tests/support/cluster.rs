@@ -12,6 +12,7 @@ mod node;
 mod processes;
 mod resolver;
 mod restore;
+mod thresholds;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,6 +28,7 @@ use self::links::Links;
 pub use self::network::{Duplicate, Firewall};
 use self::node::{Node, configuration_path};
 use self::resolver::Resolver;
+pub use self::thresholds::{ReachedThresholds, Thresholds};
 use crate::history::History;
 use crate::http;
 use crate::process::{Process, tail};
@@ -86,6 +88,8 @@ pub struct ClusterOptions {
     pub log: &'static str,
     /// Additional environment variables of each node.
     pub environment: &'static [(&'static str, &'static str)],
+    /// The internal thresholds of the nodes.
+    pub thresholds: Thresholds,
     /// No other cluster may run concurrently; for tests that measure time.
     pub alone: bool,
     /// Many tests share the cluster, and it is exempt from the concurrency limit: the caller limits
@@ -148,6 +152,7 @@ impl Default for ClusterOptions {
             admin: String::new(),
             log: "info",
             environment: &[],
+            thresholds: Thresholds::Production,
             alone: false,
             shared: false,
             shim: false,
@@ -190,16 +195,16 @@ impl Cluster {
         if let Some(directories) = &options.directories {
             tar(&["-xzf"], directories, directory.path(), &[]);
         }
+        let random = Random::from_environment();
         let ids = 1..=options.nodes;
         let nodes: BTreeMap<NodeId, Node> = ids
-            .map(|id| (id, Node::new(id, &options, directory.path())))
+            .map(|id| (id, Node::new(id, &options, directory.path(), random.seed())))
             .collect();
         let links = (options.proxied || options.named).then(|| {
             let nodes = nodes.iter().map(|(id, node)| (*id, node.cluster.address()));
             let resolver = Resolver::new(directory.path());
             Links::new(&nodes.collect::<Vec<_>>(), resolver, options.named)
         });
-        let random = Random::from_environment();
         let history = History::new();
         let mut cluster = Self {
             name,

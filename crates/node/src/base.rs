@@ -16,6 +16,7 @@ pub(crate) mod reason_code;
 pub(crate) mod redaction;
 pub(crate) mod secret_url;
 pub(crate) mod text_file;
+pub(crate) mod thresholds;
 pub(crate) mod ticks;
 pub(crate) mod timestamp;
 pub(crate) mod token_bucket;

@@ -11,6 +11,7 @@
 mod ack_delay;
 mod acknowledge;
 mod admission;
+mod blocked;
 mod capabilities;
 mod client;
 mod connect;
@@ -61,6 +62,7 @@ use crate::access::AccessPolicy;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::lease::LeaseState;
+use crate::connection::blocked::{Blocked, BlockedGauge};
 use crate::connection::client::Client;
 use crate::connection::drain::DrainState;
 use crate::connection::end::End;
@@ -78,7 +80,7 @@ use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{InboundAliases, OutboundAliases};
 use crate::connection::wire::Wire;
 use crate::delivery::connect_order::Turn;
-use crate::delivery::former_wills::{FormerWillsDelivered, wait_for_wills};
+use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mailbox::{Mail, Mailbox, with_deferred_wakeups};
 use crate::delivery::waiter::CommandWaiter;
@@ -92,14 +94,6 @@ pub(crate) use connect::accept;
 const OUT_BYTES_HIGH: usize = 256 * 1024;
 /// Replaces [`OUT_BYTES_HIGH`] while the node's buffer budget is nearly exhausted.
 const OUT_BYTES_HIGH_TIGHT: usize = 16 * 1024;
-/// Bytes of a packet that a connection may read even when the buffer budget is exhausted.
-const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
-/// Bytes read ahead while the node has no lease.
-const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
-/// How often a connection polls an exhausted buffer budget.
-const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a connection polls a lost lease, or earlier messages that it is waiting for.
-const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One client's open connection.
 #[derive(Debug)]
@@ -142,7 +136,7 @@ pub(crate) struct Connection {
     /// Topic Aliases defined by the broker, up to the lower of the client's and the broker's Topic
     /// Alias Maximum.
     outbound_aliases: OutboundAliases,
-    /// The shard or peer whose queue was full when this connection last added to it.
+    /// The destination that was full when this connection last added to it.
     waits_for: Option<Destination>,
     /// The acknowledgement expected from the client for each outbound message.
     owed: ExpectedAcks,
@@ -152,7 +146,8 @@ pub(crate) struct Connection {
     filters_deliveries: bool,
     /// The re-authentication in progress, if any.
     reauthentication: Option<Box<Reauthentication>>,
-    had_capacity: bool,
+    /// Whether the last pass over the input stopped because of earlier work.
+    was_blocked: bool,
     /// The connection's progress in a node drain.
     drain_state: DrainState,
     /// Per-client rate limits; `None` if unlimited.
@@ -223,7 +218,7 @@ impl Connection {
             discarded: VecDeque::new(),
             filters_deliveries: false,
             reauthentication: None,
-            had_capacity: true,
+            was_blocked: false,
             drain_state: DrainState::No,
             rates,
             last_packet: Instant::now(),
@@ -275,14 +270,6 @@ impl Connection {
         self.wait_if_full(Destination::Shard(shard));
     }
 
-    /// Stops reading while the queue to a shard or peer is full, which applies TCP backpressure
-    /// (G9). Connections that send to other destinations are unaffected.
-    fn wait_if_full(&mut self, destination: Destination) {
-        if self.local.is_full(destination) {
-            self.waits_for = Some(destination);
-        }
-    }
-
     async fn run(&mut self) -> End {
         let mut lease = self.broker.lease.watch();
         let mut stage = self.broker.drain.watch();
@@ -290,6 +277,7 @@ impl Connection {
         stage.mark_changed();
         let deadline = sleep_until(self.deadline());
         tokio::pin!(deadline);
+        let mut gauge = BlockedGauge::default();
         loop {
             let worked = with_deferred_wakeups(|| self.work(&mut lease));
             self.tally.flush(&mut self.wire.packets_sent);
@@ -308,16 +296,12 @@ impl Connection {
             }
             let held = self.broker.lease.is_held();
             let wants_mail = self.wants_mail(held);
-            let wants_packets = self.wants_packets();
-            let has_capacity = self.had_capacity;
-            let is_input_affordable = self.is_input_affordable();
-            let paused_until = self.paused_until();
-            let reads = wants_packets
-                && has_capacity
-                && is_input_affordable
-                && paused_until.is_none()
-                && !self.wire.has_ended
-                && self.has_input_capacity();
+            let blocked = self.packets_blocked();
+            // Nothing else may wake the connection for the packets that are already in its buffer.
+            let can_continue = self.retained.is_paused() || (self.was_blocked && blocked.is_none());
+            let blocked = blocked.or_else(|| self.input_blocked());
+            gauge.set(blocked);
+            let reads = blocked.is_none() && !self.wire.has_ended;
             let read_bytes_max = self.read_bytes_max();
             let suback_by = self.retained.suback_by();
             let withheld_until = self.withheld_until().filter(|_| held);
@@ -327,20 +311,21 @@ impl Connection {
                     if self.wire.has_output() => self.has_written(written, reads),
                 read = wire::read(&mut self.wire.reader, &mut self.wire.input, read_bytes_max),
                     if reads => self.has_read(read),
-                // The node paused reading, so the pause does not count against the keep alive.
-                () = wait_until(paused_until), if paused_until.is_some() => self.last_packet = Instant::now(),
+                () = blocked::wait(blocked, &self.broker, &self.local, &self.client.client_id, &mut self.former_wills) => {
+                    if matches!(blocked, Some(Blocked::Rate(_))) {
+                        // The pause does not count against the keep alive.
+                        self.last_packet = Instant::now();
+                    }
+                }
                 end = capabilities::end_of_stall(self.session_store.stall()) => return end,
                 () = self.mailbox.arrived(), if wants_mail => {}
                 () = self.mailbox.closing(), if !wants_mail => {}
-                () = wait_for_wills(&mut self.former_wills) => self.former_wills = None,
-                () = tokio::task::yield_now(), if self.retained.is_paused() => {}
+                () = tokio::task::yield_now(), if can_continue => {}
                 () = wait_until(suback_by), if held && suback_by.is_some() => self.acknowledge_unread(),
                 () = wait_until(withheld_until), if withheld_until.is_some() => {}
-                () = self.broker.capacity(&self.local, self.waits_for),
-                    if wants_packets && !has_capacity => {}
-                () = async { sleep(MEMORY_POLL_INTERVAL).await }, if !is_input_affordable => {}
-                // A lease that expired and was renewed immediately sends no notification.
-                () = async { sleep(LEASE_POLL_INTERVAL).await }, if !held || self.waits_for_earlier_messages() => {}
+                // A lease that expired and was renewed immediately sends no notification, and neither
+                // does the end of a fan-out.
+                () = async { sleep(blocked::POLL_INTERVAL).await }, if !held || self.retained.waits_for_fan_out() => {}
                 // The senders live as long as the broker.
                 _ = lease.changed() => {}
                 drain_state = self.drain_state.next(&self.broker.drain, &mut stage) => self.leave(drain_state),
@@ -375,6 +360,9 @@ impl Connection {
             self.take_mail()?;
         }
         self.take_packets()?;
+        if held {
+            self.advance_held();
+        }
         self.read_retained()?;
         if held {
             self.advance_withheld();
@@ -394,18 +382,6 @@ impl Connection {
         self.mailbox.is_closing() || (self.has_output_capacity() && held)
     }
 
-    /// Returns whether to process packets: the output buffer has space, and the next packet does
-    /// not have to wait for earlier work.
-    fn wants_packets(&self) -> bool {
-        self.has_output_capacity()
-            && (self.parked.is_empty() || self.next_may_join_parked())
-            && !self.waits_for_wills()
-            && !self.waits_for_earlier_messages()
-            && self.session_store.is_resumed()
-            && !self.has_many_subscribes()
-            && !(self.publishes.is_full(&self.broker.config) && self.next_must_wait())
-    }
-
     /// Returns whether the output buffer is below its high-water mark.
     fn has_output_capacity(&self) -> bool {
         let waits = self.wire.output.len();
@@ -413,32 +389,11 @@ impl Connection {
             || (waits < OUT_BYTES_HIGH && !self.broker.pressure.budget.is_tight())
     }
 
-    /// Returns whether the input buffer may grow: it is still small, or the buffer budget is not
-    /// exhausted.
-    fn is_input_affordable(&self) -> bool {
-        self.wire.input.len() < INPUT_BYTES_FULL_MAX || !self.broker.pressure.budget.is_full()
-    }
-
-    /// Limits read-ahead while the node has no lease, because the input is not processed then.
-    fn has_input_capacity(&self) -> bool {
-        self.wire.input.len() < INPUT_BYTES_UNPROCESSED_MAX || self.broker.lease.is_held()
-    }
-
-    /// Returns whether the next packet can be processed without growing a queue beyond its limit.
-    fn has_capacity(&mut self) -> bool {
-        self.waits_for = self
-            .waits_for
-            .filter(|destination| self.local.is_full(*destination))
-            .or_else(|| self.local.overfull_peer().map(Destination::Peer));
-        self.waits_for.is_none() && !self.broker.is_outbox_full()
-    }
-
     fn take_packets(&mut self) -> Result<(), End> {
         self.is_packet_incomplete = false;
-        while !self.check_earlier_messages() && self.wants_packets() {
-            // Store the result so that the select loop waits for the same condition.
-            self.had_capacity = self.has_capacity();
-            if !self.had_capacity {
+        loop {
+            self.was_blocked = self.packets_blocked().is_some();
+            if self.was_blocked {
                 return Ok(());
             }
             if self.mailbox.is_closing() || self.is_packet_early() {
@@ -464,7 +419,6 @@ impl Connection {
             };
             self.on_packet(packet)?;
         }
-        Ok(())
     }
 
     fn on_packet(&mut self, packet: Packet) -> Result<(), End> {

@@ -2,18 +2,18 @@
 //! between them.
 
 pub(crate) mod backlog;
-pub(crate) mod broadcast_pace;
 pub(crate) mod budget;
 pub(crate) mod connect_order;
 pub(crate) mod connection_status;
 pub(crate) mod delayed_acks;
+pub(crate) mod fan_out;
 pub(crate) mod former_wills;
 pub(crate) mod incarnation;
 pub(crate) mod mail;
 pub(crate) mod mailbox;
+pub(crate) mod paused_publishers;
 pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;
-mod postponed;
 pub(crate) mod pressure;
 pub(crate) mod received;
 pub(crate) mod recent_disconnects;

@@ -87,8 +87,8 @@ pub mod proto {
 
 pub use machine::{
     Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, OutboxMarks,
-    Outline, PendingWork, ReadError, RetainedLookup, RetainedPage, SessionTally, SessionView,
-    StateError, StoredSession, SubscriberView, Tables, VisitRow, WillOrigin,
+    Outline, PendingWork, QueueExtent, ReadError, RetainedLookup, RetainedPage, SessionTally,
+    SessionView, StateError, StoredSession, SubscriberView, Tables, VisitRow, WillOrigin,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{

@@ -96,7 +96,7 @@ pub use catch_up::Outline;
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
-pub use queries::DueSession;
+pub use queries::{DueSession, QueueExtent};
 pub use retained_store::{RetainedLookup, RetainedPage};
 pub use steps::PendingWork;
 pub use tables::{ReadError, Tables, VisitRow};

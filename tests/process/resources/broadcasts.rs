@@ -14,7 +14,6 @@ const V5: ProtocolVersion = ProtocolVersion::V5;
 fn one_node() -> ClusterOptions {
     ClusterOptions {
         nodes: 1,
-        shards: 1,
         ..options()
     }
 }
@@ -68,9 +67,9 @@ async fn a_large_broadcast_is_buffered_once_for_all_subscribers() {
     assert!(closed < 1.0, "{closed}");
 }
 
-/// Publishes QoS 2 messages to `all` in one write, so that they exceed a round. Returns their
+/// Publishes QoS 2 messages to `all` in one write, so that they wait in the fan-out queue. Returns their
 /// payloads once they are acknowledged.
-async fn postpone(cluster: &Cluster) -> Vec<String> {
+async fn queue_broadcasts(cluster: &Cluster) -> Vec<String> {
     let mut sender = Bulk::connect(cluster.mqtt(1), &persistent("sender".to_owned())).await;
     let sent = payloads("message", 0..90);
     let packets = (1..).zip(&sent).flat_map(|(id, payload)| {
@@ -85,12 +84,12 @@ async fn postpone(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_later_subscription_receives_no_postponed_broadcast() {
-    let name = "a_later_subscription_receives_no_postponed_broadcast";
+async fn a_later_subscription_receives_no_queued_broadcast() {
+    let name = "a_later_subscription_receives_no_queued_broadcast";
     let cluster = Cluster::start(name, one_node()).await;
     let _subscribers = subscribers(&cluster, transient, "all", Qos::AtMostOnce).await;
     let mut late = Bulk::connect(cluster.mqtt(1), &transient("late".to_owned())).await;
-    postpone(&cluster).await;
+    queue_broadcasts(&cluster).await;
     late.subscribe(&["all".to_owned()], Qos::AtMostOnce).await;
     let mut other = publisher(&cluster, 1, "other", V5).await;
     other.publish_qos1(1, "all", "last").await;
@@ -98,11 +97,11 @@ async fn a_later_subscription_receives_no_postponed_broadcast() {
 }
 
 #[tokio::test]
-async fn postponed_qos2_broadcasts_arrive_once_and_in_order() {
-    let name = "postponed_qos2_broadcasts_arrive_once_and_in_order";
+async fn queued_qos2_broadcasts_arrive_once_and_in_order() {
+    let name = "queued_qos2_broadcasts_arrive_once_and_in_order";
     let cluster = Cluster::start(name, one_node()).await;
     let subscribers = subscribers(&cluster, transient, "all", Qos::AtMostOnce).await;
-    let sent = postpone(&cluster).await;
+    let sent = queue_broadcasts(&cluster).await;
     // A message of another publisher and QoS does not overtake them either.
     let mut other = publisher(&cluster, 1, "other", V5).await;
     other.publish_qos1(1, "all", "last").await;

@@ -34,6 +34,7 @@ pub(super) fn check(story: &Story<'_>, deliveries: &[Delivery<'_>], verdict: &mu
                 .map_or(&[][..], Vec::as_slice);
             let stored = stored_before(story, values, request.sent);
             never_older(story, session, (got, stored), verdict);
+            never_backward(story, session, got, verdict);
             let must = stored.filter(|_| is_certain(story, session, filter, request));
             if let Some(stored) = must {
                 is_there(story, session, (values, stored, request), got, verdict);
@@ -122,6 +123,30 @@ fn never_older(
                 session.client
             );
             verdict.add(Rule::Retained, &[before, delivery.record], text);
+        }
+    }
+}
+
+/// On one connection, no value follows a newer one. A retransmission may, and so may a QoS 1 or 2
+/// message that a live one has overtaken between shards.
+fn never_backward(
+    story: &Story<'_>,
+    session: &Session<'_>,
+    got: &[&Delivery<'_>],
+    verdict: &mut Verdict,
+) {
+    for pair in got.windows(2) {
+        let (before, after) = (pair[0], pair[1]);
+        let (Some(newer), Some(older)) = (before.message, after.message) else {
+            continue;
+        };
+        let is_ordered = before.connection == after.connection
+            && !after.publish.dup
+            && (after.publish.qos == Qos::AtMostOnce || before.publish.retain);
+        if is_ordered && !may_follow(story, older, newer) {
+            let name = story.messages[older].name();
+            let text = format!("{} gets {name:?} after a newer value", session.client);
+            verdict.add(Rule::Retained, &[before.record, after.record], text);
         }
     }
 }

@@ -108,7 +108,7 @@ impl Cluster {
             .note(format!("node {id} is replaced by an empty one"));
         let machine = tempfile::tempdir_in(self.directory.path());
         let machine = machine.expect("the directory is writable").keep();
-        let mut new = Node::new(id, &self.options, &machine);
+        let mut new = Node::new(id, &self.options, &machine, self.random.seed());
         let old = self.node(id);
         new.options.arguments.clone_from(&old.options.arguments);
         new.options.log.clone_from(&old.options.log);

@@ -20,7 +20,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(id: NodeId, options: &ClusterOptions, directory: &Path) -> Self {
+    pub(super) fn new(id: NodeId, options: &ClusterOptions, directory: &Path, seed: u64) -> Self {
         let data_dir = directory.join(format!("node-{id}"));
         let shim = options
             .shim
@@ -28,6 +28,7 @@ impl Node {
         let mut environment = shim.as_ref().map(Shim::environment).unwrap_or_default();
         let variables = options.environment.iter();
         environment.extend(variables.map(|&(name, value)| (name.into(), value.into())));
+        environment.extend(options.thresholds.variable(seed, id));
         let configuration = configuration_path(directory, id);
         Self {
             process: None,

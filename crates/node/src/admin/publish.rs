@@ -23,16 +23,13 @@ use crate::access::sys_topics;
 use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
 use crate::base::clock;
-use crate::base::proto::LivePublish;
-use crate::base::proto::live_item::Kind as ItemKind;
 use crate::cluster::broker::Broker;
 use crate::cluster::overload::is_stored;
 use crate::cluster::proposal::propose;
 use crate::delivery::backlog::LiveLimits;
-use crate::delivery::delayed_acks::Hold;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, Mailbox};
-use crate::delivery::registry::LiveMessage;
+use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared::{ShareResult, SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::SharedRoute;
@@ -300,15 +297,10 @@ impl Sending<'_> {
             since: None,
         };
         let registry = &self.local.registry;
-        let delivered = registry.deliver_unpaced(&self.publisher, &live_message);
-        self.outcome.matched |= delivered.matched > 0;
-        let Some(lagging) = delivered.lagging else {
-            return;
-        };
-        let waiter = LiveWaiter::new(Arc::clone(&self.mailbox), TAG);
-        if lagging.hold(Hold::Here(waiter)).is_ok() {
-            self.awaited = self.awaited.saturating_add(1);
-        }
+        let source = Source::Here(&self.mailbox, TAG);
+        let delivered = registry.deliver(&self.publisher, &live_message, source);
+        self.outcome.matched |= delivered.is_matched;
+        self.awaited = self.awaited.saturating_add(delivered.is_held.into());
     }
 
     fn send_to(
@@ -322,16 +314,12 @@ impl Sending<'_> {
         };
         let encoded = encode_message(message);
         let bytes = encoded.len();
-        let publish = LivePublish {
-            client_id: self.publisher.as_str().to_owned(),
-            epoch: NEVER_FENCED.0,
-            message: encoded,
-            retained_version,
-        };
+        let publisher = (&self.publisher, NEVER_FENCED);
+        let item = (self.local).live_publish(publisher, encoded, retained_version);
         self.awaited = self.awaited.saturating_add(1);
         self.outcome.matched = true;
         let waiter = LiveWaiter::new(Arc::clone(&self.mailbox), TAG);
-        link.send(ItemKind::Publish(publish), bytes, Some(waiter));
+        link.send(item, bytes, Some(waiter));
     }
 
     fn share(&mut self, message: &Message, groups: Vec<SharedRoute>) {

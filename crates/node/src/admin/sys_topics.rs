@@ -17,13 +17,12 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use self::load::Loads;
 use crate::access::reserved;
 use crate::base::clock;
-use crate::base::proto::live_item::Kind as ItemKind;
-use crate::base::proto::{LivePublish, StatisticsReply};
+use crate::base::proto::StatisticsReply;
 use crate::base::version;
 use crate::cluster::broker::Broker;
 use crate::cluster::statistics::{self, Stored};
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::registry::LiveMessage;
+use crate::delivery::registry::{LiveMessage, Source};
 
 /// The topic prefix reserved for the broker.
 const PREFIX: &str = "$SYS/";
@@ -266,7 +265,9 @@ fn forward(
                 retained_version: Some(version),
                 since: None,
             };
-            local.registry.deliver(publisher, &live_message);
+            local
+                .registry
+                .deliver(publisher, &live_message, Source::Unacknowledged);
             continue;
         }
         let Some(link) = local.links.get(&node).filter(|link| !link.is_full()) else {
@@ -274,13 +275,8 @@ fn forward(
         };
         let message = encode_message(message);
         let bytes = message.len();
-        let publish = LivePublish {
-            client_id: publisher.as_str().to_owned(),
-            epoch: NEVER_FENCED.0,
-            message,
-            retained_version: Some(version),
-        };
-        link.send(ItemKind::Publish(publish), bytes, None);
+        let item = local.live_publish((publisher, NEVER_FENCED), message, Some(version));
+        link.send(item, bytes, None);
     }
 }
 

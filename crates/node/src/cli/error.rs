@@ -109,6 +109,8 @@ pub(crate) struct Rejection {
 /// A command line that cannot be executed as given (exit code 2).
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UsageError {
+    #[error(transparent)]
+    Threshold(#[from] crate::base::thresholds::InvalidThreshold),
     #[error(
         "no token in {}: expected the token itself, not its digest ($sha256$...)",
         .path.display()

@@ -98,6 +98,7 @@ fn run_node(arguments: &RunArguments) -> Result<(), CliError> {
     let loaded = arguments.load()?;
     logging::init(&loaded.config.log);
     arguments.log_start(&loaded.config);
+    crate::base::thresholds::load().map_err(super::error::UsageError::from)?;
     arguments.watch_stdin();
     let entries = loaded.entries.clone();
     let sources = arguments.clone();

@@ -31,7 +31,7 @@ use crate::cluster::visibility::Visibility;
 use crate::config::{
     AclRule, AuthConfig, Config, IdentityFrom, LimitsConfig, QueueOverflow, QueueStorage,
 };
-use crate::delivery::incarnation::{Destination, LocalIncarnation};
+use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::transport::TlsStore;
@@ -193,14 +193,11 @@ impl Broker {
         *self.outbox_full.borrow()
     }
 
-    /// Waits until no outbox is full and the queue of `waits_for`, if any, has capacity.
-    pub(crate) async fn capacity(&self, local: &LocalIncarnation, waits_for: Option<Destination>) {
+    /// Waits until no outbox is full. Cancel-safe.
+    pub(crate) async fn outbox_ready(&self) {
         let mut outbox_full = self.outbox_full.subscribe();
         // The sender lives as long as the broker.
         drop(outbox_full.wait_for(|full| !full).await);
-        if let Some(destination) = waits_for {
-            local.ready(destination).await;
-        }
     }
 
     /// Returns the shard that holds a client's session.

@@ -25,7 +25,7 @@ use crate::cluster::fences::{ExpiredFence, ExpiredFences};
 use crate::config::Config;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, with_deferred_wakeups};
-use crate::delivery::registry::LiveMessage;
+use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::routes::RouteMap;
 use crate::delivery::shared::{Claimed, SharedMessage};
 use crate::delivery::waiter::CommandWaiter;
@@ -242,7 +242,7 @@ impl Dispatch {
             for (position, effect) in applied.effects.into_iter().enumerate() {
                 while commands.next_if(|(end, _)| **end <= position).is_some() {}
                 let since = commands.peek().and_then(|(_, since)| *since);
-                self.execute_effect(shard, local.as_ref(), effect, since);
+                self.execute_effect((shard, index), local.as_ref(), effect, since);
             }
         }
         self.routes.mark_dispatched(shard, index, has_routes);
@@ -251,7 +251,7 @@ impl Dispatch {
     /// Executes one effect. `since` is the arrival time of the PUBLISH that caused it.
     fn execute_effect(
         &self,
-        shard: ShardId,
+        (shard, index): (ShardId, u64),
         local: Option<&Arc<LocalIncarnation>>,
         effect: Effect,
         since: Option<Instant>,
@@ -277,7 +277,7 @@ impl Dispatch {
             } => {
                 let Some(local) = local else { return };
                 if node == self.node && incarnation == local.id.incarnation {
-                    self.take_outbox_item(shard, local, number, item);
+                    self.take_outbox_item((shard, index), local, number, item);
                 }
             }
             // Already applied to the route table.
@@ -319,7 +319,7 @@ impl Dispatch {
     /// pending items are repeated after a snapshot is installed.
     fn take_outbox_item(
         &self,
-        shard: ShardId,
+        (shard, index): (ShardId, u64),
         local: &Arc<LocalIncarnation>,
         number: u64,
         item: WaitingItem,
@@ -350,7 +350,7 @@ impl Dispatch {
                 retained_version: stored.retained_version,
                 since: None,
             };
-            (local.registry).deliver_unpaced(&item.publisher, &live_message);
+            (local.registry).deliver(&item.publisher, &live_message, Source::Outbox(shard, index));
             return;
         };
         let message = stored.message.clone();

@@ -7,7 +7,8 @@
 //! 1. it has left the client's shard: published, or cancelled by a DISCONNECT with 0x00;
 //! 2. the other shards have taken it from the outbox, according to this node's replicas;
 //! 3. no shard has a pending fan-out of the client;
-//! 4. every node that has clients has dispatched all of those entries.
+//! 4. every node that has clients has dispatched all of those entries, and has delivered their
+//!    messages from its fan-out queue.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,7 +84,7 @@ async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
             }
         }
         let needed = applied(broker);
-        broker.dispatch.routes.has_seen(&needed).await;
+        delivered_here(broker, &needed).await;
         broker.visibility.everywhere(broker, &needed).await;
     };
     let wait_max = broker.config.cluster.node_down_after * WILL_WAIT_FACTOR;
@@ -93,6 +94,16 @@ async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
         );
     }
     drop(published);
+}
+
+/// Waits until the messages of the entries up to `needed` are in the mailboxes of this node's clients.
+pub(super) async fn delivered_here(broker: &Broker, needed: &Seen) {
+    broker.dispatch.routes.has_seen(needed).await;
+    if let Some(local) = broker.dispatch.incarnation() {
+        let is_needed = |shard, index| needed.subscription_index.get(&shard) >= Some(&index);
+        let delivered = local.registry.fan_out.delivered(is_needed);
+        local.ended.run_until_cancelled(delivered).await;
+    }
 }
 
 /// Waits until the other shards have taken the items that are now in the outbox of `source`.

@@ -1,47 +1,38 @@
 //! The `Peers` gRPC service: incoming live plane streams, heartbeats, and visibility queries.
 
+mod live_receiver;
+
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use codec::{ClientId, TopicFilter};
-use futures::{FutureExt, Stream};
-use raft_store::{Epoch, Incarnation, NodeId, ShardId, decode_message, refuse_peer};
+use futures::Stream;
+use raft_store::{Incarnation, NodeId, ShardId, refuse_peer};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::base::clock;
+use self::live_receiver::LiveReceiver;
 use crate::base::proto::live_ack::Kind as AckKind;
 use crate::base::proto::live_frame::Kind as FrameKind;
-use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::peers_server::{Peers, PeersServer};
 use crate::base::proto::{
     AnnouncedReply, AnnouncedRequest, AnnouncementPosition, AwaitSeenReply, AwaitSeenRequest,
-    HeartbeatReply, HeartbeatRequest, LiveAck, LiveFrame, LiveHello, LiveItem, LivePublish,
-    LiveShared, RefusesReply, RefusesRequest, SharedOutcomeKind, StatisticsReply,
-    StatisticsRequest,
+    HeartbeatReply, HeartbeatRequest, LiveAck, LiveFrame, LiveHello, RefusesReply, RefusesRequest,
+    StatisticsReply, StatisticsRequest,
 };
 use crate::cluster::broker::Broker;
-use crate::cluster::{failure_detection, heartbeat, statistics};
-use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
+use crate::cluster::{failure_detection, former_wills, heartbeat, statistics};
 use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
-use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::delivery::received::ReceivedItems;
-use crate::delivery::registry::LiveMessage;
 use crate::delivery::routes::Announcements;
 use crate::delivery::seen::{Change, Seen};
-use crate::delivery::shared::{SharedOrigin, SharedTaken};
 
 /// The status message for a call from or to an incarnation that has ended.
 pub(super) const OVER: &str = "this incarnation was declared down";
 
-/// Maximum number of items received before an acknowledgement is sent, even if more are waiting.
-const ITEMS_PER_ACK_MAX: u64 = 64;
-/// Maximum number of already buffered items that are processed together.
-const ITEMS_PER_BATCH_MAX: usize = 64;
 /// Maximum number of acknowledgements queued for the transport.
 const ACKS_MAX: usize = 16;
 /// How long `AwaitSeen` waits before it responds with `seen = false`.
@@ -162,7 +153,6 @@ impl Peers for PeerService {
             peer,
             from: from_incarnation,
             receipts: Arc::default(),
-            must_pause: AtomicBool::new(false),
         };
         local.tasks.spawn(async move {
             if let Err(status) = stream.run(frames, &acks).await {
@@ -185,8 +175,14 @@ impl Peers for PeerService {
         &self,
         request: Request<AwaitSeenRequest>,
     ) -> Result<Response<AwaitSeenReply>, Status> {
-        let needed = needed(&request.into_inner())?;
-        let seen = self.broker.dispatch.routes.has_seen(&needed);
+        let needed = needed(request.get_ref())?;
+        let seen = async {
+            if request.get_ref().delivered {
+                former_wills::delivered_here(&self.broker, &needed).await;
+            } else {
+                self.broker.dispatch.routes.has_seen(&needed).await;
+            }
+        };
         let seen = timeout(SEEN_TIMEOUT, seen).await.is_ok();
         let long_over = self
             .broker
@@ -243,213 +239,6 @@ impl Peers for PeerService {
                 .collect(),
             members: filters.into_values().collect(),
         }))
-    }
-}
-
-/// One incoming stream of one peer incarnation.
-struct LiveReceiver {
-    broker: Arc<Broker>,
-    received: Arc<ReceivedItems>,
-    local: Arc<LocalIncarnation>,
-    peer: NodeId,
-    from: Incarnation,
-    /// Items held for slow subscribers. The end of the stream releases them all.
-    receipts: Arc<Receipts>,
-    /// Whether the last item filled a round of broadcast deliveries.
-    must_pause: AtomicBool,
-}
-
-impl LiveReceiver {
-    /// Processes items until the stream ends. Never waits for a client.
-    async fn run(
-        &self,
-        mut frames: Streaming<LiveFrame>,
-        acks: &mpsc::Sender<Result<LiveAck, Status>>,
-    ) -> Result<(), Status> {
-        let mut unacknowledged = 0_u64;
-        let mut upto = 0_u64;
-        let mut has_released = false;
-        loop {
-            let frame = tokio::select! {
-                biased;
-                () = self.local.ended.cancelled() => return Err(Status::unavailable(OVER)),
-                frame = frames.message() => frame?,
-                permit = acks.reserve(), if unacknowledged > 0 || has_released => {
-                    let permit = permit.map_err(|_gone| Status::cancelled("stream closed"))?;
-                    permit.send(Ok(self.ack(upto)));
-                    unacknowledged = 0;
-                    has_released = false;
-                    continue;
-                }
-                () = self.receipts.released(), if !has_released => {
-                    has_released = true;
-                    continue;
-                }
-            };
-            let Some(frame) = frame else { return Ok(()) };
-            let mut batch = vec![frame];
-            while batch.len() < ITEMS_PER_BATCH_MAX {
-                // An error or the end of the stream is handled by the next read.
-                match frames.message().now_or_never() {
-                    Some(Ok(Some(frame))) => batch.push(frame),
-                    Some(Ok(None) | Err(_)) | None => break,
-                }
-            }
-            let taken = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-            let mut batch = batch.into_iter();
-            while batch.len() > 0 {
-                upto = with_deferred_wakeups(|| self.take_round(&mut batch))?;
-                if self.must_pause.swap(false, Ordering::Relaxed) {
-                    self.local.registry.ready().await;
-                }
-            }
-            unacknowledged = unacknowledged.saturating_add(taken);
-            if unacknowledged >= ITEMS_PER_ACK_MAX {
-                acks.send(Ok(self.ack(upto)))
-                    .await
-                    .map_err(|_gone| Status::cancelled("stream closed"))?;
-                unacknowledged = 0;
-                has_released = false;
-            }
-        }
-    }
-
-    fn ack(&self, upto: u64) -> LiveAck {
-        let ReceiptUpdates { held, released } = self.receipts.take();
-        LiveAck {
-            kind: Some(AckKind::Upto(upto)),
-            held,
-            released,
-        }
-    }
-
-    /// Processes items in order until a broadcast must pause. Returns the last sequence number.
-    fn take_round(&self, batch: &mut impl Iterator<Item = LiveFrame>) -> Result<u64, Status> {
-        let mut upto = 0;
-        while !self.must_pause.load(Ordering::Relaxed)
-            && let Some(frame) = batch.next()
-        {
-            let Some(FrameKind::Item(item)) = frame.kind else {
-                return Err(Status::invalid_argument("expected an item"));
-            };
-            upto = item.sequence;
-            self.take(item)?;
-        }
-        Ok(upto)
-    }
-
-    fn take(&self, item: LiveItem) -> Result<(), Status> {
-        if self.broker.dispatch.is_over(self.peer, self.from) {
-            return Err(Status::failed_precondition(OVER));
-        }
-        let between = (self.from, self.local.id.incarnation);
-        let Some(kind) = item.kind else {
-            return Err(Status::invalid_argument("empty item"));
-        };
-        self.received.take(self.peer, between, item.sequence, || {
-            self.take_kind(item.sequence, kind)
-        })
-    }
-
-    fn take_kind(&self, sequence: u64, kind: ItemKind) -> Result<(), Status> {
-        let routes = &self.broker.dispatch.routes;
-        match kind {
-            ItemKind::Publish(publish) => self.deliver(sequence, publish)?,
-            ItemKind::Announcement(announcement) => {
-                let filter = filter(&announcement.filter)?;
-                let position = (self.from, announcement.number);
-                let members = match (announcement.added, announcement.members) {
-                    (false, _) => 0,
-                    (true, members) => members.max(1),
-                };
-                if !routes.announced_one(self.peer, position, &filter, members) {
-                    return Err(Status::data_loss("an announcement is missing"));
-                }
-            }
-            ItemKind::Snapshot(snapshot) => {
-                let filters = announcements(&snapshot.filters, &snapshot.members)?;
-                routes.announced_all(self.peer, (self.from, snapshot.number), filters);
-                self.broker.dispatch.incarnations_changed.notify_waiters();
-            }
-            ItemKind::Fence(fence) => {
-                self.local
-                    .registry
-                    .fence(client_id(&fence.client_id)?, Epoch(fence.epoch));
-            }
-            ItemKind::Shared(shared) => self.deliver_shared(shared)?,
-            ItemKind::SharedOutcome(outcome) => {
-                let at = IncarnationId {
-                    node: self.peer,
-                    incarnation: self.from,
-                };
-                if outcome.incarnation == self.local.id.incarnation.0 {
-                    self.local.on_shared(outcome.number, at, outcome.kind());
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Delivers a message to one local member of a shared subscription. Reports the outcome if the
-    /// sender keeps a copy.
-    fn deliver_shared(&self, shared: LiveShared) -> Result<(), Status> {
-        let client_id = client_id(&shared.client_id)?;
-        let message = decode_message(shared.message)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let filter = Arc::new(filter(&shared.filter)?);
-        let (node, incarnation) = (self.peer, self.from);
-        let origin = (shared.number > 0).then_some(SharedOrigin {
-            holder: IncarnationId { node, incarnation },
-            number: shared.number,
-        });
-        let registry = &self.local.registry;
-        let fenced = shared.epoch > 0 && registry.is_fenced(&client_id, Epoch(shared.epoch));
-        let kind = if fenced {
-            SharedOutcomeKind::Refused
-        } else {
-            let live_message = LiveMessage {
-                message: &message,
-                expires_at: shared.expires_in_ms.map(clock::in_millis),
-                retained_version: None,
-                since: None,
-            };
-            let strategies = &self.local.routes.strategies;
-            let affinity = strategies.affinity(&filter, &client_id, &message.topic);
-            match registry.deliver_shared(&filter, &live_message, origin, affinity) {
-                SharedTaken::Placed => SharedOutcomeKind::Placed,
-                SharedTaken::NoMember => SharedOutcomeKind::NoMember,
-                SharedTaken::Full => SharedOutcomeKind::Full,
-            }
-        };
-        if let Some(origin) = origin {
-            self.local.report_shared(origin, kind);
-        }
-        Ok(())
-    }
-
-    fn deliver(&self, sequence: u64, publish: LivePublish) -> Result<(), Status> {
-        let client_id = client_id(&publish.client_id)?;
-        let message = decode_message(publish.message)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if !self
-            .local
-            .registry
-            .is_fenced(&client_id, Epoch(publish.epoch))
-        {
-            let live_message = LiveMessage {
-                message: &message,
-                expires_at: clock::expires_at(&message),
-                retained_version: publish.retained_version,
-                since: None,
-            };
-            let delivered = self.local.registry.deliver(&client_id, &live_message);
-            self.must_pause
-                .store(delivered.must_pause, Ordering::Relaxed);
-            if let Some(lagging) = &delivered.lagging {
-                self.receipts.hold(sequence, lagging);
-            }
-        }
-        Ok(())
     }
 }
 

@@ -83,9 +83,11 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
         config.upgrade_grace
     };
     let settled = broker.upgrade.settled(format, grace);
-    // No earlier release can be a member of a cluster that has an id.
+    // A cluster has nothing to roll back to below the release that gave it its ID.
     match broker.shards.history().provenance() {
-        Provenance::Known(_) => settled.max(WITH_CLUSTER_ID),
+        Provenance::Known(history) => settled
+            .max(WITH_CLUSTER_ID)
+            .max(history.first_version.min(format)),
         Provenance::Unknown | Provenance::Pending(_) => settled,
     }
 }
@@ -107,6 +109,7 @@ pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
         let peers = broker.peers().into_iter().map(reported);
         History {
             directories: peers.chain([(broker.node, own)]).collect(),
+            first_version: version,
             ..History::new(Origin::Upgrade)
         }
     };

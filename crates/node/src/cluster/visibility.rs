@@ -46,13 +46,17 @@ impl Visibility {
         peers.map(|peer| (peer, self.clients.get(peer))).collect()
     }
 
-    /// Waits until every peer that has clients has seen `needed`. A peer that is declared down or
-    /// is catching up has no clients.
+    /// Waits until every peer that has clients has delivered the messages of the entries up to
+    /// `needed`. A peer that is declared down or is catching up has no clients.
     pub(crate) async fn everywhere(&self, broker: &Broker, needed: &Seen) {
         let has_seen = |reply: &AwaitSeenReply| reply.seen || reply.idle;
         let clients = self.clients(broker).into_iter();
+        let request = AwaitSeenRequest {
+            delivered: true,
+            ..to_proto(needed)
+        };
         let queries =
-            clients.map(|(peer, client)| query_until(broker, peer, client, needed, has_seen));
+            clients.map(|(peer, client)| query_until(broker, peer, client, &request, has_seen));
         join_all(queries).await;
     }
 
@@ -229,7 +233,7 @@ async fn query(
     needed: &Seen,
 ) -> PeerOutcome {
     let has_seen = |reply: &AwaitSeenReply| reply.seen;
-    let Some(reply) = query_until(broker, peer, client, needed, has_seen).await else {
+    let Some(reply) = query_until(broker, peer, client, &to_proto(needed), has_seen).await else {
         return PeerOutcome::Down(peer);
     };
     let nodes = reply.long_over.into_iter();
@@ -242,14 +246,14 @@ async fn query_until(
     broker: &Broker,
     peer: NodeId,
     mut client: PeersClient<PeerChannel>,
-    needed: &Seen,
+    request: &AwaitSeenRequest,
     is_enough: impl Fn(&AwaitSeenReply) -> bool,
 ) -> Option<AwaitSeenReply> {
     loop {
         if !broker.live_nodes().contains_key(&peer) {
             return None;
         }
-        let call = client.await_seen(to_proto(needed));
+        let call = client.await_seen(request.clone());
         match timeout(broker.lease.duration(), call).await {
             Ok(Ok(reply)) if is_enough(reply.get_ref()) => return Some(reply.into_inner()),
             Ok(Ok(_)) => {}
@@ -273,6 +277,7 @@ fn to_proto(needed: &Seen) -> AwaitSeenRequest {
     AwaitSeenRequest {
         shards: shards.collect(),
         announcements: announcements.collect(),
+        delivered: false,
     }
 }
 

@@ -8,6 +8,7 @@ use codec::{
 };
 use raft_store::{Acknowledgement, RetainedRest};
 use session::{Body, Delivery, DropCause, Input, Output, Resend, StoredMessage, Subscription};
+use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::connection::Connection;
@@ -162,6 +163,7 @@ impl Connection {
 
     /// Sends a message from the session's shard. Its expiry is measured in shard time.
     fn send_hosted(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery) {
+        self.release_held(position);
         let Some(stored) = self.content(&delivery.body) else {
             // The session has ended, and a `Close` will follow.
             tracing::debug!(
@@ -182,6 +184,8 @@ impl Connection {
         let transmission = self.transmission(position);
         if transmission == Transmission::Repeated {
             count::redelivered();
+        } else if self.drop_if_superseded(delivery, &stored) {
+            return self.complete_dropped(position, packet_id, delivery.qos);
         }
         let now = match stored.expires_at {
             Some(_) => self.shard_time(),
@@ -200,7 +204,7 @@ impl Connection {
         }
     }
 
-    /// Completes a message of a hosted session that is denied or has expired.
+    /// Completes a message of a hosted session that is denied, superseded or expired.
     pub(super) fn complete_dropped(&mut self, position: u64, packet_id: PacketId, qos: Qos) {
         // The client may have received this QoS 2 message on an earlier connection. It then holds
         // the packet ID until PUBREL, so continue with PUBREL. A client that never received the
@@ -228,13 +232,19 @@ impl Connection {
     }
 
     /// Delivers a message from the live plane.
-    pub(super) fn on_live(&mut self, delivery: Delivery) -> Result<(), End> {
+    pub(super) fn on_live(
+        &mut self,
+        delivery: Delivery,
+        granted: Qos,
+        since: Option<Instant>,
+    ) -> Result<(), End> {
         let Body::Here(stored) = &delivery.body else {
             return Ok(());
         };
         let stored = Arc::clone(stored);
         self.record_live_version(&stored);
-        match &mut self.session_store {
+        self.sends_since = since;
+        let result = match &mut self.session_store {
             SessionStore::Transient(session) if delivery.qos != Qos::AtMostOnce => {
                 let mut outputs = std::mem::take(&mut self.outputs);
                 session.apply(self.now, Input::Deliver(delivery), &mut outputs);
@@ -242,10 +252,12 @@ impl Connection {
             }
             // A QoS 0 delivery does not change the session.
             SessionStore::Hosted(_) | SessionStore::Transient(_) => {
-                self.send_at_most_once(&delivery);
+                self.send_in_order(delivery, granted);
                 Ok(())
             }
-        }
+        };
+        self.sends_since = None;
+        result
     }
 
     /// Sends a QoS 0 delivery unless it has expired.
@@ -266,6 +278,9 @@ impl Connection {
                 self.client.message_dropped(topic, LossCause::Acl);
                 return self.complete_unsent(packet_id, delivery.qos, ReasonCode::NotAuthorized);
             }
+            if self.drop_if_superseded(delivery, stored) {
+                return self.complete_unsent(packet_id, delivery.qos, ReasonCode::UnspecifiedError);
+            }
             let waited_s = match stored.expires_at {
                 Some(_) => stored.waited_s(clock::timestamp()),
                 None => 0,
@@ -280,10 +295,13 @@ impl Connection {
         for output in outputs.drain(..) {
             match output {
                 Output::Send {
+                    position,
                     packet_id,
                     delivery,
-                    ..
                 } => {
+                    if let Some(position) = position {
+                        self.release_held(position);
+                    }
                     self.send_live_copy(packet_id, &delivery);
                 }
                 Output::Released { body } => self.shared_done(body),
@@ -366,6 +384,9 @@ impl Connection {
             return;
         }
         self.outbound_aliases.sent(&message.topic, topic_form);
+        if delivery.share.is_none() {
+            self.record_sent_version(stored);
+        }
         let is_repeated = transmission == Transmission::Repeated;
         let client_id = self.client.client_id.as_str();
         trace::sent(client_id, packet_id, message, is_repeated);

@@ -111,7 +111,7 @@ impl Connection {
             },
             SessionStore::Hosted(_) => Backlog::default(),
         };
-        if let Some(behind) = self.unsent.changed(queued) {
+        if let Some(behind) = self.unsent.changed(queued.plus(self.retained.held())) {
             self.mailbox.settle(behind);
         }
         let buffered = self.wire.count();
@@ -176,12 +176,11 @@ impl Connection {
                 self.on_send_pubrel(packet_id, reason_code, pubrec_position);
                 Ok(())
             }
-            Mail::Live { delivery, since } => {
-                self.sends_since = since;
-                let result = self.on_live(delivery);
-                self.sends_since = None;
-                result
-            }
+            Mail::Live {
+                delivery,
+                granted,
+                since,
+            } => self.on_live(delivery, granted, since),
             Mail::LiveShared(shared) => self.on_live_shared(*shared),
             Mail::Shared { tag, outcome } => self
                 .publishes

@@ -16,14 +16,24 @@ impl Connection {
         }
     }
 
-    /// Returns whether the next packet is another retained PUBLISH and can be parked. QoS 2 is
-    /// excluded, because a duplicate can be detected only after the earlier packets have been
-    /// processed.
-    pub(super) fn next_may_join_parked(&self) -> bool {
+    /// Returns whether the next packet must wait for earlier retained PUBLISHes.
+    ///
+    /// Only another retained PUBLISH at the same QoS is stored concurrently. QoS 2 is excluded,
+    /// because a duplicate can be detected only after the earlier packets have been processed.
+    /// Each QoS takes its own route, so a change of QoS also waits for the acknowledgements.
+    pub(super) fn next_must_follow_retained(&self) -> bool {
+        let Some(newest) = self.parked.newest else {
+            return false;
+        };
         let next = self.wire.peek();
-        next.is_retained_publish()
-            && matches!(next.publish_qos(), Some(Qos::AtMostOnce | Qos::AtLeastOnce))
-            && !self.parked.is_full(&self.broker.config)
+        let is_retained = next.is_retained_publish();
+        if is_retained && next.publish_qos() != Some(newest.qos) {
+            return !self.parked.is_empty() || self.publishes.has_upto(newest.tag);
+        }
+        let may_join = is_retained
+            && newest.qos != Qos::ExactlyOnce
+            && !self.parked.is_full(&self.broker.config);
+        !self.parked.is_empty() && !may_join
     }
 
     /// Returns whether the next packet is PINGREQ or DISCONNECT, which are processed immediately

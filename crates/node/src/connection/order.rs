@@ -25,7 +25,7 @@ pub(super) enum EarlierMessages {
 
 impl Connection {
     /// Returns whether the next packet is a QoS 2 PUBLISH that had to wait at the last check.
-    pub(super) fn waits_for_earlier_messages(&self) -> bool {
+    fn waits_for_earlier_messages(&self) -> bool {
         let are_pending = matches!(
             self.earlier_messages,
             EarlierMessages::InOutbox(_) | EarlierMessages::InFlight

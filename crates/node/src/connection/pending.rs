@@ -62,6 +62,16 @@ pub(super) struct ParkedPublishes {
     bytes: usize,
     /// Total length of their `rejected_after`.
     rejected: usize,
+    /// The connection's newest retained PUBLISH, even if it has left this queue.
+    pub(super) newest: Option<NewestRetained>,
+}
+
+/// What a retained PUBLISH at another QoS must not overtake.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewestRetained {
+    pub(super) qos: Qos,
+    /// A tag that is at least that of its acknowledgement; 0 if it has none, or is not forwarded yet.
+    pub(super) tag: u64,
 }
 
 /// A retained PUBLISH whose message is being stored.
@@ -97,6 +107,8 @@ impl ParkedPublishes {
 
     /// Adds a PUBLISH whose message is being stored.
     pub(super) fn begin(&mut self, publish: ParkedPublish) {
+        let qos = publish.message.qos;
+        self.newest = Some(NewestRetained { qos, tag: 0 });
         self.bytes = self.bytes.saturating_add(publish.message.size());
         self.publishes.push_back(publish);
     }
@@ -177,6 +189,12 @@ impl PendingPublishes {
     /// Returns whether no PUBLISH or PUBREL is in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.publishes.is_empty() && self.releases.is_empty()
+    }
+
+    /// Returns whether a PUBLISH with this tag or an earlier one is in flight.
+    pub(super) fn has_upto(&self, tag: u64) -> bool {
+        let oldest = self.publishes.front();
+        oldest.is_some_and(|oldest| oldest.tag <= tag)
     }
 
     /// Adds a PUBLISH that is now in flight.

@@ -7,17 +7,14 @@ use raft_store::{Command, NodeId, Response, ShardId, encode_message, model::comm
 use session::{Input, Output};
 
 use crate::base::clock;
-use crate::base::proto::LivePublish;
-use crate::base::proto::live_item::Kind as ItemKind;
 use crate::cluster::overload::is_stored;
 use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::pending::PendingPublish;
 use crate::connection::session_store::SessionStore;
-use crate::delivery::delayed_acks::Hold;
 use crate::delivery::incarnation::Destination;
-use crate::delivery::registry::LiveMessage;
+use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared::{SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
@@ -249,21 +246,19 @@ impl Connection {
                 .get_or_insert_with(|| encode_message(message))
                 .clone();
             let bytes = message.len();
-            let publish = LivePublish {
-                client_id: self.client.client_id.as_str().to_owned(),
-                epoch: self.client.epoch.0,
-                message,
-                retained_version,
-            };
+            let publisher = (&self.client.client_id, self.client.epoch);
+            let item = (self.local).live_publish(publisher, message, retained_version);
             let waiter = tag.map(|tag| {
                 remote = remote.saturating_add(1);
                 LiveWaiter::new(self.mailbox.clone(), tag)
             });
-            let sent = link.send(ItemKind::Publish(publish), bytes, waiter);
-            self.waits_for = link
-                .is_full()
-                .then_some(Destination::Peer(*node))
-                .or(self.waits_for);
+            let sent = link.send(item, bytes, waiter);
+            if link.is_full() {
+                self.waits_for = Some(Destination::Peer(*node));
+            } else if link.paused.contains(&self.client.client_id) {
+                self.waits_for
+                    .get_or_insert(Destination::Subscribers(*node));
+            }
             if tag.is_none() {
                 self.sent_without_receipt(*node, sent);
             }
@@ -272,8 +267,8 @@ impl Connection {
         (remote.saturating_add(slow_here), matched_here)
     }
 
-    /// Delivers a message to this node's connected sessions. Returns the number of slow subscribers
-    /// that delay the acknowledgement (0 or 1), and whether a session matched.
+    /// Delivers a message to this node's connected sessions. Returns the number of holds that
+    /// delay the acknowledgement (0 or 1), and whether a session matched.
     fn deliver_here(
         &mut self,
         message: &Message,
@@ -290,16 +285,14 @@ impl Connection {
             retained_version,
             since: Some(self.arrived),
         };
-        let delivered = registry.deliver(&self.client.client_id, &live_message);
-        if delivered.must_pause {
-            self.waits_for = Some(Destination::Subscribers);
+        let source = tag.map_or(Source::Unacknowledged, |tag| {
+            Source::Here(&self.mailbox, tag)
+        });
+        let delivered = registry.deliver(&self.client.client_id, &live_message, source);
+        if delivered.is_held {
+            self.wait_if_full(Destination::Subscribers(self.broker.node));
         }
-        let (Some(tag), Some(lagging)) = (tag, &delivered.lagging) else {
-            return (0, delivered.matched > 0);
-        };
-        let waiter = LiveWaiter::new(Arc::clone(&self.mailbox), tag);
-        let is_held = lagging.hold(Hold::Here(waiter)).is_ok();
-        (u32::from(is_held), delivered.matched > 0)
+        (u32::from(delivered.is_held), delivered.is_matched)
     }
 
     /// Handles QoS 2 from a hosted session. Its shard records the packet ID and queues the message
@@ -318,6 +311,9 @@ impl Connection {
         let nodes = wills::incarnations(&self.local, &routes.nodes);
         let shared = wills::shared_targets(&self.local, routes.shared, Qos::ExactlyOnce);
         let matched = !routes.shards.is_empty() || !nodes.is_empty() || !shared.is_empty();
+        for node in routes.nodes {
+            self.wait_if_full(Destination::Subscribers(node));
+        }
         let bytes = message.size();
         let command = Command::ReceiveExactlyOnce(command::ReceiveExactlyOnce {
             client_id: self.client.client_id.clone(),

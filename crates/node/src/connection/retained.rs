@@ -10,20 +10,21 @@
 //! stale value. QoS 1 and 2 copies for a hosted session go through its shard, which tracks the
 //! versions that it has delivered.
 //!
-//! A read advances page by page as the client consumes its output (G9). With each page, a hosted
-//! session stores the position reached. If the connection is lost, the next one resumes from there
-//! on any node (`resume_retained_reads`).
+//! A read advances page by page as the client consumes its output (G9), and takes turns with the
+//! session's backlog. With each page, a hosted session stores the position reached. If the
+//! connection is lost, the next one resumes from there on any node (`resume_retained_reads`).
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
 use codec::{Qos, TopicFilter, TopicName};
-use raft_store::{Command, RetainedCopy, RetainedRest, ShardId, model::command};
+use raft_store::{Command, QueueExtent, RetainedCopy, RetainedRest, ShardId, model::command};
 use session::{Body, Delivery, Input, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
 use crate::base::clock;
+use crate::base::thresholds::Threshold;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::end::End;
@@ -33,14 +34,18 @@ use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 
+mod order;
+mod ordering;
 mod reads;
 mod stores;
 
+use order::StoredCopy;
 pub(super) use reads::{Barrier, FilterRead, RetainedReads};
-use reads::{Read, ReadPositions};
+use reads::{Read, ReadPositions, Round};
 
-/// Maximum number of messages per page.
-const PAGE_MESSAGES_MAX: usize = 64;
+/// Number and size of the messages that a read adds to a backlog at a time, which one page may exceed.
+const ROUND_MESSAGES_MAX: u64 = 1024;
+const ROUND_BYTES_MAX: u64 = 1024 * 1024;
 /// Maximum size of a page; one message may exceed it.
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Pages read before yielding to other tasks.
@@ -174,6 +179,7 @@ impl Connection {
             newest: vec![0; usize::from(self.broker.shards.count())],
             delivering: false,
             at_most_once: Vec::new(),
+            queue_end: 0,
             tracked_by_shard: hosted,
         });
         let waits = !barriers.is_empty();
@@ -198,10 +204,11 @@ impl Connection {
         let read = self.retained.reads.iter_mut().find(|read| read.tag == tag);
         let Some(read) = read else { return Ok(()) };
         read.delivering = false;
+        let queue_end = read.queue_end;
         for copy in mem::take(&mut read.at_most_once) {
             // A newer version may have been delivered live in the meantime.
             if !self.retained.is_stale(&copy.message.topic, copy.version) {
-                self.send_retained(copy)?;
+                self.send_retained(copy, queue_end)?;
             }
         }
         Ok(())
@@ -209,65 +216,106 @@ impl Connection {
 
     /// Reads further pages while the client keeps up.
     pub(super) fn read_retained(&mut self) -> Result<(), End> {
+        self.retained.is_behind_fan_out = false;
         self.retained.paused = false;
-        for page in 0.. {
-            if !self.takes_retained() {
+        for _ in 0..PAGES_PER_PASS_MAX {
+            if !self.read_next_page()? {
                 self.save_positions();
                 return Ok(());
             }
-            if page >= PAGES_PER_PASS_MAX {
-                self.retained.paused = true;
-                return Ok(());
-            }
-            let Some(read) = self.retained.reads.front() else {
-                return Ok(());
-            };
-            let tag = read.tag;
-            let Some(wanted) = read.filters.front().cloned() else {
-                self.end_retained_read();
-                continue;
-            };
-            let one_topic = wanted.is_for_one_topic();
-            let shard = one_topic
-                .as_ref()
-                .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
-            let (page, continue_after) = self.read_page(&wanted, shard)?;
-            self.refresh_policy()?;
-            self.retained.advance(match continue_after {
-                Some(after) => Some((shard, Some(after))),
-                None if one_topic.is_some() => None,
-                None => self.next_shard(shard).map(|next| (next, None)),
-            });
-            self.send_page(tag, page)?;
         }
+        self.retained.paused = true;
         Ok(())
+    }
+
+    /// Sends the next page, or ends the oldest read. Returns false if the read has to wait.
+    fn read_next_page(&mut self) -> Result<bool, End> {
+        let Some(read) = self.retained.reads.front().filter(|it| self.is_ready(it)) else {
+            return Ok(false);
+        };
+        let tag = read.tag;
+        let Some(wanted) = read.filters.front().cloned() else {
+            self.end_retained_read();
+            return Ok(true);
+        };
+        let queue = self.queue_extent();
+        if !self.is_turn_of_read(&queue) {
+            return Ok(false);
+        }
+        let one_topic = wanted.is_for_one_topic();
+        let shard = one_topic
+            .as_ref()
+            .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
+        let (page, continue_after) = self.read_page(&wanted, shard, &queue)?;
+        let bytes: usize = page.iter().map(|copy| copy.message.size()).sum();
+        if queue.queued() > 0 && u64::try_from(bytes).unwrap_or(u64::MAX) > queue.spare_bytes {
+            return Ok(false);
+        }
+        self.retained.is_behind_fan_out = page.iter().any(|copy| {
+            let (topic, version) = (&copy.message.topic, copy.version);
+            self.local.registry.fan_out.has_older(topic, version)
+                || self.is_fanning_out(topic, version)
+        });
+        if self.retained.is_behind_fan_out {
+            return Ok(false);
+        }
+        self.refresh_policy()?;
+        self.retained.advance(match continue_after {
+            Some(after) => Some((shard, Some(after))),
+            None if one_topic.is_some() => None,
+            None => self.next_shard(shard).map(|next| (next, None)),
+        });
+        for copy in &page {
+            let stored = StoredCopy {
+                shard,
+                version: copy.version,
+                created_by: wanted.is_new.then_some(tag),
+            };
+            let order = self.retained.order.get_or_insert_default();
+            order.record_read(&copy.message.topic, stored);
+        }
+        if !page.is_empty() {
+            let round = &mut self.retained.round;
+            round.left = round
+                .left
+                .saturating_sub(u64::try_from(page.len()).unwrap_or(0));
+            round.left_bytes = round
+                .left_bytes
+                .saturating_sub(u64::try_from(bytes).unwrap_or(0));
+            round.end = None;
+        }
+        self.send_page(tag, page, queue.end)?;
+        Ok(true)
     }
 
     fn next_shard(&self, shard: ShardId) -> Option<ShardId> {
         self.local.shards().find(|next| *next > shard)
     }
 
-    /// Returns whether the next page may be read: the barriers have completed, and the client has
-    /// consumed the previous pages.
-    fn takes_retained(&self) -> bool {
-        let Some(read) = self.retained.reads.front() else {
-            return false;
-        };
+    /// Returns whether a read may continue: its barriers have completed, and the client has consumed
+    /// its output.
+    fn is_ready(&self, read: &Read) -> bool {
         let ready = read.barriers.is_empty() && !read.delivering && !self.wire.is_unwritable;
-        ready && self.has_output_capacity() && self.broker.lease.is_held() && self.is_queue_empty()
+        ready && self.has_output_capacity() && self.broker.lease.is_held()
     }
 
-    fn is_queue_empty(&self) -> bool {
-        match &self.session_store {
-            SessionStore::Transient(session) => session.queue_len() == 0,
-            SessionStore::Hosted(_) => {
-                let shard = self.broker.shards.shard(self.client.shard);
-                let client_id = &self.client.client_id;
-                shard.is_none_or(|shard| {
-                    shard.with_machine(|machine| machine.queue_len(client_id)) == 0
-                })
-            }
+    /// Returns whether a page may be added to the session's queue. Beside a backlog, each round adds
+    /// about as many messages as are queued.
+    fn is_turn_of_read(&mut self, queue: &QueueExtent) -> bool {
+        let round = &mut self.retained.round;
+        if queue.queued() == 0 {
+            *round = Round::default();
+            return true;
         }
+        if round.left == 0 || round.left_bytes == 0 {
+            if queue.head < *round.end.get_or_insert(queue.end) {
+                return false;
+            }
+            count::reached(Threshold::ReplayPageMessages);
+            round.left = queue.queued().min(ROUND_MESSAGES_MAX);
+            round.left_bytes = ROUND_BYTES_MAX;
+        }
+        queue.spare_messages > 0 && queue.spare_bytes > 0
     }
 
     /// Reads one page for one filter from the local replica, and returns it with the start of the
@@ -276,16 +324,17 @@ impl Connection {
         &self,
         wanted: &FilterRead,
         shard: ShardId,
+        queue: &QueueExtent,
     ) -> Result<(Vec<RetainedCopy>, Option<TopicName>), End> {
         let newest = wanted.rest.newest.get(usize::from(shard.0));
         let newest = newest.copied().unwrap_or(0);
         let Some(shard) = self.broker.shards.shard(shard) else {
             return Ok((Vec::new(), None));
         };
-        let limits = self.broker.limits();
-        let messages_max = usize::try_from(limits.queue_max_messages).unwrap_or(usize::MAX);
-        let messages_max = messages_max.min(PAGE_MESSAGES_MAX);
-        let bytes_max = limits.queue_max_bytes.min(PAGE_BYTES_MAX);
+        let messages_max = usize::try_from(queue.spare_messages).unwrap_or(usize::MAX);
+        let messages_max = messages_max.clamp(1, Threshold::ReplayPageMessages.get());
+        // The last message of a page may exceed its size.
+        let bytes_max = (queue.spare_bytes / 2).clamp(1, PAGE_BYTES_MAX);
         let after = wanted.rest.after.as_ref();
         // After a failed read, the next connection resumes from the same position.
         let page = shard.retained(&wanted.filter, after, messages_max, bytes_max);
@@ -305,8 +354,9 @@ impl Connection {
         Ok((copies, page.continue_after))
     }
 
-    /// Sends a page directly to the client or, for a hosted session, through its shard.
-    fn send_page(&mut self, tag: u64, page: Vec<RetainedCopy>) -> Result<(), End> {
+    /// Sends a page directly to the client or, for a hosted session, through its shard. Its QoS 0
+    /// copies follow the deliveries below `queue_end`.
+    fn send_page(&mut self, tag: u64, page: Vec<RetainedCopy>, queue_end: u64) -> Result<(), End> {
         let hosted = matches!(self.session_store, SessionStore::Hosted(_));
         let mut through_shard = Vec::new();
         for copy in page {
@@ -321,7 +371,7 @@ impl Connection {
             if hosted {
                 through_shard.push(copy);
             } else {
-                self.send_retained(copy)?;
+                self.send_retained(copy, queue_end)?;
             }
         }
         if !through_shard.is_empty() {
@@ -331,6 +381,7 @@ impl Connection {
             if let Some(read) = self.retained.reads.front_mut() {
                 read.delivering = true;
                 read.at_most_once = at_most_once;
+                read.queue_end = queue_end;
             }
             self.deliver_retained(tag, copies, false);
         }
@@ -346,7 +397,7 @@ impl Connection {
         }
     }
 
-    fn send_retained(&mut self, copy: RetainedCopy) -> Result<(), End> {
+    fn send_retained(&mut self, copy: RetainedCopy, queue_end: u64) -> Result<(), End> {
         let stored = StoredMessage {
             id: 0,
             message: copy.message,
@@ -362,14 +413,14 @@ impl Connection {
             share: None,
         };
         match &mut self.session_store {
-            SessionStore::Hosted(_) => {
-                self.send_at_most_once(&delivery);
-                Ok(())
-            }
-            SessionStore::Transient(session) => {
+            SessionStore::Transient(session) if delivery.qos != Qos::AtMostOnce => {
                 let mut outputs = Vec::new();
                 session.apply(clock::timestamp(), Input::Deliver(delivery), &mut outputs);
                 self.apply_outputs(outputs)
+            }
+            SessionStore::Hosted(_) | SessionStore::Transient(_) => {
+                self.hold(delivery, Some(queue_end));
+                Ok(())
             }
         }
     }

@@ -428,7 +428,7 @@ impl Connection {
     }
 }
 
-/// With Retain Handling 1, keeps only the reads of new subscriptions [MQTT-3.3.1-10].
+/// Marks the reads of new subscriptions. With Retain Handling 1, keeps only those [MQTT-3.3.1-10].
 fn keep_new(
     wanted: &mut Option<Vec<FilterRead>>,
     accepted: &[(TopicFilter, Subscription)],
@@ -447,4 +447,12 @@ fn keep_new(
         .map(|((filter, _), _)| filter)
         .collect();
     wanted.retain(|wanted| !old.contains(wanted.filter()));
+    let created = accepted
+        .iter()
+        .zip(existed)
+        .filter(|(_, existed)| !**existed);
+    let created: BTreeSet<&TopicFilter> = created.map(|((filter, _), _)| filter).collect();
+    for wanted in wanted {
+        wanted.is_new = created.contains(wanted.filter());
+    }
 }

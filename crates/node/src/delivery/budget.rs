@@ -27,8 +27,8 @@ pub(crate) const LARGE_BYTES: usize = 1024;
 /// Cost of a queued message in addition to its content: its mail or queue entry, and part of its
 /// body.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
-/// Number of connections that write a slice of a shared payload before other tasks have a turn.
-const SLICES_PER_TURN: usize = 32;
+/// Number of tasks that do a piece of broadcast work before all other tasks have a turn.
+const CONCURRENT_TURNS_MAX: usize = 32;
 
 /// The limit and current usage of a node's buffer memory.
 #[derive(Debug)]
@@ -37,8 +37,8 @@ pub(crate) struct Budget {
     used: AtomicUsize,
     /// The payloads that connections are writing, each under two keys.
     payloads: Mutex<HashMap<PayloadKey, Weak<SharedPayload>>>,
-    /// Limits the connections that write a slice of a payload in one turn of the node's tasks.
-    slice_turns: Semaphore,
+    /// Shared by the fan-out queue and the connections that write a slice of a payload.
+    turns: Semaphore,
 }
 
 impl Budget {
@@ -48,7 +48,7 @@ impl Budget {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
             payloads: Mutex::default(),
-            slice_turns: Semaphore::new(SLICES_PER_TURN),
+            turns: Semaphore::new(CONCURRENT_TURNS_MAX),
         })
     }
 
@@ -121,9 +121,12 @@ impl Budget {
         shared
     }
 
-    /// Returns whether connections are waiting for a turn to write a shared payload.
-    pub(crate) fn has_waiting_writers(&self) -> bool {
-        self.slice_turns.available_permits() < SLICES_PER_TURN
+    /// Waits until the caller may do its next piece of broadcast work. Turns are granted in order,
+    /// so the fan-out queue cannot outrun the connections that write its messages. Cancel-safe.
+    pub(crate) async fn turn(&self) {
+        // The semaphore is never closed.
+        let _permit = self.turns.acquire().await;
+        yield_now().await;
     }
 
     fn add(&self, bytes: usize) {
@@ -153,9 +156,7 @@ enum PayloadKey {
 impl SharedPayload {
     /// Waits until the caller may write its next slice. Cancel-safe.
     pub(crate) async fn turn(&self) {
-        // The semaphore is never closed.
-        let _permit = self.budget.slice_turns.acquire().await;
-        yield_now().await;
+        self.budget.turn().await;
     }
 }
 

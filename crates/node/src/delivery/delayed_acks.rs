@@ -1,20 +1,23 @@
-//! Acknowledgements to local or remote publishers that are delayed by a slow subscriber.
+//! Acknowledgements to local or remote publishers that are delayed by a broadcast or a slow
+//! subscriber.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::delivery::mailbox::Mailbox;
+use crate::delivery::paused_publishers::Debt;
 use crate::delivery::waiter::LiveWaiter;
 
-/// A delayed acknowledgement. The message itself is already in the subscriber's mailbox.
+/// A delayed acknowledgement. The message itself is already in the fan-out queue or a mailbox.
 #[derive(Debug)]
 pub(crate) enum Hold {
     /// For a publisher connected to this node.
     Here(LiveWaiter),
     /// For a publisher on a peer, which identifies the message by its stream sequence number.
     Peer(Arc<Receipts>, u64),
+    /// For a publisher that has no acknowledgement to wait for.
+    Debt(Debt),
 }
 
 impl Hold {
@@ -23,6 +26,7 @@ impl Hold {
         match self {
             Self::Here(waiter) => waiter.released(),
             Self::Peer(receipts, sequence) => receipts.release(sequence),
+            Self::Debt(debt) => drop(debt),
         }
     }
 }
@@ -45,16 +49,10 @@ pub(crate) struct ReceiptUpdates {
 }
 
 impl Receipts {
-    /// Delays the acknowledgement of a message unless the `lagging` connection has caught up.
-    pub(crate) fn hold(self: &Arc<Self>, sequence: u64, lagging: &Arc<Mailbox>) {
-        // Record the hold first, so that its release cannot be reported before it.
+    /// Delays the acknowledgement of a message until the returned hold is released.
+    pub(crate) fn hold(self: &Arc<Self>, sequence: u64) -> Hold {
         self.lock().held.push(sequence);
-        if lagging
-            .hold(Hold::Peer(Arc::clone(self), sequence))
-            .is_err()
-        {
-            self.lock().held.pop();
-        }
+        Hold::Peer(Arc::clone(self), sequence)
     }
 
     fn release(&self, sequence: u64) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use codec::{ClientId, TopicFilter};
 use parking_lot::Mutex;
 use raft_store::{
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::proto::live_item::Kind as ItemKind;
-use crate::base::proto::{Announcement, AnnouncementSnapshot, NodeFence};
+use crate::base::proto::{Announcement, AnnouncementSnapshot, LivePublish, NodeFence};
 use crate::delivery::budget::Budget;
 use crate::delivery::former_wills::FormerWills;
 use crate::delivery::peer_streams::Links;
@@ -43,8 +44,8 @@ pub(crate) enum Destination {
     Peer(NodeId),
     /// The messages that this incarnation holds for members of shared subscriptions.
     Shared,
-    /// The local subscribers of a broadcast.
-    Subscribers,
+    /// The subscribers on a node, which has paused the publisher.
+    Subscribers(NodeId),
 }
 
 /// One incarnation of this node.
@@ -124,7 +125,7 @@ impl LocalIncarnation {
             local.spawn_until_ended(run);
         }
         let own = Arc::clone(&local);
-        local.spawn_until_ended(async move { own.registry.deliver_postponed().await });
+        local.spawn_until_ended(async move { own.registry.fan_out_in_turns().await });
         local
     }
 
@@ -162,13 +163,18 @@ impl LocalIncarnation {
         self.proposers.get(usize::from(shard.0))
     }
 
-    /// Returns whether the queue for `destination` has reached its limit.
-    pub(crate) fn is_full(&self, destination: Destination) -> bool {
+    /// Returns whether the queue for `destination` has reached its limit for this client.
+    pub(crate) fn is_full(&self, destination: Destination, client_id: &ClientId) -> bool {
         match destination {
             Destination::Shard(shard) => self.proposer(shard).is_some_and(|queue| queue.is_full()),
             Destination::Peer(peer) => self.links.get(&peer).is_some_and(|queue| queue.is_full()),
             Destination::Shared => self.held.is_full(),
-            Destination::Subscribers => self.registry.is_pausing(),
+            Destination::Subscribers(node) if node == self.id.node => {
+                self.registry.debts.paused.contains(client_id)
+            }
+            Destination::Subscribers(peer) => {
+                (self.links.get(&peer)).is_some_and(|link| link.paused.contains(client_id))
+            }
         }
     }
 
@@ -180,8 +186,8 @@ impl LocalIncarnation {
         Some(*peer)
     }
 
-    /// Waits until the queue for `destination` is below its limit.
-    pub(crate) async fn ready(&self, destination: Destination) {
+    /// Waits until the queue for `destination` is below its limit for this client.
+    pub(crate) async fn ready(&self, destination: Destination, client_id: &ClientId) {
         match destination {
             Destination::Shard(shard) => {
                 if let Some(proposer) = self.proposer(shard) {
@@ -194,7 +200,14 @@ impl LocalIncarnation {
                 }
             }
             Destination::Shared => self.held.ready().await,
-            Destination::Subscribers => self.registry.ready().await,
+            Destination::Subscribers(node) if node == self.id.node => {
+                self.registry.debts.paused.resumed(client_id).await;
+            }
+            Destination::Subscribers(peer) => {
+                if let Some(link) = self.links.get(&peer) {
+                    link.paused.resumed(client_id).await;
+                }
+            }
         }
     }
 
@@ -235,6 +248,22 @@ impl LocalIncarnation {
     /// Marks this incarnation as caught up; see [`Self::is_ready`].
     pub(crate) fn set_ready(&self) {
         self.ready.store(true, Ordering::Release);
+    }
+
+    /// Builds the item that carries an encoded message to a peer's subscribers.
+    pub(crate) fn live_publish(
+        &self,
+        (client_id, epoch): (&ClientId, Epoch),
+        message: Bytes,
+        retained_version: Option<u64>,
+    ) -> ItemKind {
+        ItemKind::Publish(LivePublish {
+            client_id: client_id.as_str().to_owned(),
+            epoch: epoch.0,
+            message,
+            retained_version,
+            applied: retained_version.map_or_else(Vec::new, |_| self.routes.applied().collect()),
+        })
     }
 
     /// Adds a transient session's filter. Returns the number of an announcement that covers it.

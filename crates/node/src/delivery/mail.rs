@@ -1,6 +1,6 @@
 //! The messages that other tasks send to a connection.
 
-use codec::{PacketId, ReasonCode, TopicFilter};
+use codec::{PacketId, Qos, ReasonCode, TopicFilter};
 use raft_store::{CloseReason, Effect, Response, RetainedRest};
 use session::{Delivery, Resend, Subscription};
 use tokio::time::Instant;
@@ -88,6 +88,8 @@ pub(crate) enum Mail {
     Live {
         /// The copy of the message.
         delivery: Delivery,
+        /// The highest QoS of the matching subscriptions.
+        granted: Qos,
         /// When the message arrived, if a client of this node published it.
         since: Option<Instant>,
     },

@@ -31,7 +31,7 @@ pub(crate) use crate::delivery::mail::{Mail, SharedDelivery};
 
 /// Live messages that may be queued for a connection even when the node's budget is exhausted. A
 /// connection that keeps up does not exceed this.
-const KEEPS_UP_MESSAGES: usize = 16;
+pub(super) const KEEPS_UP_MESSAGES: usize = 16;
 
 /// The result of queuing a live message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,11 +164,17 @@ impl Mailbox {
     pub(crate) fn push_live(
         self: &Arc<Self>,
         delivery: Delivery,
+        granted: Qos,
         bytes: usize,
         since: Option<Instant>,
     ) -> LiveOutcome {
         let qos = delivery.qos;
-        let outcome = self.push_bounded(Mail::Live { delivery, since }, qos, bytes);
+        let mail = Mail::Live {
+            delivery,
+            granted,
+            since,
+        };
+        let outcome = self.push_bounded(mail, qos, bytes);
         if matches!(outcome, LiveOutcome::Full(_)) && qos != Qos::AtMostOnce {
             self.push(Mail::Close(CloseReason::QueueFull));
         }
@@ -423,7 +429,7 @@ mod tests {
     }
 
     fn push(mailbox: &Arc<Mailbox>, qos: Qos) -> LiveOutcome {
-        mailbox.push_live(delivery(qos), SIZE, None)
+        mailbox.push_live(delivery(qos), qos, SIZE, None)
     }
 
     /// Returns a subscriber at its high-water mark and a publisher with `held` delayed

@@ -5,10 +5,11 @@
 //! position that the peer reports. When the peer's incarnation ends, all waiters are notified,
 //! because its transient sessions no longer exist.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use codec::ClientId;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Dialer, Incarnation, NodeId, PeerChannel};
 use tokio::sync::{Notify, mpsc};
@@ -21,6 +22,7 @@ use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{LiveAck, LiveFrame, LiveHello, LiveItem};
 use crate::delivery::incarnation::IncarnationId;
+use crate::delivery::paused_publishers::PausedPublishers;
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::count;
 
@@ -47,6 +49,8 @@ pub(crate) struct Link {
     /// Notified when items are removed from the queue.
     drained: Notify,
     bytes_sent: metrics::Counter,
+    /// The publishers that the peer has paused; empty while no stream is open.
+    pub(crate) paused: PausedPublishers,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +118,7 @@ impl Link {
             queued: Notify::new(),
             drained: Notify::new(),
             bytes_sent: count::peer_sent_bytes(peer.0),
+            paused: PausedPublishers::default(),
         }
     }
 
@@ -273,6 +278,7 @@ impl Link {
                 tracing::debug!(peer = %self.peer, %error, "live stream ended");
             }
             // Releases cannot arrive on a closed stream, so release all waiters now.
+            self.paused.set(BTreeSet::new());
             let held = std::mem::take(&mut self.lock().held);
             for waiter in held.into_values() {
                 waiter.released();
@@ -315,10 +321,14 @@ impl Link {
             let next = self.next_after(sent);
             tokio::select! {
                 ack = acks.message() => {
-                    let LiveAck { kind, held, released } = ack?.ok_or(StreamError::Closed)?;
+                    let LiveAck { kind, held, released, paused } = ack?.ok_or(StreamError::Closed)?;
                     let Some(AckKind::Upto(upto)) = kind else {
                         return Err(StreamError::UnexpectedResponse);
                     };
+                    if let Some(paused) = paused {
+                        let names = paused.client_ids.iter().map(String::as_str);
+                        self.paused.set(names.filter_map(|name| ClientId::new(name).ok()).collect());
+                    }
                     self.acknowledged(to, upto, &held);
                     self.released(to, &released);
                 }

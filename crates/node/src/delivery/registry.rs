@@ -14,13 +14,15 @@ use router::{Affinity, Router, SharedTable};
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
-use crate::delivery::broadcast_pace::BroadcastPace;
 use crate::delivery::budget::{Budget, LARGE_BYTES};
 use crate::delivery::connect_order::Turns;
 use crate::delivery::connection_status::ConnectionDetails;
+use crate::delivery::fan_out::FanOut;
 use crate::delivery::mailbox::{LiveOutcome, Mailbox, SharedDelivery};
-use crate::delivery::postponed::Postponed;
+use crate::delivery::paused_publishers::Debts;
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
+
+pub(crate) use deliver::Source;
 
 /// The connections of one incarnation of this node.
 #[derive(Debug)]
@@ -34,9 +36,11 @@ pub(crate) struct Registry {
     turn: AtomicU64,
     /// Orders the CONNECTs of each client.
     pub(crate) turns: Turns,
-    /// Paces messages with many subscribers.
-    broadcasts: BroadcastPace,
-    postponed: Postponed,
+    /// Broadcasts that have not reached all of their recipients.
+    pub(crate) fan_out: FanOut,
+    /// The publishers whose messages wait here without an acknowledgement to delay.
+    pub(crate) debts: Arc<Debts>,
+    budget: Arc<Budget>,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
     /// Number of fences. Every message checks it, and it is almost always 0.
     fence_count: AtomicUsize,
@@ -48,6 +52,8 @@ struct LiveTable {
     router: Router<ConnectionId>,
     shared: SharedTable<ConnectionId, router::Subscription>,
     connections: HashMap<ConnectionId, LiveConnection>,
+    /// Increases whenever a subscription is added, replaced or removed.
+    version: u64,
 }
 
 #[derive(Debug)]
@@ -57,8 +63,6 @@ struct LiveConnection {
     /// Whether the session is hosted in a shard, which then delivers at effective QoS 1 and 2.
     hosted: bool,
     mailbox: Arc<Mailbox>,
-    /// Subscriptions made while messages were postponed, with the first number that each receives.
-    later: BTreeMap<TopicFilter, u64>,
 }
 
 impl LiveConnection {
@@ -112,8 +116,9 @@ impl Registry {
             live: RwLock::default(),
             turn: AtomicU64::default(),
             turns: Turns::default(),
-            broadcasts: BroadcastPace::new(budget),
-            postponed: Postponed::default(),
+            fan_out: FanOut::default(),
+            debts: Arc::default(),
+            budget: Arc::clone(budget),
             fences: Mutex::default(),
             fence_count: AtomicUsize::default(),
         }
@@ -195,7 +200,6 @@ impl Registry {
                 user: None,
                 hosted,
                 mailbox,
-                later: BTreeMap::new(),
             },
         );
     }
@@ -225,12 +229,7 @@ impl Registry {
         } else {
             live.router.subscribe(connection, filter, subscription)
         };
-        if replaced.is_none()
-            && let Some(first) = self.postponed.next_number()
-            && let Some(connection) = live.connections.get_mut(&connection)
-        {
-            connection.later.insert(filter.detached(), first);
-        }
+        live.version = live.version.wrapping_add(1);
         replaced.is_some()
     }
 
@@ -253,9 +252,7 @@ impl Registry {
         } else {
             live.router.unsubscribe(&connection, filter);
         }
-        if let Some(connection) = live.connections.get_mut(&connection) {
-            connection.later.remove(filter);
-        }
+        live.version = live.version.wrapping_add(1);
     }
 
     /// Counts the subscriptions of local transient sessions: exact, wildcard and shared.
@@ -331,7 +328,11 @@ impl Registry {
                     let shared = SharedDelivery { delivery, origin };
                     connection.mailbox.push_shared(shared, bytes)
                 }
-                None => connection.mailbox.push_live(delivery, bytes, None),
+                None => {
+                    connection
+                        .mailbox
+                        .push_live(delivery, subscription.options.qos, bytes, None)
+                }
             };
             match pushed {
                 LiveOutcome::Taken | LiveOutcome::Lagging => return SharedTaken::Placed,

@@ -325,11 +325,15 @@ impl RouteMap {
     /// subscription.
     pub(crate) fn seen(&self) -> Seen {
         let mut seen = self.listed();
-        for (shard, applied) in (0..).map(ShardId).zip(&self.applied) {
-            seen.subscription_index
-                .insert(shard, applied.load(Ordering::Acquire));
+        for (shard, applied) in (0..).map(ShardId).zip(self.applied()) {
+            seen.subscription_index.insert(shard, applied);
         }
         seen
+    }
+
+    /// Returns the index of the newest dispatched entry of each shard.
+    pub(crate) fn applied(&self) -> impl Iterator<Item = u64> {
+        (self.applied.iter()).map(|applied| applied.load(Ordering::Acquire))
     }
 
     /// Waits until this node has seen everything in `needed`. Cancel-safe.

@@ -363,6 +363,8 @@ pub(crate) enum LossCause {
     Reserved,
     RetainedFull,
     SessionEnded,
+    /// The subscriber gets a newer retained message on the topic instead.
+    Superseded,
     /// The message exceeds the subscriber's Maximum Packet Size.
     TooLarge,
     /// The topic exceeds the maximum length or number of levels.
@@ -414,6 +416,7 @@ impl LossCause {
                 "the retained message limit has been reached",
             ),
             Self::SessionEnded => row("session_ended", ReasonCode::Success, ""),
+            Self::Superseded => row("superseded", ReasonCode::Success, ""),
             Self::TooLarge => row("too_large", ReasonCode::Success, ""),
             Self::Topic => row(
                 "topic",

@@ -45,6 +45,10 @@ pub(crate) const SUBSCRIBERS_STUCK_TOTAL: &str = "holdfast_subscribers_stuck_tot
 pub(crate) const BUFFERS_BYTES: &str = "holdfast_buffers_bytes";
 /// Pauses in reading from a client that exceeded a rate limit. Label `reason`.
 pub(crate) const CLIENTS_THROTTLED_TOTAL: &str = "holdfast_clients_throttled_total";
+/// Connections that the node is not reading from. Label `reason`.
+pub(crate) const CONNECTIONS_BLOCKED: &str = "holdfast_connections_blocked";
+/// Times that an internal threshold of delivery was reached. Label `threshold`.
+pub(crate) const THRESHOLDS_REACHED_TOTAL: &str = "holdfast_thresholds_reached_total";
 /// Memory in use above which the state may not grow, or 0 if unlimited.
 pub(crate) const MEMORY_LIMIT_BYTES: &str = "holdfast_memory_limit_bytes";
 /// Requests rejected because a resource is short. Labels `request`, `resource`.

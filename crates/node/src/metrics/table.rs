@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 101] = [
+pub(crate) const TABLE: [Metric; 103] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -39,6 +39,14 @@ pub(crate) const TABLE: [Metric; 101] = [
     counter(
         CLIENTS_THROTTLED_TOTAL,
         "Times a client was delayed because of limits.connect_rate, limits.publish_rate or limits.byte_rate, by reason.",
+    ),
+    gauge(
+        CONNECTIONS_BLOCKED,
+        "Connections that the node is not reading from, by the reason that docs/limits.md explains.",
+    ),
+    counter(
+        THRESHOLDS_REACHED_TOTAL,
+        "Times an internal threshold of delivery was reached, by threshold. For diagnosis; the names may change.",
     ),
     gauge(
         MEMORY_LIMIT_BYTES,

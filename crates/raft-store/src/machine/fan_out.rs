@@ -184,6 +184,14 @@ impl Machine {
         self.fan_outs.lanes.contains_key(publisher)
     }
 
+    /// Returns whether an older version of a retained topic has not reached all matching sessions yet.
+    #[must_use]
+    pub fn has_older_fan_out(&self, topic: &TopicName, version: u64) -> bool {
+        let numbers = self.fan_outs.retained.get(topic).into_iter().flatten();
+        let mut pending = numbers.filter_map(|number| self.fan_outs.get(*number));
+        pending.any(|fan_out| fan_out.retained_version < Some(version))
+    }
+
     /// Returns the approximate memory of the pending fan-outs, without their bodies.
     #[must_use]
     pub fn fan_out_bytes(&self) -> u64 {

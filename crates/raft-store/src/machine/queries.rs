@@ -18,7 +18,63 @@ pub struct DueSession {
     pub epoch: Epoch,
 }
 
+/// The positions of a session's queue, and the part of its limits that a retained replay may use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueExtent {
+    /// The first position that the connection has not sent.
+    pub first_unsent: u64,
+    /// The position of the oldest queued delivery; `end` if there is none.
+    pub head: u64,
+    /// The position of the next delivery.
+    pub end: u64,
+    /// Messages that can be added below three quarters of the limit. The rest is left to live messages.
+    pub spare_messages: u64,
+    /// Bytes that can be added below three quarters of the limit.
+    pub spare_bytes: u64,
+}
+
+impl QueueExtent {
+    /// Returns the extent of a session in memory, whose connection sends each delivery immediately.
+    #[must_use]
+    pub fn of_session(session: &Session) -> Self {
+        let len = u64::try_from(session.queue_len()).unwrap_or(u64::MAX);
+        let end = session.meta().next_position;
+        Self::new(session, end, (len, session.queue_bytes()))
+    }
+
+    fn new(session: &Session, end: u64, (len, bytes): (u64, u64)) -> Self {
+        let limits = session.meta().limits;
+        let spare = |max: u64, used: u64| max.saturating_sub(max / 4).saturating_sub(used);
+        let head = end.saturating_sub(len);
+        Self {
+            first_unsent: head,
+            head,
+            end,
+            spare_messages: spare(limits.queue_messages_max.into(), len),
+            spare_bytes: spare(limits.queue_bytes_max, bytes),
+        }
+    }
+
+    /// Returns the number of queued deliveries.
+    #[must_use]
+    pub fn queued(&self) -> u64 {
+        self.end.saturating_sub(self.head)
+    }
+}
+
 impl Machine {
+    /// Returns the extent of a hosted session whose connection has sent the positions up to `sent`.
+    #[must_use]
+    pub fn queue_extent(&self, client_id: &ClientId, sent: u64) -> Option<QueueExtent> {
+        let record = self.sessions.get(client_id)?;
+        let session = record.session.as_deref()?;
+        let queued = (record.queue_len(), record.queue_bytes());
+        let mut extent = QueueExtent::new(session, self.next_position(client_id)?, queued);
+        let mut unsent = session.delivery_positions_from(sent.saturating_add(1));
+        extent.first_unsent = unsent.next().unwrap_or(extent.head);
+        Some(extent)
+    }
+
     /// Returns disconnected sessions whose deadline is at or before `now`: at most `max`, and fewer
     /// if they have many subscriptions to remove.
     #[must_use]

@@ -76,6 +76,12 @@ impl Machine {
         self.retained.lookup(filter, after, limits, self.time)
     }
 
+    /// Returns the version of a topic's retained message, if it has one.
+    #[must_use]
+    pub fn retained_version(&self, topic: &TopicName) -> Option<u64> {
+        self.retained.version_of(topic)
+    }
+
     /// Returns the number of topics with a retained message.
     #[must_use]
     pub fn retained_count(&self) -> usize {
@@ -91,7 +97,7 @@ impl Machine {
     /// Returns whether a live copy of a retained message can be tracked, or needs no tracking.
     pub(super) fn can_track(&self, client_id: &ClientId, topic: &TopicName) -> bool {
         let read = self.reads.get(client_id);
-        read.is_none_or(|read| read.can_track(topic))
+        self.evicts_tracked_topics() || read.is_none_or(|read| read.can_track(topic))
     }
 
     /// Records that the session received a live copy, so that only newer versions of the topic may
@@ -102,7 +108,11 @@ impl Machine {
         topic: &TopicName,
         version: u64,
     ) {
+        let evicts = self.evicts_tracked_topics();
         if let Some(read) = self.reads.get_mut(client_id) {
+            if evicts && !read.can_track(topic) {
+                read.evict_older_half();
+            }
             read.track(topic, version.saturating_add(1));
             self.changes
                 .insert(StateKey::RetainedRead(client_id.clone()));

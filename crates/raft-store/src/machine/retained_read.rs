@@ -20,8 +20,9 @@ use crate::model::command::RetainedRest;
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 
-/// Maximum number of topics that a session tracks during a read. Beyond it, live copies of retained
-/// messages on other topics are treated as if the queue were full.
+/// Maximum number of topics that a session tracks during a read. Beyond it, the older half is
+/// evicted, and their stored copies may repeat a live message. Below cluster version 7, live copies
+/// on other topics are treated as if the queue were full instead.
 pub(super) const TRACKED_TOPICS_MAX: usize = 65_536;
 /// Maximum number of topics that a session tracks while its read is paused. Beyond it, a message
 /// may be delivered both live and as retained.
@@ -74,6 +75,17 @@ impl RetainedRead {
     pub(super) fn can_track(&self, topic: &TopicName) -> bool {
         let has_room = self.open == 0 || self.wanted_from.len() < TRACKED_TOPICS_MAX;
         has_room || self.wanted_from.contains_key(topic)
+    }
+
+    /// Evicts the half of the topics with the lowest versions. A page that was read before those were
+    /// stored has long been delivered, so only a repeated copy can result.
+    pub(super) fn evict_older_half(&mut self) {
+        let mut versions: Vec<u64> = self.wanted_from.values().copied().collect();
+        let half = versions.len() / 2;
+        if half < versions.len() {
+            let (_, median, _) = versions.select_nth_unstable(half);
+            self.wanted_from.retain(|_, version| version > median);
+        }
     }
 
     /// Pauses the read when its connection ends. Keeps only the tracked versions that the next

@@ -178,6 +178,10 @@ impl RetainedMessages {
         self.topics.get(topic).map(|indexed| indexed.size_bytes)
     }
 
+    pub(super) fn version_of(&self, topic: &TopicName) -> Option<u64> {
+        self.topics.get(topic).map(|indexed| indexed.version)
+    }
+
     /// Returns whether a message is within the limits. A smaller replacement is always accepted.
     pub(super) fn has_room(&self, message: &Message, limits: RetainedLimits) -> bool {
         let replaced = self.size_of(&message.topic);

@@ -23,6 +23,9 @@ const KEEPS_WILL_AUTHORS: u32 = 6;
 const SETS_WINDOWS: u32 = 6;
 /// From this version on, a leader may propose `SetLayout`.
 const SUPPORTS_LAYOUT: u32 = 6;
+/// From this version on, a read of retained messages evicts tracked topics instead of refusing live
+/// messages.
+const EVICTS_TRACKED_TOPICS: u32 = 7;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -66,6 +69,10 @@ impl Machine {
     #[must_use]
     pub fn supports_layout(&self) -> bool {
         self.cluster_version >= SUPPORTS_LAYOUT
+    }
+
+    pub(super) fn evicts_tracked_topics(&self) -> bool {
+        self.cluster_version >= EVICTS_TRACKED_TOPICS
     }
 
     pub(super) fn keeps_rests(&self) -> bool {

@@ -26,6 +26,7 @@ pub use report::{Activity, HistoryReport};
 
 use crate::machine::Machine;
 use crate::model::command::{Command, SettingChange};
+use crate::model::encoding::BATCH_FORMAT;
 use crate::model::ids::NodeId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::storage::entry::EntryError;
@@ -105,6 +106,8 @@ pub struct History {
     /// For an upgrade: the directory of each member at that time. A member that missed the entry
     /// with the id is recognized by it.
     pub directories: BTreeMap<NodeId, DirectoryId>,
+    /// The cluster version that the history started with; 0 if a release before version 7 created it.
+    pub first_version: u32,
 }
 
 impl History {
@@ -118,6 +121,7 @@ impl History {
             created_unix_s: now.map_or(0, |now| now.as_secs()),
             parent: None,
             directories: BTreeMap::new(),
+            first_version: BATCH_FORMAT,
         }
     }
 
@@ -167,6 +171,7 @@ impl History {
             created_unix_s: self.created_unix_s,
             parent: self.parent.map(ClusterId::to_wire).unwrap_or_default(),
             directories: directories.collect(),
+            first_version: self.first_version,
         }
     }
 
@@ -186,6 +191,7 @@ impl History {
             created_unix_s: history.created_unix_s,
             parent: ClusterId::from_wire(&history.parent),
             directories: directories.collect(),
+            first_version: history.first_version,
         })
     }
 }

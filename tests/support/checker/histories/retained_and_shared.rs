@@ -46,6 +46,24 @@ fn a_new_subscriber_gets_the_last_value() {
 }
 
 #[test]
+fn a_live_value_does_not_follow_a_newer_stored_one() {
+    let in_order = r#"
+p> CONNECT
+p< CONNACK
+s> CONNECT clean
+s< CONNACK
+s> SUBSCRIBE r q0 id=1
+p> PUBLISH r q0 "one" retain
+p> PUBLISH r q0 "two" retain
+s< SUBACK id=1 q0
+s< PUBLISH r q0 retain "two"
+"#;
+    let stored = "s< PUBLISH r q0 retain \"two\"\n";
+    let backward = format!("{stored}s< PUBLISH r q0 \"one\"\n");
+    broken(in_order, stored, &backward, Rule::Retained);
+}
+
+#[test]
 fn the_retain_flag_says_stored_and_not_live() {
     broken(
         RETAINED,

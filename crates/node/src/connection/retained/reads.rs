@@ -8,6 +8,8 @@ use raft_store::{Response, RetainedCopy, RetainedRest, ShardId};
 use session::Subscription;
 use tokio::time::Instant;
 
+use super::order::RetainedOrder;
+use crate::delivery::backlog::Backlog;
 use crate::delivery::mail::Mail;
 
 /// A filter whose retained messages are to be read.
@@ -23,6 +25,8 @@ pub(crate) struct FilterRead {
     pub(super) is_saved: bool,
     /// Whether an earlier connection of the session started this read.
     pub(super) is_resumed: bool,
+    /// Whether the SUBSCRIBE created the subscription, instead of replacing it.
+    pub(in crate::connection) is_new: bool,
 }
 
 /// Read positions to save in the session, by filter; `None` marks a finished filter.
@@ -44,6 +48,25 @@ pub(crate) struct RetainedReads {
     pub(super) paused: bool,
     /// Positions that are not yet saved in the hosted session.
     pub(super) unsaved: ReadPositions,
+    /// The read's current share of the session's queue.
+    pub(super) round: Round,
+    /// Whether the next page waits for older versions of its topics to be delivered.
+    pub(super) is_behind_fan_out: bool,
+    /// The order of retained topics, from the connection's first retained message on.
+    pub(super) order: Option<Box<RetainedOrder>>,
+    /// The tag of the connection's last UNSUBSCRIBE.
+    pub(in crate::connection) unsubscribed_at: u64,
+}
+
+/// The pages that a read adds to the session's queue together. The next round starts when they have
+/// left it, so a read and a backlog share the client's capacity.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    /// Number and size of the messages that it may still add.
+    pub(super) left: u64,
+    pub(super) left_bytes: u64,
+    /// The position after its last page; `None` until that is known.
+    pub(super) end: Option<u64>,
 }
 
 /// The effect of a barrier response on the reads.
@@ -74,6 +97,8 @@ pub(super) struct Read {
     /// QoS 0 copies of that page. They are sent after the session has saved the position behind
     /// them, so that none is sent twice.
     pub(super) at_most_once: Vec<RetainedCopy>,
+    /// The end of the session's queue before that page.
+    pub(super) queue_end: u64,
     /// Whether the session's shard tracks this read and must be notified when it ends.
     pub(super) tracked_by_shard: bool,
 }
@@ -93,6 +118,7 @@ impl FilterRead {
             rest: RetainedRest::default(),
             is_saved: true,
             is_resumed: false,
+            is_new: false,
         })
     }
 
@@ -109,6 +135,7 @@ impl FilterRead {
             rest,
             is_saved: true,
             is_resumed: true,
+            is_new: false,
         }
     }
 
@@ -140,6 +167,17 @@ impl RetainedReads {
     /// Returns whether a read has yielded and can continue immediately.
     pub(crate) fn is_paused(&self) -> bool {
         self.paused
+    }
+
+    /// Returns whether a page or a held message waits for a fan-out, whose end must be polled.
+    pub(crate) fn waits_for_fan_out(&self) -> bool {
+        self.is_behind_fan_out || self.order.as_ref().is_some_and(|it| it.has_unmarked())
+    }
+
+    /// Returns the number and size of the QoS 0 messages that are held behind the session's queue.
+    pub(crate) fn held(&self) -> Backlog {
+        let order = self.order.as_ref();
+        order.map(|order| order.backlog()).unwrap_or_default()
     }
 
     /// Announces a read. Versions of live messages are recorded from now on.
@@ -282,6 +320,7 @@ mod tests {
             rest: RetainedRest::default(),
             is_saved: true,
             is_resumed: false,
+            is_new: false,
         }
     }
 
@@ -294,6 +333,7 @@ mod tests {
             newest: vec![0; 2],
             delivering: false,
             at_most_once: Vec::new(),
+            queue_end: 0,
             tracked_by_shard: true,
         }
     }

@@ -50,6 +50,9 @@ impl Connection {
                 let pass = std::mem::replace(&mut self.arrived, since);
                 self.forward(packet_id, message, version);
                 self.arrived = pass;
+                if let (Some(newest), Some(_)) = (&mut self.parked.newest, packet_id) {
+                    newest.tag = self.next_tag.saturating_sub(1);
+                }
             } else {
                 let refusal = LossCause::RetainedFull;
                 self.client.message_refused(&message.topic, refusal);

@@ -1,47 +1,62 @@
-//! Delivers a message to the local subscribers that receive it on the live plane.
+//! Delivers a message to the local subscribers that receive it on the live plane: directly, or
+//! through the fan-out queue if it is a broadcast or must follow one.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use codec::{ClientId, Qos, TopicName};
-use raft_store::{CloseReason, ConnectionId};
+use codec::{ClientId, Qos};
+use raft_store::{ConnectionId, ShardId};
 use router::Match;
-use session::{Body, Delivery, effective_qos};
+use session::{Body, Delivery, StoredMessage, effective_qos};
 
 use super::{LiveConnection, LiveMessage, LiveTable, Registry};
-use crate::delivery::mailbox::{LiveOutcome, Mail, Mailbox};
-use crate::delivery::postponed::Pacing;
+use crate::base::thresholds::Threshold;
+use crate::delivery::delayed_acks::{Hold, Receipts};
+use crate::delivery::fan_out::{Broadcast, PASS_BYTES_MAX, Progress, Recipients};
+use crate::delivery::mailbox::{KEEPS_UP_MESSAGES, LiveOutcome, Mailbox, with_deferred_wakeups};
+use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
 
-/// How often a paused publisher checks whether its postponed messages were delivered.
-const POSTPONED_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Where a message comes from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Publisher(Pacing),
-    /// The postponed messages, with its number there.
-    Postponed(u64),
+/// Where a message comes from, which determines how its publisher is slowed down.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source<'a> {
+    /// The request with this tag waits in a local mailbox for its acknowledgement.
+    Here(&'a Arc<Mailbox>, u64),
+    /// The item with this sequence number in a peer's stream waits for its receipt.
+    Peer(&'a Arc<Receipts>, u64),
+    /// The outbox item of this log entry, which is already acknowledged.
+    Outbox(ShardId, u64),
+    /// A QoS 0 message, which has no acknowledgement.
+    Unacknowledged,
 }
 
 /// The result of delivering a message on the live plane.
 #[derive(Debug, Default)]
 pub(crate) struct Delivered {
-    /// The message was a broadcast, and its publisher must wait for the next round.
-    pub(crate) must_pause: bool,
-    /// Number of local sessions that matched.
-    pub(crate) matched: u32,
-    /// The lagging QoS 1 or 2 subscriber with the largest backlog, if any.
-    pub(crate) lagging: Option<Arc<Mailbox>>,
+    /// Whether a local session receives it.
+    pub(crate) is_matched: bool,
+    /// Whether it waits in the fan-out queue or for a slow subscriber. Its source is then notified
+    /// when it is released.
+    pub(crate) is_held: bool,
 }
 
-impl Delivered {
+impl Progress {
     fn record_lagging(&mut self, mailbox: &Arc<Mailbox>) {
         let most = self.lagging.as_ref().map_or(0, |most| most.held_bytes());
         if self.lagging.is_none() || mailbox.held_bytes() > most {
             self.lagging = Some(Arc::clone(mailbox));
+        }
+    }
+
+    /// Passes a hold on to the slowest recipient, or releases it if none lags.
+    fn finish(self, hold: Hold) {
+        let unheld = match self.lagging {
+            Some(lagging) => lagging.hold(hold).err(),
+            None => Some(hold),
+        };
+        if let Some(hold) = unheld {
+            hold.release();
         }
     }
 }
@@ -51,36 +66,6 @@ impl LiveConnection {
     fn live_qos(&self, published: Qos, granted: Qos) -> Option<Qos> {
         let qos = effective_qos(published, granted);
         (!self.hosted || qos == Qos::AtMostOnce).then_some(qos)
-    }
-
-    /// Queues the message in the mailbox or drops it, and returns the outcome. Returns `None` if
-    /// the session's shard delivers it instead.
-    fn deliver(
-        &self,
-        matched: Match<ConnectionId>,
-        body: &Body,
-        live_message: &LiveMessage<'_>,
-        bytes: usize,
-    ) -> Option<LiveOutcome> {
-        let message = live_message.message;
-        let qos = self.live_qos(message.qos, matched.qos)?;
-        let delivery = Delivery {
-            body: body.clone(),
-            qos,
-            retain: matched.retain_as_published && message.retain,
-            identifiers: matched.identifiers,
-            share: None,
-        };
-        let outcome = self.mailbox.push_live(delivery, bytes, live_message.since);
-        match outcome {
-            LiveOutcome::Full(reason) => {
-                self.record_loss(live_message, reason);
-                Some(outcome)
-            }
-            // QoS 0 messages may be dropped, so they never slow a publisher down.
-            LiveOutcome::Lagging if qos == Qos::AtMostOnce => Some(LiveOutcome::Taken),
-            LiveOutcome::Lagging | LiveOutcome::Taken => Some(outcome),
-        }
     }
 
     fn record_loss(&self, live_message: &LiveMessage<'_>, reason: LossCause) {
@@ -104,157 +89,179 @@ impl LiveTable {
         };
         let mut matches = Vec::new();
         (self.router).route(&message.message.topic, is_publisher, &mut matches);
+        if matches.len() >= Threshold::BroadcastRecipients.get() {
+            // Sessions that their shard serves do not make a message a broadcast.
+            matches.retain(|matched| {
+                let connection = self.connections.get(&matched.subscriber);
+                connection.is_some_and(|it| it.live_qos(message.message.qos, matched.qos).is_some())
+            });
+        }
         matches
     }
 
-    /// Returns whether a connection was subscribed to `topic` when message `number` was postponed.
-    /// A later subscription has already received newer retained messages (G4).
-    fn was_subscribed(&self, id: ConnectionId, topic: &TopicName, number: u64) -> bool {
-        let later = self
-            .connections
-            .get(&id)
-            .map(|connection| &connection.later);
-        later.filter(|later| !later.is_empty()).is_none_or(|later| {
-            self.router.subscriptions(&id).any(|(filter, _)| {
-                later.get(filter).is_none_or(|first| *first <= number)
-                    && router::covers(filter.as_str(), topic.as_str())
-            })
-        })
+    /// Queues a message in the mailbox of one recipient, or drops it if that is full. Returns false
+    /// if the connection has closed, or if the session's shard delivers the message instead.
+    fn deliver(
+        &self,
+        matched: &Match<ConnectionId>,
+        live_message: &LiveMessage<'_>,
+        progress: &mut Progress,
+    ) -> bool {
+        let message = live_message.message;
+        let Some(connection) = self.connections.get(&matched.subscriber) else {
+            return false;
+        };
+        let Some(qos) = connection.live_qos(message.qos, matched.qos) else {
+            return false;
+        };
+        let mailbox = &connection.mailbox;
+        let body = progress.body.get_or_insert_with(|| {
+            let budget = &mailbox.pressure().budget;
+            Body::Here(Arc::new(live_message.stored(0, budget)))
+        });
+        let bytes = usize::try_from(body.size_bytes()).unwrap_or(usize::MAX);
+        let delivery = Delivery {
+            body: body.clone(),
+            qos,
+            retain: matched.retain_as_published && message.retain,
+            identifiers: matched.identifiers.clone(),
+            share: None,
+        };
+        match mailbox.push_live(delivery, matched.qos, bytes, live_message.since) {
+            LiveOutcome::Full(reason) => connection.record_loss(live_message, reason),
+            // QoS 0 messages may be dropped, so a slow subscriber never delays their publisher.
+            LiveOutcome::Lagging if qos != Qos::AtMostOnce => progress.record_lagging(mailbox),
+            LiveOutcome::Lagging | LiveOutcome::Taken => {}
+        }
+        true
     }
 }
 
 impl Registry {
-    /// Delivers a message whose publisher waits if it is told to. Never waits itself.
-    pub(crate) fn deliver(&self, publisher: &ClientId, message: &LiveMessage<'_>) -> Delivered {
-        self.deliver_or_postpone(publisher, message, Pacing::Paced)
-    }
-
-    /// Delivers a message whose publisher cannot wait. A broadcast may be postponed instead.
-    pub(crate) fn deliver_unpaced(
+    /// Delivers a message, or adds it to the fan-out queue. Never waits.
+    pub(crate) fn deliver(
         &self,
         publisher: &ClientId,
-        message: &LiveMessage<'_>,
+        live_message: &LiveMessage<'_>,
+        source: Source<'_>,
     ) -> Delivered {
-        self.deliver_or_postpone(publisher, message, Pacing::Unpaced)
-    }
-
-    /// Returns whether publishers that were told to pause must continue to.
-    pub(crate) fn is_pausing(&self) -> bool {
-        self.postponed.is_pausing() || self.broadcasts.is_full()
-    }
-
-    /// Waits until paused publishers may continue. Cancel-safe.
-    pub(crate) async fn ready(&self) {
-        while self.postponed.is_pausing() {
-            tokio::time::sleep(POSTPONED_POLL_INTERVAL).await;
-        }
-        self.broadcasts.ready().await;
-    }
-
-    /// Delivers the postponed messages, one round at a time. Never returns.
-    pub(crate) async fn deliver_postponed(&self) {
-        loop {
-            self.broadcasts.ready().await;
-            let deliver = |publisher: &ClientId, message: &LiveMessage<'_>, number| {
-                self.deliver_now(publisher, message, Source::Postponed(number));
-            };
-            self.postponed.deliver_next(deliver).await;
-            tokio::task::consume_budget().await;
-        }
-    }
-
-    fn deliver_or_postpone(
-        &self,
-        publisher: &ClientId,
-        message: &LiveMessage<'_>,
-        pacing: Pacing,
-    ) -> Delivered {
-        if self.postponed.has(&message.message.topic) {
-            return self.postpone(publisher, message, pacing);
-        }
-        self.deliver_now(publisher, message, Source::Publisher(pacing))
-    }
-
-    fn deliver_now(
-        &self,
-        publisher: &ClientId,
-        message: &LiveMessage<'_>,
-        source: Source,
-    ) -> Delivered {
+        let message = live_message.message;
         let live = self.live.read();
-        let mut matches = live.matches(publisher, message);
-        match source {
-            Source::Publisher(Pacing::Unpaced) if self.broadcasts.must_wait(matches.len()) => {
-                drop(live);
-                return self.postpone(publisher, message, Pacing::Unpaced);
-            }
-            Source::Publisher(_) => {}
-            Source::Postponed(number) => {
-                let topic = &message.message.topic;
-                matches.retain(|matched| live.was_subscribed(matched.subscriber, topic, number));
-            }
-        }
-        let bytes = message.message.size();
-        let mut delivered = Delivered {
-            must_pause: self.broadcasts.record(matches.len(), bytes),
-            ..Delivered::default()
+        let must_follow = self.fan_out.precedes(publisher, &message.topic);
+        let is_alike = |newest: &Broadcast| {
+            let earlier = &newest.stored.message;
+            (newest.subscriptions_version, &newest.publisher) == (live.version, publisher)
+                && (&earlier.topic, earlier.qos) == (&message.topic, message.qos)
         };
-        let mut body = None;
-        for matched in matches {
-            let Some(connection) = live.connections.get(&matched.subscriber) else {
-                continue;
-            };
-            let mailbox = &connection.mailbox;
-            let body = body.get_or_insert_with(|| {
-                let budget = &mailbox.pressure().budget;
-                Body::Here(Arc::new(message.stored(0, budget)))
-            });
-            let Some(outcome) = connection.deliver(matched, body, message, bytes) else {
-                continue;
-            };
-            delivered.matched = delivered.matched.saturating_add(1);
-            if outcome == LiveOutcome::Lagging {
-                delivered.record_lagging(mailbox);
-            }
+        let known = must_follow.then(|| self.fan_out.newest_recipients(is_alike));
+        if let Some(recipients) = known.flatten() {
+            return self.enqueue(&live, publisher, live_message, source, recipients);
+        }
+        let matches = live.matches(publisher, live_message);
+        let is_broadcast = matches.len() >= Threshold::BroadcastRecipients.get();
+        if is_broadcast || (must_follow && !matches.is_empty()) {
+            return self.enqueue(&live, publisher, live_message, source, matches.into());
+        }
+        let (mut delivered, mut progress) = (Delivered::default(), Progress::default());
+        for matched in &matches {
+            delivered.is_matched |= live.deliver(matched, live_message, &mut progress);
+        }
+        if progress.lagging.is_some() {
+            delivered.is_held = true;
+            progress.finish(self.hold(publisher, source, 1, message.size()));
         }
         delivered
     }
 
-    fn postpone(
-        &self,
-        publisher: &ClientId,
-        message: &LiveMessage<'_>,
-        pacing: Pacing,
-    ) -> Delivered {
-        if !self.postponed.push(publisher, message, pacing) {
-            self.shed(publisher, message);
-        }
-        Delivered {
-            must_pause: true,
-            matched: 1,
-            lagging: None,
+    /// Delivers from the fan-out queue, one turn at a time. Never returns.
+    pub(crate) async fn fan_out_in_turns(&self) {
+        loop {
+            self.fan_out.until(|queue| !queue.is_empty()).await;
+            let bytes = with_deferred_wakeups(|| self.turn(&self.live.read()));
+            // The recipients need a turn for each part of a large payload.
+            for _ in 0..bytes.div_ceil(PASS_BYTES_MAX).max(1) {
+                self.budget.turn().await;
+            }
         }
     }
 
-    /// Drops a message as a full mailbox does: a subscriber at QoS 1 or 2 is disconnected.
-    fn shed(&self, publisher: &ClientId, message: &LiveMessage<'_>) {
-        let live = self.live.read();
-        let mut at_most_once = 0_u64;
-        for matched in live.matches(publisher, message) {
-            let Some(connection) = live.connections.get(&matched.subscriber) else {
-                continue;
-            };
-            let Some(qos) = connection.live_qos(message.message.qos, matched.qos) else {
-                continue;
-            };
-            if qos != Qos::AtMostOnce {
-                let close = Mail::Close(CloseReason::QueueFull);
-                connection.mailbox.push(close);
-                connection.record_loss(message, LossCause::BuffersFull);
-            }
-            at_most_once = at_most_once.saturating_add(u64::from(qos == Qos::AtMostOnce));
+    fn enqueue(
+        &self,
+        live: &LiveTable,
+        publisher: &ClientId,
+        live_message: &LiveMessage<'_>,
+        source: Source<'_>,
+        recipients: Recipients,
+    ) -> Delivered {
+        count::reached(Threshold::BroadcastRecipients);
+        let bytes = live_message.message.size();
+        self.fan_out.push(Broadcast {
+            publisher: publisher.clone(),
+            stored: StoredMessage {
+                id: 0,
+                message: live_message.message.detached(),
+                expires_at: live_message.expires_at,
+                retained_version: live_message.retained_version,
+            },
+            since: live_message.since,
+            entry: match source {
+                Source::Outbox(shard, index) => Some((shard, index)),
+                Source::Here(..) | Source::Peer(..) | Source::Unacknowledged => None,
+            },
+            hold: self.hold(publisher, source, recipients.len(), bytes),
+            recipients,
+            subscriptions_version: live.version,
+            progress: Progress::default(),
+        });
+        // Wills, and the messages of many publishers together, can exceed what pausing prevents.
+        while self.fan_out.is_full() {
+            count::reached(Threshold::FanOutBytes);
+            self.turn(live);
         }
-        // Recording each of these losses would cost as much as the deliveries.
-        count::dropped_many(LossCause::BuffersFull, at_most_once);
+        Delivered {
+            is_matched: true,
+            is_held: true,
+        }
+    }
+
+    /// Does one turn of the fan-out queue. Returns the size of the messages that it finished.
+    fn turn(&self, live: &LiveTable) -> usize {
+        let mut pass_max = Threshold::PassMessages.get();
+        if self.budget.is_tight() {
+            // A recipient must not count as lagging because of a single pass.
+            pass_max = pass_max.min(KEEPS_UP_MESSAGES / 4);
+        }
+        let finished = self.fan_out.turn(pass_max, |recipient, broadcast| {
+            let message = LiveMessage {
+                message: &broadcast.stored.message,
+                expires_at: broadcast.stored.expires_at,
+                retained_version: broadcast.stored.retained_version,
+                since: broadcast.since,
+            };
+            live.deliver(recipient, &message, &mut broadcast.progress);
+        });
+        let mut bytes = 0_usize;
+        for broadcast in finished {
+            bytes = bytes.saturating_add(broadcast.stored.message.size());
+            broadcast.progress.finish(broadcast.hold);
+        }
+        bytes
+    }
+
+    /// Starts to hold back the publisher of a message.
+    fn hold(
+        &self,
+        publisher: &ClientId,
+        source: Source<'_>,
+        recipients: usize,
+        bytes: usize,
+    ) -> Hold {
+        match source {
+            Source::Here(mailbox, tag) => Hold::Here(LiveWaiter::new(Arc::clone(mailbox), tag)),
+            Source::Peer(receipts, sequence) => receipts.hold(sequence),
+            Source::Outbox(..) | Source::Unacknowledged => {
+                Hold::Debt(self.debts.charge(publisher, recipients, bytes))
+            }
+        }
     }
 }

@@ -422,3 +422,40 @@ fn a_subscriber_that_a_fan_out_has_yet_to_reach_gets_no_retained_copy_ahead_of_i
         assert_eq!(received, expected, "{others}");
     }
 }
+
+/// Publishes live copies on one topic more than a read tracks. Returns how many are sent or queued.
+fn exceed_tracked_topics(tested: &mut Tested) -> (Epoch, u64) {
+    let epoch = tested.connect("c");
+    tested.subscribe_and_read("c", epoch, "#", Qos::AtLeastOnce, true);
+    for version in 1..=TRACKED + 1 {
+        let live = message(&format!("t/{version}"), "live", Qos::AtLeastOnce);
+        tested.publish(live, Some(version));
+    }
+    (epoch, delivered(tested))
+}
+
+fn delivered(tested: &Tested) -> u64 {
+    tested.machine.next_position(&client("c")).unwrap() - 1
+}
+
+const TRACKED: u64 = crate::machine::retained_read::TRACKED_TOPICS_MAX as u64;
+
+#[test]
+fn a_read_that_tracks_too_many_topics_costs_no_live_message() {
+    let mut tested = Tested::paged(256, 8192);
+    tested.answer(&Command::RaiseVersion { version: 7 });
+    let (epoch, live) = exceed_tracked_topics(&mut tested);
+    assert_eq!(live, TRACKED + 1);
+    // Recent topics are still tracked, and an evicted one is repeated.
+    let stale = copy(&format!("t/{}", TRACKED + 1), "stale", 1);
+    deliver(&mut tested, epoch, vec![stale], false);
+    assert_eq!(delivered(&tested), live);
+    deliver(&mut tested, epoch, vec![copy("t/1", "live", 1)], true);
+    assert_eq!(delivered(&tested), live + 1);
+}
+
+#[test]
+fn below_cluster_version_7_a_read_that_tracks_too_many_topics_refuses_live_messages() {
+    let (_, live) = exceed_tracked_topics(&mut Tested::paged(256, 8192));
+    assert_eq!(live, TRACKED);
+}

@@ -305,7 +305,7 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
     let step = encode_command(&Command::Step);
     assert!(super::is_step(&step) && !super::is_step(&publish()));
     assert_eq!(format(vec![step]), 6);
-    assert_eq!(BATCH_FORMAT, 6);
+    assert_eq!(BATCH_FORMAT, 7);
 }
 
 /// What the first release wrote, and still writes while there are nodes of it in the cluster.

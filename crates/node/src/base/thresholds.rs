@@ -1,0 +1,126 @@
+//! The internal thresholds at which delivery takes a different path.
+//!
+//! They are not configuration. Tests lower them with [`VARIABLE`], so that a few clients reach the
+//! paths that otherwise need thousands. None of them affects the replicated state.
+
+use std::sync::OnceLock;
+
+/// Overrides thresholds, as `NAME=VALUE,NAME=VALUE`.
+pub(crate) const VARIABLE: &str = "HOLDFAST_TEST_THRESHOLDS";
+
+/// A threshold. Its discriminant is its row in [`TABLE`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Threshold {
+    /// Local recipients from which a message goes through the fan-out queue. Fewer tasks fit in a
+    /// worker's own queue, and delay the others only briefly.
+    BroadcastRecipients,
+    /// Recipients that the fan-out queue serves before other tasks have a turn.
+    TurnRecipients,
+    /// Consecutive messages that a recipient gets together, and so writes with one call.
+    PassMessages,
+    /// Undelivered work of one publisher on a node, in deliveries, at which it is paused.
+    PublisherWork,
+    /// Memory of the fan-out queue, beyond which whatever adds to it must deliver from it first.
+    FanOutBytes,
+    /// Retained messages per page of a replay.
+    ReplayPageMessages,
+    /// Retained topics whose last sent version a connection keeps.
+    SentVersions,
+    /// Retained QoS 0 messages held behind a queue, at which superseded ones are dropped.
+    HeldMessages,
+}
+
+/// The name and default of each threshold.
+const TABLE: [(Threshold, &str, usize); 8] = [
+    (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
+    (Threshold::TurnRecipients, "turn_recipients", 64),
+    (Threshold::PassMessages, "pass_messages", 32),
+    (Threshold::PublisherWork, "publisher_work", 1 << 18),
+    (Threshold::FanOutBytes, "fan_out_bytes", 32 << 20),
+    (Threshold::ReplayPageMessages, "replay_page_messages", 64),
+    (Threshold::SentVersions, "sent_versions", 128),
+    (Threshold::HeldMessages, "held_messages", 4096),
+];
+
+type Values = [usize; TABLE.len()];
+
+static OVERRIDDEN: OnceLock<Values> = OnceLock::new();
+
+/// An entry of [`VARIABLE`] that cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid entry {0:?} in {VARIABLE}: expected NAME=VALUE with a positive value and one of the \
+     names {names}",
+    names = TABLE.map(|(_, name, _)| name).join(", ")
+)]
+pub(crate) struct InvalidThreshold(String);
+
+impl Threshold {
+    /// Returns the value, which is at least 1.
+    pub(crate) fn get(self) -> usize {
+        let row = self as usize;
+        let overridden = OVERRIDDEN.get().and_then(|values| values.get(row).copied());
+        let default = || TABLE.get(row).map_or(1, |(_, _, default)| *default);
+        overridden.unwrap_or_else(default)
+    }
+
+    /// Returns the name in [`VARIABLE`] and in metrics.
+    pub(crate) fn name(self) -> &'static str {
+        TABLE.get(self as usize).map_or("", |(_, name, _)| name)
+    }
+}
+
+/// Applies [`VARIABLE`], if it is set. Call before the node starts.
+///
+/// # Errors
+/// An entry has an unknown name or an invalid value.
+pub(crate) fn load() -> Result<(), InvalidThreshold> {
+    if let Some(text) = std::env::var_os(VARIABLE) {
+        let text = text.to_string_lossy();
+        let values = parse(&text)?;
+        OVERRIDDEN.get_or_init(|| values);
+        tracing::warn!(thresholds = %text, "internal thresholds are overridden for testing");
+    }
+    Ok(())
+}
+
+fn parse(text: &str) -> Result<Values, InvalidThreshold> {
+    let mut values = TABLE.map(|(_, _, default)| default);
+    for entry in text.split_terminator(',') {
+        let mut set = || {
+            let (name, value) = entry.split_once('=')?;
+            let (threshold, ..) = TABLE.iter().find(|(_, known, _)| *known == name)?;
+            let value = value.parse().ok().filter(|value| *value > 0)?;
+            *values.get_mut(*threshold as usize)? = value;
+            Some(())
+        };
+        set().ok_or_else(|| InvalidThreshold(entry.to_owned()))?;
+    }
+    Ok(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_threshold_has_its_own_row() {
+        for (threshold, name, default) in TABLE {
+            assert_eq!((threshold.name(), threshold.get()), (name, default));
+        }
+    }
+
+    #[test]
+    fn an_override_changes_only_the_named_thresholds() {
+        let values = parse("turn_recipients=2,broadcast_recipients=3").unwrap();
+        assert_eq!(values[..3], [3, 2, 32]);
+    }
+
+    #[test]
+    fn an_invalid_entry_is_named() {
+        for entry in ["unknown=1", "pass_messages=0", "pass_messages"] {
+            let text = format!("turn_recipients=2,{entry}");
+            assert_eq!(parse(&text), Err(InvalidThreshold(entry.to_owned())));
+        }
+    }
+}

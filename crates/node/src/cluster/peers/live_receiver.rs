@@ -1,0 +1,276 @@
+//! The receiving end of a peer's live stream.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codec::{ClientId, Qos};
+use futures::FutureExt;
+use raft_store::{Epoch, Incarnation, NodeId, decode_message};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+
+use super::{OVER, announcements, client_id, filter};
+use crate::base::clock;
+use crate::base::proto::live_ack::Kind as AckKind;
+use crate::base::proto::live_frame::Kind as FrameKind;
+use crate::base::proto::live_item::Kind as ItemKind;
+use crate::base::proto::{
+    LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, SharedOutcomeKind,
+};
+use crate::cluster::broker::Broker;
+use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
+use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
+use crate::delivery::mailbox::with_deferred_wakeups;
+use crate::delivery::received::ReceivedItems;
+use crate::delivery::registry::{LiveMessage, Source};
+use crate::delivery::shared::{SharedOrigin, SharedTaken};
+
+/// Maximum number of items received before an acknowledgement is sent, even if more are waiting.
+const ITEMS_PER_ACK_MAX: u64 = 64;
+/// Maximum number of already buffered items that are processed together.
+const ITEMS_PER_BATCH_MAX: usize = 64;
+/// How long a retained message waits for the local replicas. Beyond it, it may overtake older values
+/// that travel in the log, so that a lagging replica does not stop the stream.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// One incoming stream of one peer incarnation.
+pub(super) struct LiveReceiver {
+    pub(super) broker: Arc<Broker>,
+    pub(super) received: Arc<ReceivedItems>,
+    pub(super) local: Arc<LocalIncarnation>,
+    pub(super) peer: NodeId,
+    pub(super) from: Incarnation,
+    /// Items held for broadcasts and slow subscribers. The end of the stream releases them all.
+    pub(super) receipts: Arc<Receipts>,
+}
+
+impl LiveReceiver {
+    /// Processes items until the stream ends. Never waits for a client.
+    pub(super) async fn run(
+        &self,
+        mut frames: Streaming<LiveFrame>,
+        acks: &mpsc::Sender<Result<LiveAck, Status>>,
+    ) -> Result<(), Status> {
+        let mut unacknowledged = 0_u64;
+        let mut upto = 0_u64;
+        let mut has_news = false;
+        let mut paused = self.local.registry.debts.paused.watch();
+        paused.mark_changed();
+        let (mut reported, mut overdue) = (BTreeSet::new(), Vec::new());
+        loop {
+            let frame = tokio::select! {
+                biased;
+                () = self.local.ended.cancelled() => return Err(Status::unavailable(OVER)),
+                frame = frames.message() => frame?,
+                permit = acks.reserve(), if unacknowledged > 0 || has_news => {
+                    let permit = permit.map_err(|_gone| Status::cancelled("stream closed"))?;
+                    permit.send(Ok(self.ack(upto, &paused.borrow(), &mut reported)));
+                    unacknowledged = 0;
+                    has_news = false;
+                    continue;
+                }
+                () = self.receipts.released(), if !has_news => {
+                    has_news = true;
+                    continue;
+                }
+                _ = paused.changed(), if !has_news => {
+                    has_news = true;
+                    continue;
+                }
+            };
+            let Some(frame) = frame else { return Ok(()) };
+            let batch = batch_from(frame, &mut frames)?;
+            let taken = u64::try_from(batch.len()).unwrap_or(u64::MAX);
+            upto = batch.last().map_or(upto, |item| item.sequence);
+            self.wait_for_replicas(&batch, &mut overdue).await;
+            let was_long = self.local.registry.fan_out.is_long();
+            with_deferred_wakeups(|| batch.into_iter().try_for_each(|item| self.take(item)))?;
+            unacknowledged = unacknowledged.saturating_add(taken);
+            if unacknowledged >= ITEMS_PER_ACK_MAX || was_long {
+                let ack = self.ack(upto, &paused.borrow(), &mut reported);
+                acks.send(Ok(ack))
+                    .await
+                    .map_err(|_gone| Status::cancelled("stream closed"))?;
+                unacknowledged = 0;
+                has_news = false;
+            }
+            if was_long {
+                // The peer has more publishers than pausing each of them can hold back.
+                let fan_out = &self.local.registry.fan_out;
+                fan_out.until(|queue| !queue.is_long()).await;
+            }
+        }
+    }
+
+    /// Builds an acknowledgement. It lists the `paused` publishers if they are not those `reported`.
+    fn ack(
+        &self,
+        upto: u64,
+        paused: &BTreeSet<ClientId>,
+        reported: &mut BTreeSet<ClientId>,
+    ) -> LiveAck {
+        let ReceiptUpdates { held, released } = self.receipts.take();
+        let paused = (paused != reported).then(|| {
+            reported.clone_from(paused);
+            let client_ids = paused.iter().map(|id| id.as_str().to_owned()).collect();
+            PausedPublishers { client_ids }
+        });
+        LiveAck {
+            kind: Some(AckKind::Upto(upto)),
+            held,
+            released,
+            paused,
+        }
+    }
+
+    /// Waits until this node has applied what the sender of a retained message had. After a timeout,
+    /// nothing waits until the replicas have reached those positions, which `overdue` keeps.
+    async fn wait_for_replicas(&self, batch: &[LiveItem], overdue: &mut Vec<u64>) {
+        let routes = &self.broker.dispatch.routes;
+        let has_applied = |needed: &[u64]| routes.applied().zip(needed).all(|(own, at)| own >= *at);
+        let needed = batch.iter().rev().find_map(|item| {
+            let Some(ItemKind::Publish(publish)) = &item.kind else {
+                return None;
+            };
+            Some(&publish.applied).filter(|applied| !applied.is_empty())
+        });
+        if let Some(needed) = needed.filter(|needed| !has_applied(needed) && has_applied(overdue)) {
+            let applied = routes.until(|| has_applied(needed));
+            if timeout(REPLICA_TIMEOUT, applied).await.is_err() {
+                overdue.clone_from(needed);
+            }
+        }
+    }
+
+    fn take(&self, item: LiveItem) -> Result<(), Status> {
+        if self.broker.dispatch.is_over(self.peer, self.from) {
+            return Err(Status::failed_precondition(OVER));
+        }
+        let between = (self.from, self.local.id.incarnation);
+        let Some(kind) = item.kind else {
+            return Err(Status::invalid_argument("empty item"));
+        };
+        self.received.take(self.peer, between, item.sequence, || {
+            self.take_kind(item.sequence, kind)
+        })
+    }
+
+    fn take_kind(&self, sequence: u64, kind: ItemKind) -> Result<(), Status> {
+        let routes = &self.broker.dispatch.routes;
+        match kind {
+            ItemKind::Publish(publish) => self.deliver(sequence, publish)?,
+            ItemKind::Announcement(announcement) => {
+                let filter = filter(&announcement.filter)?;
+                let position = (self.from, announcement.number);
+                let members = match (announcement.added, announcement.members) {
+                    (false, _) => 0,
+                    (true, members) => members.max(1),
+                };
+                if !routes.announced_one(self.peer, position, &filter, members) {
+                    return Err(Status::data_loss("an announcement is missing"));
+                }
+            }
+            ItemKind::Snapshot(snapshot) => {
+                let filters = announcements(&snapshot.filters, &snapshot.members)?;
+                routes.announced_all(self.peer, (self.from, snapshot.number), filters);
+                self.broker.dispatch.incarnations_changed.notify_waiters();
+            }
+            ItemKind::Fence(fence) => {
+                self.local
+                    .registry
+                    .fence(client_id(&fence.client_id)?, Epoch(fence.epoch));
+            }
+            ItemKind::Shared(shared) => self.deliver_shared(shared)?,
+            ItemKind::SharedOutcome(outcome) => {
+                let at = IncarnationId {
+                    node: self.peer,
+                    incarnation: self.from,
+                };
+                if outcome.incarnation == self.local.id.incarnation.0 {
+                    self.local.on_shared(outcome.number, at, outcome.kind());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Delivers a message to one local member of a shared subscription. Reports the outcome if the
+    /// sender keeps a copy.
+    fn deliver_shared(&self, shared: LiveShared) -> Result<(), Status> {
+        let client_id = client_id(&shared.client_id)?;
+        let message = decode_message(shared.message)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let filter = Arc::new(filter(&shared.filter)?);
+        let (node, incarnation) = (self.peer, self.from);
+        let origin = (shared.number > 0).then_some(SharedOrigin {
+            holder: IncarnationId { node, incarnation },
+            number: shared.number,
+        });
+        let registry = &self.local.registry;
+        let fenced = shared.epoch > 0 && registry.is_fenced(&client_id, Epoch(shared.epoch));
+        let kind = if fenced {
+            SharedOutcomeKind::Refused
+        } else {
+            let live_message = LiveMessage {
+                message: &message,
+                expires_at: shared.expires_in_ms.map(clock::in_millis),
+                retained_version: None,
+                since: None,
+            };
+            let strategies = &self.local.routes.strategies;
+            let affinity = strategies.affinity(&filter, &client_id, &message.topic);
+            match registry.deliver_shared(&filter, &live_message, origin, affinity) {
+                SharedTaken::Placed => SharedOutcomeKind::Placed,
+                SharedTaken::NoMember => SharedOutcomeKind::NoMember,
+                SharedTaken::Full => SharedOutcomeKind::Full,
+            }
+        };
+        if let Some(origin) = origin {
+            self.local.report_shared(origin, kind);
+        }
+        Ok(())
+    }
+
+    fn deliver(&self, sequence: u64, publish: LivePublish) -> Result<(), Status> {
+        let client_id = client_id(&publish.client_id)?;
+        let message = decode_message(publish.message)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if !self
+            .local
+            .registry
+            .is_fenced(&client_id, Epoch(publish.epoch))
+        {
+            let live_message = LiveMessage {
+                message: &message,
+                expires_at: clock::expires_at(&message),
+                retained_version: publish.retained_version,
+                since: None,
+            };
+            let source = match message.qos {
+                Qos::AtMostOnce => Source::Unacknowledged,
+                Qos::AtLeastOnce | Qos::ExactlyOnce => Source::Peer(&self.receipts, sequence),
+            };
+            (self.local.registry).deliver(&client_id, &live_message, source);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the item of `first`, and those that have already arrived after it.
+fn batch_from(
+    first: LiveFrame,
+    frames: &mut Streaming<LiveFrame>,
+) -> Result<Vec<LiveItem>, Status> {
+    // An error or the end of the stream is handled by the next read.
+    let arrived = std::iter::from_fn(|| frames.message().now_or_never()?.ok()?);
+    let batch = std::iter::once(first).chain(arrived);
+    let items = batch
+        .take(ITEMS_PER_BATCH_MAX)
+        .map(|frame| match frame.kind {
+            Some(FrameKind::Item(item)) => Ok(item),
+            Some(FrameKind::Hello(_)) | None => Err(Status::invalid_argument("expected an item")),
+        });
+    items.collect()
+}

@@ -1,0 +1,188 @@
+//! The reasons why a connection does not read from its client, which applies TCP backpressure (G9),
+//! and the wait for each.
+
+use std::future::pending;
+use std::time::Duration;
+
+use codec::{ClientId, PacketType};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::cluster::broker::Broker;
+use crate::connection::Connection;
+use crate::delivery::former_wills::{FormerWillsDelivered, wait_for_wills};
+use crate::delivery::incarnation::{Destination, LocalIncarnation};
+use crate::metrics::count;
+
+/// Bytes of a packet that a connection may read even when the buffer budget is exhausted.
+const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
+/// Bytes read ahead while the node has no lease.
+const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
+/// How often a connection checks a condition that sends no notification.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Why a connection does not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Blocked {
+    /// The client has not read its output.
+    Output,
+    /// The next packet must follow retained messages that are being stored or forwarded.
+    Retained,
+    /// The next PUBLISH must follow the wills of the client's earlier connections.
+    FormerWills,
+    /// The next QoS 2 PUBLISH must follow messages of the client's other kind of session.
+    EarlierMessages,
+    /// The shard has not delivered the session's state yet.
+    Resuming,
+    /// Too many SUBSCRIBE and UNSUBSCRIBE packets are in progress.
+    Subscribes,
+    /// Too many PUBLISH packets are in progress.
+    InFlight,
+    /// A queue that the connection adds to is full.
+    Queue(Destination),
+    /// A shard's outbox or its pending fan-outs are full.
+    Outbox,
+    /// A rate limit applies until this time.
+    Rate(Instant),
+    /// The node's buffer budget is exhausted, and the next packet is large.
+    Buffers,
+    /// The node has no lease.
+    Lease,
+}
+
+impl Blocked {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Output => "output",
+            Self::Retained => "retained",
+            Self::FormerWills | Self::EarlierMessages => "order",
+            Self::Resuming => "resuming",
+            Self::Subscribes => "subscribes",
+            Self::InFlight => "in_flight",
+            Self::Queue(Destination::Shard(_)) => "shard",
+            Self::Queue(Destination::Peer(_)) => "peer",
+            Self::Queue(Destination::Shared) => "shared",
+            Self::Queue(Destination::Subscribers(_)) => "subscribers",
+            Self::Outbox => "outbox",
+            Self::Rate(_) => "rate",
+            Self::Buffers => "buffers",
+            Self::Lease => "lease",
+        }
+    }
+}
+
+/// Waits until the reason may have ended. Never completes if mail, a write or the lease ends it,
+/// because the connection waits for those anyway. Cancel-safe.
+pub(super) async fn wait(
+    blocked: Option<Blocked>,
+    broker: &Broker,
+    local: &LocalIncarnation,
+    client_id: &ClientId,
+    former_wills: &mut Option<FormerWillsDelivered>,
+) {
+    match blocked {
+        Some(Blocked::FormerWills) => {
+            wait_for_wills(former_wills).await;
+            *former_wills = None;
+        }
+        Some(Blocked::Queue(destination)) => local.ready(destination, client_id).await,
+        Some(Blocked::Outbox) => broker.outbox_ready().await,
+        Some(Blocked::Rate(until)) => sleep_until(until).await,
+        Some(Blocked::EarlierMessages | Blocked::Buffers) => sleep(POLL_INTERVAL).await,
+        Some(
+            Blocked::Output
+            | Blocked::Retained
+            | Blocked::Resuming
+            | Blocked::Subscribes
+            | Blocked::InFlight
+            | Blocked::Lease,
+        )
+        | None => pending().await,
+    }
+}
+
+/// A connection's part of `holdfast_connections_blocked`, which is removed on drop.
+#[derive(Debug, Default)]
+pub(super) struct BlockedGauge(Option<&'static str>);
+
+impl BlockedGauge {
+    pub(super) fn set(&mut self, blocked: Option<Blocked>) {
+        let label = blocked.map(Blocked::label);
+        let before = std::mem::replace(&mut self.0, label);
+        if before == label {
+            return;
+        }
+        if let Some(before) = before {
+            count::blocked(before).decrement(1);
+        }
+        if let Some(label) = label {
+            count::blocked(label).increment(1);
+        }
+    }
+}
+
+impl Drop for BlockedGauge {
+    fn drop(&mut self) {
+        self.set(None);
+    }
+}
+
+impl Connection {
+    /// Returns why the next packet cannot be processed because of earlier work.
+    pub(super) fn packets_blocked(&mut self) -> Option<Blocked> {
+        if !self.has_output_capacity() {
+            Some(Blocked::Output)
+        } else if self.next_must_follow_retained() {
+            Some(Blocked::Retained)
+        } else if self.waits_for_wills() {
+            Some(Blocked::FormerWills)
+        } else if self.check_earlier_messages() {
+            Some(Blocked::EarlierMessages)
+        } else if !self.session_store.is_resumed() {
+            Some(Blocked::Resuming)
+        } else if self.has_many_subscribes() {
+            Some(Blocked::Subscribes)
+        } else if self.publishes.is_full(&self.broker.config) && self.next_must_wait() {
+            Some(Blocked::InFlight)
+        } else if let Some(destination) = self.full_destination() {
+            Some(Blocked::Queue(destination))
+        } else {
+            self.broker.is_outbox_full().then_some(Blocked::Outbox)
+        }
+    }
+
+    /// Returns why no further bytes may be read, although packets could be processed.
+    pub(super) fn input_blocked(&mut self) -> Option<Blocked> {
+        let input_bytes = self.wire.input.len();
+        if let Some(until) = self.paused_until() {
+            Some(Blocked::Rate(until))
+        } else if input_bytes >= INPUT_BYTES_FULL_MAX && self.broker.pressure.budget.is_full() {
+            Some(Blocked::Buffers)
+        } else if input_bytes >= INPUT_BYTES_UNPROCESSED_MAX && !self.broker.lease.is_held() {
+            Some(Blocked::Lease)
+        } else {
+            None
+        }
+    }
+
+    /// Stops reading while a queue that this connection has added to is full. Connections that send
+    /// to other destinations are unaffected.
+    pub(super) fn wait_if_full(&mut self, destination: Destination) {
+        if self.local.is_full(destination, &self.client.client_id) {
+            self.waits_for = Some(destination);
+        }
+    }
+
+    /// Returns the queue that the next packet could grow beyond its limit.
+    fn full_destination(&mut self) -> Option<Destination> {
+        let (local, client_id) = (&self.local, &self.client.client_id);
+        self.waits_for = self
+            .waits_for
+            .filter(|destination| local.is_full(*destination, client_id));
+        // A paused publisher may still acknowledge and ping.
+        let applies = |destination: &Destination| {
+            !matches!(destination, Destination::Subscribers(_))
+                || self.wire.peek().packet_type() == Some(PacketType::Publish)
+        };
+        (self.waits_for.filter(applies)).or_else(|| local.overfull_peer().map(Destination::Peer))
+    }
+}
