@@ -213,6 +213,33 @@ tests:
       - eval_time: 6m
         alertname: HoldfastDiskLow
         exp_alerts: []
+  - name: HoldfastQueueLarge (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_largest_queue_bytes{job="holdfast",instance="n1:8080"}'
+        values: '536870912x20'
+      - series: 'holdfast_queue_disk_share_bytes{job="holdfast",instance="n1:8080"}'
+        values: '1073741824x20'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: HoldfastQueueLarge
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
+            exp_annotations:
+              summary: 'A queue of 512MiB is filling the disk'
+              description: 'The largest queues stop growing as the disk fills, and then lose messages. `holdfast alerts` names the sessions.'
+              runbook: docs/operations/alerts.md#holdfastqueuelarge
+  - name: HoldfastQueueLarge (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_largest_queue_bytes{job="holdfast",instance="n1:8080"}'
+        values: '134217728x20'
+      - series: 'holdfast_queue_disk_share_bytes{job="holdfast",instance="n1:8080"}'
+        values: '1073741824x20'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: HoldfastQueueLarge
+        exp_alerts: []
   - name: HoldfastWriteStall (warning) fires
     interval: 15s
     input_series:

@@ -3152,6 +3152,7 @@ components:
             - node_idle
             - node_not_ready
             - overload
+            - queue_large
             - quorum_critical
             - replicas_differ
             - shard_without_leader

@@ -14,6 +14,8 @@ use crate::plans::{Deck, Plan, shuffle};
 
 /// A change of the members may wait for a node that lags.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
+/// The `storage.disk_max` of the nodes.
+const DISK_MAX_BYTES: u64 = 64 << 30;
 /// A round with too few kills proves nothing, so one is due at least this often.
 const KILL_INTERVAL: Duration = Duration::from_secs(25);
 
@@ -180,6 +182,7 @@ impl Nemesis<'_> {
                 self.calm(3_000).await;
                 self.restart(one);
             }
+            Plan::FullDisk => self.fill_disks(ids).await,
             Plan::Replace => self.replace(one).await,
             Plan::GrowAndShrink => self.grow_and_shrink().await,
             Plan::ShrinkAndGrow => self.shrink_and_grow(one).await,
@@ -195,6 +198,36 @@ impl Nemesis<'_> {
         self.calm(500).await;
         for id in ids {
             self.restart(id);
+        }
+    }
+
+    /// Takes the data directories beyond `storage.disk_max` with a sparse file.
+    async fn fill_disks(&mut self, mut ids: Vec<NodeId>) {
+        self.ready().await;
+        if self.cluster.random().below(2) == 0 {
+            ids.truncate(1);
+        }
+        let ballast = |cluster: &Cluster, id| cluster.data_dir(id).join("ballast");
+        for id in &ids {
+            let bytes = DISK_MAX_BYTES - self.cluster.disk_bytes(*id) + (48 << 20);
+            let file = std::fs::File::create(ballast(self.cluster, *id)).unwrap();
+            file.set_len(bytes).unwrap();
+        }
+        wait_until("the disk is found short", ANSWERED_WITHIN, async || {
+            let label = ("resource", "disk");
+            self.cluster
+                .metric(ids[0], "holdfast_overload_state", label)
+                .await
+                > 0.5
+        })
+        .await;
+        self.calm(3_000).await;
+        self.kill(ids[0]);
+        self.calm(1_000).await;
+        self.restart(ids[0]);
+        self.calm(3_000).await;
+        for id in ids {
+            std::fs::remove_file(ballast(self.cluster, id)).unwrap();
         }
     }
 

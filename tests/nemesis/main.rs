@@ -54,7 +54,7 @@ async fn random_faults_break_no_promise_to_random_clients() {
         nodes: 5,
         founders: 3,
         // Sizes so small that queues are always paged, and most fan-outs take steps.
-        storage: "segment_messages = 2\nstate_cache = 0",
+        storage: "segment_messages = 2\nstate_cache = 0\ndisk_max = \"64GiB\"",
         cluster: "entry_work = 3".to_owned(),
         ..ClusterOptions::sharded()
     };

@@ -23,6 +23,8 @@ pub(crate) enum Plan {
     Cut,
     /// One node dies and comes back without its data.
     Empty,
+    /// One disk or all of them are full, while a node dies and comes back.
+    FullDisk,
     /// A node is added, and another one removed.
     Replace,
     /// Two nodes are added, and any two removed with one command.
@@ -57,7 +59,7 @@ pub(crate) enum Lasting {
 }
 
 /// Each plan, and how often it is in the deck.
-const PLANS: [(Plan, usize); 22] = [
+const PLANS: [(Plan, usize); 23] = [
     (Plan::Kill, 4),
     (Plan::KillTwo, 2),
     (Plan::KillAll, 1),
@@ -67,6 +69,7 @@ const PLANS: [(Plan, usize); 22] = [
     (Plan::Terminate, 2),
     (Plan::Cut, 3),
     (Plan::Empty, 2),
+    (Plan::FullDisk, 2),
     (Plan::Replace, 1),
     (Plan::GrowAndShrink, 1),
     (Plan::ShrinkAndGrow, 1),

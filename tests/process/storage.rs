@@ -7,4 +7,6 @@ mod durable_names;
 mod fsync;
 mod interrupted_start;
 pub(crate) mod paging;
+mod queue_space;
+mod small_disks;
 pub(crate) mod snapshots;

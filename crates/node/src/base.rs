@@ -5,6 +5,7 @@ pub(crate) mod broker_url;
 pub(crate) mod clock;
 pub(crate) mod data_dir;
 pub(crate) mod events;
+pub(crate) mod file_system;
 pub(crate) mod file_watch;
 pub(crate) mod memory;
 pub(crate) mod pattern;

@@ -158,7 +158,7 @@ async fn open(
     mut origin: Origin,
 ) -> Option<Box<Connection>> {
     if let Accepted::Tcp(stream) = &socket {
-        set_nodelay(stream, origin.address);
+        configure(stream, origin.address);
     }
     let deadline = Instant::now() + broker.config.mqtt.connect_timeout;
     match timeout_at(deadline, gate.open(socket, &mut origin)).await {
@@ -191,8 +191,17 @@ fn refuse(origin: &Origin, refusal: Refusal) {
     count::connection_rejected(listener, cause);
 }
 
-/// Disables Nagle's algorithm, which would delay small packets such as acknowledgements.
-fn set_nodelay(stream: &TcpStream, address: SocketAddr) {
+/// Disables Nagle's algorithm, which would delay small packets such as acknowledgements, and limits
+/// the unsent data in the kernel. A client that stops reading would otherwise hold megabytes there.
+/// Unlike a smaller send buffer, this does not limit the throughput of a long link.
+fn configure(stream: &TcpStream, address: SocketAddr) {
+    /// The kernel takes no more data while this much is unsent. The rest waits in the node's buffers.
+    #[cfg(target_os = "linux")]
+    const UNSENT_BYTES_MAX: u32 = 32 << 10;
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        tracing::debug!(%address, %error, "cannot set TCP_NOTSENT_LOWAT");
+    }
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
     }

@@ -48,6 +48,7 @@ use crate::cluster::leader_duties;
 use crate::cluster::lease::Lease;
 use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::members as membership;
+use crate::cluster::message_expiry;
 use crate::cluster::outbox;
 use crate::cluster::overload::{self, Overload};
 use crate::cluster::partitions::{self, Partitions};
@@ -326,6 +327,8 @@ impl Server {
             self.tasks
                 .spawn(wills::publish_due(Arc::clone(broker), shard));
             self.tasks.spawn(steps::run(Arc::clone(broker), shard));
+            self.tasks
+                .spawn(message_expiry::run(Arc::clone(broker), shard));
         }
         self.tasks.spawn(outbox::report_taken(Arc::clone(broker)));
         self.tasks.spawn(outbox::watch_bound(Arc::clone(broker)));

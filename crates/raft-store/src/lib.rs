@@ -86,9 +86,10 @@ pub mod proto {
 }
 
 pub use machine::{
-    Applied, BodyLookup, DueSession, DueWill, FormerWill, LaterReplica, Machine, OutboxMarks,
-    Outline, PendingWork, QueueExtent, ReadError, RetainedLookup, RetainedPage, SessionTally,
-    SessionView, StateError, StoredSession, SubscriberView, Tables, VisitRow, WillOrigin,
+    Applied, BodyLookup, DueSession, DueWill, ExpiryScan, FormerWill, LaterReplica, Machine,
+    OutboxMarks, Outline, PendingWork, QueueExtent, ReadError, RetainedLookup, RetainedPage,
+    SessionTally, SessionView, StateError, StoredSession, SubscriberView, Tables, VisitRow,
+    WillOrigin,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{
@@ -100,7 +101,7 @@ pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_m
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 pub use model::member_table::{Member, MemberTable};
 pub use model::membership::{Members, Progress};
-pub use model::paging::Layout;
+pub use model::paging::{Layout, QueueLimits};
 pub use model::settings::{Setting, Settings};
 pub use model::state::{StateKey, StateRecord};
 pub use propose::proposer_core::ProposerCore;
@@ -124,7 +125,7 @@ pub use raft::service::{RaftService, server_builder};
 #[cfg(feature = "raft")]
 pub use raft::shard::Shard;
 #[cfg(feature = "raft")]
-pub use raft::shards::{Shards, StorageHealth, Store, StoreConfig};
+pub use raft::shards::{DiskSpace, Shards, StorageHealth, Store, StoreConfig};
 #[cfg(feature = "raft")]
 pub use raft::timeouts::Timeouts;
 #[cfg(feature = "raft")]

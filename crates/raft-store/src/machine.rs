@@ -21,6 +21,7 @@
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
 //! | `publish`, `shared` | delivery and acknowledgements; member selection for shared subscriptions |
 //! | `queues`, `segments` | paged queues; their cached segments |
+//! | `queue_limits`, `expiry` | the limits of all queues; freeing their expired messages |
 //! | `steps`, `fan_out` | the work budget, and work that takes several entries |
 //! | `handover`, `outbox` | exactly-once forwarding of QoS 2 messages and wills |
 //! | `order` | QoS 2 order across a change between persistent and transient sessions |
@@ -57,6 +58,7 @@ mod applied;
 mod bodies;
 mod catch_up;
 mod digest;
+mod expiry;
 mod fan_out;
 mod growth;
 mod handover;
@@ -68,6 +70,7 @@ mod order;
 mod outbox;
 mod publish;
 mod queries;
+mod queue_limits;
 mod queues;
 mod recover;
 mod retained;
@@ -93,6 +96,7 @@ mod tests;
 pub use applied::Applied;
 pub use bodies::BodyLookup;
 pub use catch_up::Outline;
+pub use expiry::ExpiryScan;
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
@@ -438,6 +442,10 @@ impl Machine {
             } => self.acknowledge(&client_id, epoch, &acknowledgements, effects),
             Command::SetLayout(layout) => self.set_layout(layout),
             Command::Step => self.step(effects),
+            Command::SetQueueLimits(limits) => self.set_queue_limits(limits),
+            Command::ExpireMessages { client_id, from } => {
+                self.expire_messages(&client_id, from, effects)
+            }
             Command::SetWindow(set) => self.set_window(&set, effects),
             Command::Fence { client_id, epoch } => self.fence(client_id, epoch),
             Command::FenceEnd { client_id, epoch } => self.fence_end(&client_id, epoch),

@@ -70,6 +70,7 @@ use content::Prefetch;
 pub use notifications::Overview;
 use notifications::{Counters, Watches};
 use saving::{PendingChanges, Unsaved};
+use snapshot::space::Shortfall;
 use start::{Replay, log_load, replay_of, verify};
 pub(crate) use start::{check_log, load_machine};
 pub(crate) use tables::SlotTables;
@@ -106,7 +107,8 @@ pub(crate) struct Replica {
     sending: Sending,
     comparison: Comparison,
     /// Set when a slot was cleared and its disk space has not been reclaimed yet.
-    emptied: AtomicBool,
+    emptied: Arc<AtomicBool>,
+    pub(crate) shortfall: Shortfall,
     failure: OnceLock<String>,
 }
 
@@ -200,7 +202,8 @@ impl Replica {
             receiving: Arc::default(),
             sending: Sending::default(),
             comparison: Comparison::default(),
-            emptied: AtomicBool::new(emptied),
+            emptied: Arc::new(AtomicBool::new(emptied)),
+            shortfall: Shortfall::default(),
             failure: OnceLock::new(),
         })
     }

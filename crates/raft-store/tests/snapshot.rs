@@ -173,6 +173,7 @@ fn part(part: Part) -> wire::SnapshotPart {
 fn head() -> wire::SnapshotPart {
     part(Part::Head(wire::SnapshotHead {
         marks: Vec::new(),
+        disk_bytes: 0,
         format: 1,
         shard: 0,
         vote: Some(wire::BallotVote {

@@ -7,6 +7,7 @@
 use codec::Timestamp;
 
 use crate::delivery::Delivery;
+use crate::limits::SessionLimits;
 
 /// What a session needs to know about a backlog without reading it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,4 +35,10 @@ pub trait Backlog {
     /// window may have capacity, and the queue may exceed its limits by deliveries that are about
     /// to be dropped.
     fn pop(&mut self) -> Option<Delivery>;
+
+    /// Returns the limits of the queue, given those that the session connected with. The default
+    /// keeps them.
+    fn limits(&self, connected_with: SessionLimits) -> SessionLimits {
+        connected_with
+    }
 }

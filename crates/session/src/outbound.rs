@@ -416,7 +416,7 @@ impl Outbound {
 
     /// Drops expired messages at the front of the queue [MQTT-3.3.2-5]. Those further back stay,
     /// because queued positions must have no gaps. O(messages dropped).
-    fn drop_expired(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
+    pub(crate) fn drop_expired(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
         while has_expired(self.queued(terms), terms.now) {
             let Some((position, delivery)) = self.pop_queued(terms) else {
                 return;

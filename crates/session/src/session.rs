@@ -135,6 +135,17 @@ impl Session {
         self.outbound.drop_excess(terms, out)
     }
 
+    /// Drops the expired messages at the front of the queue, until `backlog` pauses.
+    pub fn drop_expired(
+        &mut self,
+        now: Timestamp,
+        backlog: &mut dyn Backlog,
+        out: &mut Vec<Output>,
+    ) {
+        let terms = &mut self.terms(now, Some(backlog));
+        self.outbound.drop_expired(terms, out);
+    }
+
     /// Returns whether the session is connected and its window is not full.
     #[must_use]
     pub fn has_window_capacity(&self) -> bool {
@@ -347,7 +358,7 @@ impl Session {
         Terms {
             now,
             window: self.meta().window(),
-            limits: self.limits,
+            limits: (backlog.as_ref()).map_or(self.limits, |backlog| backlog.limits(self.limits)),
             backlog,
         }
     }

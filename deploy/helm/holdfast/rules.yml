@@ -65,6 +65,15 @@ groups:
           summary: 'The disk on {{ $labels.instance }} has only {{ $value | humanize1024 }}B free'
           description: 'Free space is less than twice storage.min_free_disk. Below that limit, the node rejects requests that grow the stored state.'
           runbook: docs/operations/alerts.md#holdfastdisklow
+      - alert: HoldfastQueueLarge
+        expr: 'holdfast_largest_queue_bytes{job="holdfast"} > holdfast_queue_disk_share_bytes{job="holdfast"} / 4'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A queue of {{ $value | humanize1024 }}B is filling the disk'
+          description: 'The largest queues stop growing as the disk fills, and then lose messages. `holdfast alerts` names the sessions.'
+          runbook: docs/operations/alerts.md#holdfastqueuelarge
       - alert: HoldfastWriteStall
         expr: 'max by (job, cluster, instance) (holdfast_rocksdb_write_stall{job="holdfast"}) > 0'
         for: 1m

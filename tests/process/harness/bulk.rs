@@ -112,6 +112,13 @@ impl Bulk {
         }
     }
 
+    /// Sends DISCONNECT, and waits until the broker has closed the connection.
+    pub(crate) async fn disconnect(mut self) {
+        let disconnect = codec::Disconnect::new(ReasonCode::Success);
+        self.send(&Packet::Disconnect(disconnect)).await;
+        while self.recv().await.is_some() {}
+    }
+
     /// Subscribes and waits for SUBACK.
     pub(crate) async fn subscribe(&mut self, filters: &[String], qos: Qos) {
         self.write(&subscribe_at(self.version, filters, qos)).await;

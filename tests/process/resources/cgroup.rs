@@ -7,10 +7,13 @@ mod groups;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use testkit::{Cluster, ClusterOptions, NodeId, report, skip, wait_until};
+use codec::{ProtocolVersion, Qos};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, NodeId, report, skip, wait_until};
 
 use self::clients::{Queue, Retained, Sessions, Subscriptions};
 use self::groups::MemoryGroups;
+use crate::harness::bulk::Bulk;
+use crate::harness::operator::gauge;
 use crate::harness::scene::{all_of, options};
 
 const MIB: u64 = 1 << 20;
@@ -19,6 +22,7 @@ const LIMITS: &str = "connect_rate = 0\nqueue_max_messages = 2000\nqueue_overflo
 /// Messages per queue before memory is exhausted.
 const EARLY_MESSAGES: usize = 1_000;
 const QUEUES: usize = 12;
+const STALLED_SUBSCRIBERS: usize = 400;
 const BROADCAST_SUBSCRIBERS: usize = 100;
 /// Entries that a killed node may have received beyond what the others have applied.
 const ENTRIES_IN_FLIGHT: f64 = 200.0;
@@ -42,6 +46,70 @@ async fn a_cluster_at_its_memory_limit_loses_nothing_and_recovers() {
 async fn a_cluster_at_its_memory_limit_survives_a_restart_and_a_snapshot() {
     let name = "a_cluster_at_its_memory_limit_survives_a_restart_and_a_snapshot";
     fill_and_drain(name, Faults::RestartAndSnapshot).await;
+}
+
+#[tokio::test]
+async fn a_node_follows_a_change_of_its_memory_limit() {
+    let name = "a_node_follows_a_change_of_its_memory_limit";
+    let single = ClusterOptions {
+        nodes: 1,
+        ..options()
+    };
+    let groups = match MemoryGroups::create(&single, 2 * LIMIT_BYTES) {
+        Ok(groups) => groups,
+        Err(error) => return skip(name, &error.to_string()),
+    };
+    let binary = groups.launcher();
+    let cluster = Cluster::start(name, ClusterOptions { binary, ..single }).await;
+    let before = gauge(cluster.admin(1), "holdfast_memory_limit_bytes").await;
+    assert!(before > LIMIT_BYTES as f64);
+    groups.shrink(LIMIT_BYTES);
+    wait_for_detected_limit(&cluster).await;
+}
+
+/// Sends 1 MiB to subscribers that do not read, and checks what the kernel holds for them.
+async fn stall_subscribers(node: SocketAddr) {
+    let mut stalled = Vec::new();
+    for number in 0..STALLED_SUBSCRIBERS {
+        let options = ConnectOptions::transient(format!("stalled-{number}"), ProtocolVersion::V5);
+        let mut client = Bulk::connect(node, &options).await;
+        client
+            .subscribe(&["stalled".to_owned()], Qos::AtMostOnce)
+            .await;
+        stalled.push(client);
+    }
+    let options = ConnectOptions::transient("stalling", ProtocolVersion::V5);
+    assert!(
+        Bulk::connect(node, &options)
+            .await
+            .flood("stalled", 1_000_000, 1)
+            .await
+    );
+    let mut before = Vec::new();
+    wait_until("every socket is full", IN_TIME, async || {
+        let now = send_queues(node);
+        let is_steady = now.len() >= STALLED_SUBSCRIBERS && now == before;
+        before = now;
+        is_steady
+    })
+    .await;
+    let bytes: u64 = before.iter().sum();
+    assert!(
+        bytes < 128 * 1024 * STALLED_SUBSCRIBERS as u64,
+        "{bytes} bytes"
+    );
+}
+
+/// The sizes of the non-empty send queues of the sockets on a local port.
+fn send_queues(address: SocketAddr) -> Vec<u64> {
+    let port = format!(":{:04X}", address.port());
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let queue = |line: &str| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let unsent = u64::from_str_radix(fields[4].split_once(':')?.0, 16).ok()?;
+        (fields[1].ends_with(&port) && unsent > 0).then_some(unsent)
+    };
+    table.lines().skip(1).filter_map(queue).collect()
 }
 
 async fn fill_and_drain(name: &'static str, faults: Faults) {
@@ -68,6 +136,7 @@ async fn fill_and_drain(name: &'static str, faults: Faults) {
         report(&format!("{name}: {stage}: peaks of {peaks:?} MiB"));
     };
     wait_for_detected_limit(&cluster).await;
+    stall_subscribers(nodes[0]).await;
 
     let queues = create_queues(&nodes).await;
     let subscriptions = all_of(each(&nodes, Subscriptions::prepare)).await;

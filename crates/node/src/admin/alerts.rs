@@ -4,6 +4,8 @@
 //! The dashboard shows the `detail` of the most severe alert as its headline, so each one is a
 //! complete sentence that names the node.
 
+mod queues;
+
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -67,6 +69,7 @@ pub(super) async fn list(
     let voters = count_voters(cluster, &nodes);
     let mut alerts = cluster_alerts(cluster);
     alerts.extend(replica_alerts(cluster, &nodes));
+    alerts.extend(queues::alerts(&cluster.broker).await);
     for (NodeId(node), status) in &nodes {
         match status {
             NodeStatus::Reported(report) => alerts.extend(node_alerts(*node, report, &voters)),

@@ -15,8 +15,9 @@ use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::metrics::sums;
 use crate::metrics::{
-    CLUSTER_MEMBERS, INFLIGHT_MESSAGES, QOS2_PENDING, QUEUED_BYTES, QUEUED_MESSAGES,
-    RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS, SHARED_GROUP_MEMBERS, SUBSCRIPTIONS,
+    CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING, QUEUED_BYTES,
+    QUEUED_MESSAGES, RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS, SHARED_GROUP_MEMBERS,
+    SUBSCRIPTIONS,
 };
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
@@ -109,6 +110,7 @@ fn set_gauges(totals: &Totals) {
         (gauge!(RETAINED_BYTES), totals.retained_bytes),
         (gauge!(QUEUED_MESSAGES), tally.queued_messages),
         (gauge!(QUEUED_BYTES), tally.queued_bytes),
+        (gauge!(LARGEST_QUEUE_BYTES), tally.largest_queue_bytes),
         (
             gauge!(INFLIGHT_MESSAGES, "direction" => "out"),
             tally.inflight,

@@ -17,6 +17,9 @@ use crate::api::probes::BuildInfo;
 use crate::config::logging;
 use crate::demo;
 
+/// How long a node that has stopped waits for its blocking threads.
+const EXIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
     let (command, format) = Arguments::parse().into_command();
@@ -105,6 +108,8 @@ fn run_node(arguments: &RunArguments) -> Result<(), CliError> {
     let reread = Box::new(move || sources.load());
     let runtime = runtime_with(loaded.config.node.worker_threads())?;
     let stopped = runtime.block_on(crate::run(loaded, reread));
+    // Dropping the runtime would wait indefinitely for a thread that is blocked on a full disk.
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
     stopped.map_err(|error| error.located(&entries))?;
     tracing::info!("stopped");
     Ok(())

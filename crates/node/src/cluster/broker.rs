@@ -128,14 +128,14 @@ impl Broker {
 
     /// Returns whether a publisher is notified that a full queue rejected its message.
     ///
-    /// A session keeps the overflow policy that it connected with, so it may still reject messages
-    /// after the policy has changed. What the publisher sees follows the current policy.
+    /// Before cluster version 7, a session keeps the overflow policy that it connected with. What the
+    /// publisher sees follows the current policy.
     pub(crate) fn reports_full_queues(&self) -> bool {
         self.limits.borrow().queue_overflow == QueueOverflow::Reject
     }
 
-    /// Applies new limits to subsequent CONNECTs, retained messages and buffers. Existing sessions
-    /// and connections keep the limits that they started with.
+    /// Applies new limits to subsequent CONNECTs, retained messages, buffers and persistent queues.
+    /// Existing connections keep the other limits that they started with.
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
         if *self.limits() == *limits {
             return;

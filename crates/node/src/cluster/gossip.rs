@@ -33,6 +33,7 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
         serving: broker.serving().map(|_| Serving {
             has_capacity: !broker.is_under_pressure() && broker.health.is_ready(),
             applied_index: broker.shards.iter().map(Shard::applied_index).collect(),
+            disk_share_bytes: broker.disk.queue_share_bytes(),
         }),
     }
 }

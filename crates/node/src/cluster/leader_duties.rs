@@ -1,6 +1,6 @@
 //! The periodic work of a shard leader: failure detection, session expiry, advancing shard time,
-//! raising the cluster version, lifting fences, and recording the shared subscription strategies and
-//! the storage layout.
+//! raising the cluster version, lifting fences, and recording the shared subscription strategies,
+//! the storage layout and the queue limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::cluster::failure_detection::{
     copy_declarations, declare_partitioned_nodes_down, declare_silent_nodes_down,
 };
 use crate::cluster::fences;
+use crate::cluster::queue_limits::log_queue_limits;
 use crate::cluster::session_expiry::expire_sessions;
 use crate::cluster::steps::log_layout;
 use crate::cluster::upgrade;
@@ -61,6 +62,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 log_time(&broker, shard).await;
                 log_strategies(&broker, shard).await;
                 log_layout(&broker, shard).await;
+                log_queue_limits(&broker, shard).await;
             }
         }
     }

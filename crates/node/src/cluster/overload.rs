@@ -11,7 +11,7 @@ mod level;
 mod subscription_pace;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,6 +39,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 const NEAR_SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// Minimum interval at which unused pages are returned to the kernel above the limit.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which the cgroup's limit and socket buffers are read.
+const CGROUP_INTERVAL: Duration = Duration::from_secs(1);
 /// The kernel's structures for a socket. A cgroup is charged for them, but they are not resident.
 const SOCKET_BYTES: u64 = 4096;
 
@@ -51,6 +53,8 @@ pub(crate) struct Overload {
     thresholds: Mutex<Thresholds>,
     /// The current [`Level`], which every PUBLISH reads.
     level: AtomicU8,
+    /// The data in socket buffers that the cgroup is charged for.
+    socket_buffer_bytes: AtomicU64,
     reserve: Reserve,
     has_many_fan_outs: AtomicBool,
     /// Paces requests that involve many subscriptions.
@@ -64,6 +68,7 @@ impl Overload {
             connects: ConnectQueue::new(connect_timeout / 2),
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
+            socket_buffer_bytes: AtomicU64::new(0),
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
             subscriptions: SubscriptionPace::default(),
@@ -87,12 +92,36 @@ impl Overload {
     /// Applies new limits. A percentage refers to the memory available on this machine.
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
         self.connects.set_limits(limits);
+        self.read_cgroup(limits);
+        self.update_level(self.charged_bytes());
+    }
+
+    /// Derives the thresholds from the available memory, which changes when a pod is resized.
+    fn read_cgroup(&self, limits: &LimitsConfig) {
+        let buffers = memory::socket_buffer_bytes();
+        self.socket_buffer_bytes.store(buffers, Ordering::Relaxed);
         let available = memory::available_bytes();
         let memory_high = limits.memory_high.bytes(available);
-        *self.thresholds.lock() = Thresholds::new(memory_high, available);
-        tracing::info!(memory_high, "memory limit set");
+        let thresholds = Thresholds::new(memory_high, available);
+        let before = std::mem::replace(&mut *self.thresholds.lock(), thresholds);
+        if before.high != thresholds.high {
+            tracing::info!(memory_high, "memory limit set");
+        }
         count::memory_limit(memory_high);
-        self.update_level(charged_bytes());
+    }
+
+    /// Returns the memory that counts toward a cgroup limit and that the kernel cannot reclaim. If
+    /// the resident size is unknown, memory is assumed to be sufficient.
+    fn charged_bytes(&self) -> u64 {
+        let resident = metrics::resident_bytes().unwrap_or(0);
+        resident.saturating_add(self.socket_bytes())
+    }
+
+    fn socket_bytes(&self) -> u64 {
+        let closed = SUMS.connections_closed.get();
+        let open = SUMS.connections_opened.get().saturating_sub(closed);
+        let buffers = self.socket_buffer_bytes.load(Ordering::Relaxed);
+        open.saturating_mul(SOCKET_BYTES).saturating_add(buffers)
     }
 
     /// Returns whether memory has reached `limits.memory_high`.
@@ -107,7 +136,8 @@ impl Overload {
     fn update_level(&self, charged: u64) {
         let thresholds = self.thresholds.lock();
         let unused = if thresholds.is_near(charged) {
-            socket_bytes().saturating_add(memory::reusable_bytes().unwrap_or(0))
+            self.socket_bytes()
+                .saturating_add(memory::reusable_bytes().unwrap_or(0))
         } else {
             0
         };
@@ -147,16 +177,20 @@ impl Overload {
 /// Samples the memory until the node stops.
 pub(crate) async fn watch_memory(broker: Arc<Broker>) {
     let overload = &broker.overload;
-    let mut release_due = Instant::now();
+    let (mut release_due, mut cgroup_due) = (Instant::now(), Instant::now());
     loop {
+        if Instant::now() >= cgroup_due {
+            overload.read_cgroup(&broker.limits());
+            cgroup_due = Instant::now() + CGROUP_INTERVAL;
+        }
         let thresholds = *overload.thresholds.lock();
-        let mut charged = charged_bytes();
+        let mut charged = overload.charged_bytes();
         if charged >= thresholds.high && Instant::now() >= release_due {
             if spawn_blocking(memory::release_unused).await.is_err() {
                 return;
             }
             release_due = Instant::now() + RELEASE_INTERVAL;
-            charged = charged_bytes();
+            charged = overload.charged_bytes();
         }
         overload.update_level(charged);
         let interval = if thresholds.is_near(charged) {
@@ -171,17 +205,4 @@ pub(crate) async fn watch_memory(broker: Arc<Broker>) {
 /// Admits waiting CONNECT packets at `limits.connect_rate` until the node stops.
 pub(crate) async fn pace_connects(broker: Arc<Broker>) {
     broker.overload.connects.run().await;
-}
-
-/// Returns the memory that counts toward a cgroup limit and that the kernel cannot reclaim. If the
-/// resident size is unknown, memory is assumed to be sufficient.
-fn charged_bytes() -> u64 {
-    let resident = metrics::resident_bytes().unwrap_or(0);
-    resident.saturating_add(socket_bytes())
-}
-
-fn socket_bytes() -> u64 {
-    let closed = SUMS.connections_closed.get();
-    let open = SUMS.connections_opened.get().saturating_sub(closed);
-    open.saturating_mul(SOCKET_BYTES)
 }

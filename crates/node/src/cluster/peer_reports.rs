@@ -92,6 +92,15 @@ impl PeerReports {
             .min()
     }
 
+    /// Returns the disk shares that serving peers have reported within `fresh`.
+    pub(crate) fn disk_shares(&self, fresh: Duration) -> Vec<u64> {
+        let all = self.serving.lock();
+        let recent = all.values().filter(|(since, _)| since.elapsed() < fresh);
+        recent
+            .map(|(_, serving)| serving.disk_share_bytes)
+            .collect()
+    }
+
     /// Records the newest batch format that a peer supports, and its directory id if it has one.
     pub(crate) fn record_format(&self, peer: NodeId, format: u32, directory: Option<DirectoryId>) {
         let mut all = self.formats.lock();
@@ -155,6 +164,7 @@ mod tests {
             Some(Serving {
                 has_capacity,
                 applied_index: vec![1, applied],
+                disk_share_bytes: 0,
             })
         };
         let known = |fresh| {

@@ -3,7 +3,7 @@
 //! `PublishWill` consumes a will and forwards its message in one step, so it is published once even
 //! if several leaders try. The preceding steps may be repeated: a retained will is stored first,
 //! and is stored again if the leader fails in between. A will that is no longer authorized is
-//! consumed without any target.
+//! consumed without any target. While disk space is exhausted, a will reaches only the live plane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use tokio::time::{sleep, timeout_at};
 use crate::access::will_author::WillDenied;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
+use crate::cluster::overload;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -82,23 +84,32 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         return false;
     };
     let discarded = denied.iter().map(|(will, _)| discard_will(will));
-    let published = due.iter().filter_map(|will| {
-        let retained_version = if is_stored(broker, will) {
-            *stored.get(&will.epoch)?
-        } else {
-            None
+    let mut commands: Vec<Command> = discarded.collect();
+    // The wills that lose recipients, with the positions of their commands.
+    let mut losses: Vec<_> = (denied.iter().enumerate())
+        .map(|(at, (will, reason))| (at, will, Some(reason)))
+        .collect();
+    for will in &due {
+        let retained_version = match stored.get(&will.epoch) {
+            None if is_stored(broker, will) => continue,
+            version => version.copied().flatten(),
         };
-        Some(publish_will(&local, will, retained_version))
-    });
-    let commands: Vec<Command> = discarded.chain(published).collect();
+        let mut routes = local.routes.route(&will.client_id, &will.message);
+        if broker.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos) {
+            losses.push((commands.len(), will, None));
+        }
+        commands.push(publish_will(&local, will, routes, retained_version));
+    }
     match broker.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
-            for ((will, reason), response) in denied.iter().zip(responses.iter()) {
-                if *response == (Response::Claimed { claimed: true }) {
+            let claimed = Response::Claimed { claimed: true };
+            losses.retain(|(at, ..)| responses.get(*at) == Some(&claimed));
+            for (_, will, denial) in losses {
+                if let Some(reason) = denial {
                     let client_id = will.client_id.as_str();
                     tracing::info!(client_id, %reason, "will discarded");
-                    record_loss(will, LossCause::Acl);
                 }
+                record_loss(will, denial.map_or(LossCause::Disk, |_| LossCause::Acl));
             }
             is_full && commands.len() == count
         }
@@ -108,6 +119,16 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
             false
         }
     }
+}
+
+/// Removes the routes on which a message would be queued on disk. Returns whether there were any.
+fn remove_queues(routes: &mut Routes, qos: Qos) -> bool {
+    if qos == Qos::AtMostOnce || !overload::is_stored(routes) {
+        return false;
+    }
+    routes.shards.clear();
+    (routes.shared).retain(|group| !matches!(group.place, Some(GroupTarget::Shard(_))));
+    true
 }
 
 /// Splits wills into those that are still authorized, and those that are not.
@@ -146,11 +167,16 @@ fn is_stored(broker: &Broker, will: &DueWill) -> bool {
 /// published without being stored.
 async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Option<u64>> {
     let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
+    let mut stored = BTreeMap::new();
     for will in due.iter().filter(|will| is_stored(broker, will)) {
+        if let Err(exhausted) = broker.admit_retained_will(&will.message) {
+            record_loss(will, exhausted.loss_cause());
+            stored.insert(will.epoch, None);
+            continue;
+        }
         let shard = broker.shard_of_topic(&will.message.topic);
         by_shard.entry(shard).or_default().push(will);
     }
-    let mut stored = BTreeMap::new();
     for (shard, wills) in by_shard {
         let commands: Vec<Command> = wills
             .iter()
@@ -195,14 +221,14 @@ fn discard_will(will: &DueWill) -> Command {
     })
 }
 
-/// Builds the command that consumes the will and sends it to all currently matching subscribers.
+/// Builds the command that consumes the will and sends it along these routes.
 fn publish_will(
     local: &LocalIncarnation,
     will: &DueWill,
+    routes: Routes,
     retained_version: Option<u64>,
 ) -> Command {
     let qos = will.message.qos;
-    let routes = local.routes.route(&will.client_id, &will.message);
     Command::PublishWill(command::PublishWill {
         epoch: will.epoch,
         retained_version,

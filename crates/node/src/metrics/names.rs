@@ -70,8 +70,12 @@ pub(crate) const BROKEN_LINKS: &str = "holdfast_broken_links";
 pub(crate) const QUORUM_CRITICAL: &str = "holdfast_quorum_critical";
 /// Free bytes on the disk of the data directory.
 pub(crate) const STORAGE_FREE_BYTES: &str = "holdfast_storage_free_bytes";
-/// The configured `storage.min_free_disk`, in bytes.
+/// The effective `storage.min_free_disk`, in bytes.
 pub(crate) const STORAGE_FREE_LIMIT_BYTES: &str = "holdfast_storage_free_limit_bytes";
+/// The size up to which this node's disk lets one queue grow, in bytes.
+pub(crate) const QUEUE_DISK_SHARE_BYTES: &str = "holdfast_queue_disk_share_bytes";
+/// The size of the largest queue in the shards that this node leads, in bytes.
+pub(crate) const LARGEST_QUEUE_BYTES: &str = "holdfast_largest_queue_bytes";
 /// 1 while a peer responds to heartbeats. Label `peer`.
 pub(crate) const PEER_UP: &str = "holdfast_peer_up";
 /// Rejected peer connections and RPCs (raft-store). Label `reason`: `tls`, `secret`, `timeout`,
@@ -216,6 +220,8 @@ pub(crate) const ROCKSDB_PENDING_COMPACTION_BYTES: &str =
 /// 1 while RocksDB slows or stops writes (raft-store). Labels `database`, `state`: `delayed`,
 /// `stopped`.
 pub(crate) const ROCKSDB_WRITE_STALL: &str = "holdfast_rocksdb_write_stall";
+/// Failed flushes and compactions (raft-store). Label `database`.
+pub(crate) const ROCKSDB_BACKGROUND_ERRORS_TOTAL: &str = "holdfast_rocksdb_background_errors_total";
 
 /// Values of `reason` in [`PROTOCOL_VIOLATIONS_TOTAL`], each with its reason code. Any other code
 /// is counted as "other".

@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 103] = [
+pub(crate) const TABLE: [Metric; 106] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -299,6 +299,14 @@ pub(crate) const TABLE: [Metric; 103] = [
         "Size of the messages queued for sessions in the shards that this node leads, in bytes.",
     ),
     gauge(
+        LARGEST_QUEUE_BYTES,
+        "Size of the largest queue in the shards that this node leads, in bytes.",
+    ),
+    gauge(
+        QUEUE_DISK_SHARE_BYTES,
+        "Size up to which this node's disk lets one queue grow, in bytes.",
+    ),
+    gauge(
         RETAINED_MESSAGES,
         "Retained messages in the shards that this node leads.",
     ),
@@ -397,6 +405,10 @@ pub(crate) const TABLE: [Metric; 103] = [
     gauge(
         ROCKSDB_WRITE_STALL,
         "1 if RocksDB is delaying or stopping writes to the database, otherwise 0.",
+    ),
+    counter(
+        ROCKSDB_BACKGROUND_ERRORS_TOTAL,
+        "Flushes and compactions that failed, for example on a full disk.",
     ),
     gauge(
         BUILD_INFO,

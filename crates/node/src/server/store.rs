@@ -6,6 +6,7 @@ use raft_store::{NodeId, PeerSecurity, Store, StoreConfig};
 
 use super::members::members_of;
 use crate::base::data_dir::ownership;
+use crate::base::file_system::FileSystem;
 use crate::config::Config;
 use crate::error::StartError;
 
@@ -40,6 +41,7 @@ fn store_config(
     security: PeerSecurity,
 ) -> StoreConfig {
     let cluster = &config.cluster;
+    let disk_bytes = FileSystem::of(&config.node.data_dir).map_or(u64::MAX, |disk| disk.total);
     StoreConfig {
         node: NodeId(config.node.id),
         cluster_name: cluster.name.clone(),
@@ -50,7 +52,7 @@ fn store_config(
         election_timeout: cluster.election_timeout,
         block_cache_bytes: config.storage.block_cache_bytes,
         state_cache_bytes: config.storage.state_cache_bytes,
-        write_buffer_bytes: config.storage.write_buffer_bytes,
+        write_buffer_bytes: config.storage.write_buffer(disk_bytes),
         log_tail_bytes: config.storage.log_tail_bytes,
         snapshot_after: config.storage.snapshot_after,
         security,

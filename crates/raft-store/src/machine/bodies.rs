@@ -25,6 +25,7 @@ use super::tables::{ReadError, Reader, try_scan};
 use crate::model::encoding::{
     KeyRange, body_key, decode_body, decode_key, encode_key, encode_record,
 };
+use crate::model::paging::FREED_BODY;
 use crate::model::state::{StateKey, StateRecord};
 
 /// Memory of a cached index.
@@ -250,6 +251,9 @@ impl Bodies {
 
     /// Removes a reference, and deletes the body if it was the last.
     pub(super) fn release(&mut self, id: u64) {
+        if id == FREED_BODY {
+            return;
+        }
         let Some(body) = self.load(id).filter(|body| body.references > 0) else {
             return;
         };
@@ -405,7 +409,7 @@ impl Machine {
     #[must_use]
     pub fn body(&self, id: u64) -> BodyLookup {
         let Some(body) = self.bodies.cached.get(&id) else {
-            return match id < self.bodies.saved_below {
+            return match id != FREED_BODY && id < self.bodies.saved_below {
                 true => BodyLookup::Stored,
                 false => BodyLookup::Gone,
             };

@@ -11,7 +11,7 @@ use crate::machine::Machine;
 use crate::model::encoding::{
     KeyRange, decode_key, decode_record, encode_key, encode_record, encode_segment,
 };
-use crate::model::paging::PagedQueue;
+use crate::model::paging::{FREED_BODY, PagedQueue};
 use crate::model::state::{StateKey, StateRecord};
 
 /// A fingerprint of a multiset of body IDs, independent of their order.
@@ -151,7 +151,8 @@ impl Machine {
         for queue in self.paged_queues() {
             let mut bytes = 0_u64;
             let mut add = |delivery: &Delivery| {
-                referenced.add(delivery.body.id(), 1);
+                let id = delivery.body.id();
+                referenced.add(id, u64::from(id != FREED_BODY));
                 bytes = bytes.saturating_add(u64::from(delivery.body.size_bytes()));
             };
             for id in queue.segments_from(queue.first) {

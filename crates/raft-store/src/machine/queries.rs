@@ -1,7 +1,7 @@
 //! PURE. Small queries that the node makes while it serves clients.
 
 use codec::{ClientId, Timestamp};
-use session::Session;
+use session::{Session, SessionLimits};
 
 use super::{Machine, SessionRecord};
 use crate::model::ids::Epoch;
@@ -38,12 +38,15 @@ impl QueueExtent {
     #[must_use]
     pub fn of_session(session: &Session) -> Self {
         let len = u64::try_from(session.queue_len()).unwrap_or(u64::MAX);
-        let end = session.meta().next_position;
-        Self::new(session, end, (len, session.queue_bytes()))
+        let meta = session.meta();
+        Self::new(
+            meta.limits,
+            meta.next_position,
+            (len, session.queue_bytes()),
+        )
     }
 
-    fn new(session: &Session, end: u64, (len, bytes): (u64, u64)) -> Self {
-        let limits = session.meta().limits;
+    fn new(limits: SessionLimits, end: u64, (len, bytes): (u64, u64)) -> Self {
         let spare = |max: u64, used: u64| max.saturating_sub(max / 4).saturating_sub(used);
         let head = end.saturating_sub(len);
         Self {
@@ -69,7 +72,8 @@ impl Machine {
         let record = self.sessions.get(client_id)?;
         let session = record.session.as_deref()?;
         let queued = (record.queue_len(), record.queue_bytes());
-        let mut extent = QueueExtent::new(session, self.next_position(client_id)?, queued);
+        let limits = record.limits(self.paging.as_ref())?;
+        let mut extent = QueueExtent::new(limits, self.next_position(client_id)?, queued);
         let mut unsent = session.delivery_positions_from(sent.saturating_add(1));
         extent.first_unsent = unsent.next().unwrap_or(extent.head);
         Some(extent)

@@ -4,12 +4,12 @@
 use std::ops::Bound;
 
 use codec::ClientId;
-use session::{Backlog, BacklogExtent, Delivery, DropCause, Input, Output, Session};
+use session::{Backlog, BacklogExtent, Delivery, DropCause, Input, Output, Session, SessionLimits};
 
 use super::segments::Segments;
 use super::{Machine, SessionRecord};
 use crate::model::command::{Effect, OutboxTarget};
-use crate::model::paging::{EndedQueue, PagedQueue, Paging};
+use crate::model::paging::{EndedQueue, FREED_BODY, PagedQueue, Paging};
 use crate::model::state::StateKey;
 
 /// Deleting queues pauses while this many shared messages wait for a new member, because those are
@@ -28,6 +28,8 @@ struct SessionBacklog<'a> {
     /// Deliveries that the session may still remove.
     pops_left: u64,
     popped: u64,
+    /// The limits that the log has set, for the size that the queue had before the command.
+    limits: Option<SessionLimits>,
 }
 
 /// Creates an empty queue whose first delivery gets position `first`.
@@ -75,6 +77,10 @@ impl Backlog for SessionBacklog<'_> {
         self.queue.take_if(|queue| queue.len == 0);
         delivery
     }
+
+    fn limits(&self, connected_with: SessionLimits) -> SessionLimits {
+        self.limits.unwrap_or(connected_with)
+    }
 }
 
 impl SessionRecord {
@@ -119,6 +125,9 @@ impl Machine {
         let Some(record) = self.sessions.get_mut(client_id) else {
             return false;
         };
+        let is_logged = |paging: &&Paging| paging.queue_limits.is_some();
+        let logged = self.paging.as_ref().filter(is_logged);
+        let limits = logged.and_then(|paging| record.limits(Some(paging)));
         let Some(session) = record.session.as_deref_mut() else {
             return false;
         };
@@ -134,6 +143,7 @@ impl Machine {
             paging,
             pops_left: self.budget.allowance(),
             popped: 0,
+            limits,
         };
         let before = outputs.len();
         for input in inputs {
@@ -155,6 +165,38 @@ impl Machine {
             self.unfilled.insert(client_id.clone());
         }
         true
+    }
+
+    /// Drops the expired messages at the front of a queue, as far as the budget allows. Returns how
+    /// many it dropped.
+    pub(super) fn drop_expired(&mut self, client_id: &ClientId, outputs: &mut Vec<Output>) -> u64 {
+        let (Some(record), Some(paging)) = (self.sessions.get_mut(client_id), &mut self.paging)
+        else {
+            return 0;
+        };
+        let Some(session) = record.session.as_deref_mut() else {
+            return 0;
+        };
+        let mut backlog = SessionBacklog {
+            queue: &mut record.queue,
+            segments: &mut self.segments,
+            paging,
+            pops_left: self.budget.allowance(),
+            popped: 0,
+            limits: None,
+        };
+        session.drop_expired(self.time, &mut backlog, outputs);
+        backlog.popped
+    }
+
+    /// Wakes the connection of a session whose queue is now empty, which it may be waiting for.
+    pub(super) fn report_if_emptied(&self, client_id: &ClientId, effects: &mut Vec<Effect>) {
+        let record = self.sessions.get(client_id);
+        let emptied = record.filter(|record| record.queue.is_none());
+        effects.extend(emptied.and_then(|record| record.holder).map(|holder| {
+            let in_flight = Vec::new();
+            Effect::Resync { holder, in_flight }
+        }));
     }
 
     /// Returns the session whose window is filled next. Sessions take turns.
@@ -187,13 +229,7 @@ impl Machine {
             // A turn costs at least one unit, even if a read failed.
             self.budget.left = rest.saturating_add(self.budget.left.min(turn.saturating_sub(1)));
             self.process_outputs(&client_id, &mut outputs, effects);
-            // A connection may be waiting for its queue to become empty.
-            let record = self.sessions.get(&client_id);
-            let emptied = record.filter(|record| record.queue.is_none());
-            effects.extend(emptied.and_then(|record| record.holder).map(|holder| {
-                let in_flight = Vec::new();
-                Effect::Resync { holder, in_flight }
-            }));
+            self.report_if_emptied(&client_id, effects);
             if let Some(paging) = &mut self.paging {
                 paging.last_filled = Some(client_id);
             }
@@ -215,7 +251,10 @@ impl Machine {
                 self.reassign(&ended.client_id, delivery);
             } else {
                 self.bodies.release(delivery.body.id());
-                let cause = DropCause::SessionEnded;
+                let cause = match delivery.body.id() {
+                    FREED_BODY => DropCause::Expired,
+                    _ => DropCause::SessionEnded,
+                };
                 effects.push(Effect::Dropped { cause });
             }
         }

@@ -8,11 +8,12 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use session::Delivery;
+use codec::Timestamp;
+use session::{Body, BodyRef, Delivery};
 
 use super::tables::{ReadError, Reader};
 use crate::model::encoding::{encode_key, encode_segment};
-use crate::model::paging::{PagedQueue, SegmentId};
+use crate::model::paging::{FREED_BODY, PagedQueue, SegmentId};
 use crate::model::state::{StateKey, StateRecord};
 
 /// Memory of a cached delivery, including unused capacity.
@@ -119,6 +120,34 @@ impl Segments {
             self.enter_first_segment(queue)?.body.expires_at()
         });
         Some(delivery)
+    }
+
+    /// Frees the deliveries of one segment that have expired at `now`, and passes the IDs of their
+    /// bodies to `release`. They keep their positions and their expiry times.
+    pub(super) fn free_expired(
+        &mut self,
+        queue: &mut PagedQueue,
+        id: SegmentId,
+        now: Timestamp,
+        mut release: impl FnMut(u64),
+    ) {
+        let Some(segment) = self.change(queue, queue.positions_in(id).start) else {
+            return;
+        };
+        for delivery in &mut segment.deliveries {
+            let body = delivery.body.reference();
+            if body.id == FREED_BODY || !delivery.body.is_expired(now) {
+                continue;
+            }
+            release(body.id);
+            queue.bytes = queue.bytes.saturating_sub(body.size_bytes.into());
+            delivery.share = None;
+            delivery.body = Body::Stored(BodyRef {
+                id: FREED_BODY,
+                size_bytes: 0,
+                ..body
+            });
+        }
     }
 
     /// Loads the first segment of a queue, and asks to prefetch the second. Returns the oldest

@@ -116,6 +116,7 @@ impl Machine {
             expiring_bodies: 0,
             last_publisher: None,
             last_filled: None,
+            queue_limits: None,
         });
         self.bodies.marked_from = self.bodies.next;
         self.changes.insert(StateKey::Paging);

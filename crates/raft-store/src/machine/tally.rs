@@ -15,6 +15,8 @@ pub struct SessionTally {
     pub queued_messages: u64,
     /// Size of the queued messages, in bytes.
     pub queued_bytes: u64,
+    /// Size of the largest queue, in bytes.
+    pub largest_queue_bytes: u64,
     /// Messages in flight to clients.
     pub inflight: u64,
     /// In-flight QoS 2 messages whose PUBREC has been received.
@@ -32,6 +34,7 @@ impl SessionTally {
         let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
         add(&mut self.queued_messages, record.queue_len());
         add(&mut self.queued_bytes, record.queue_bytes());
+        self.largest_queue_bytes = self.largest_queue_bytes.max(record.queue_bytes());
         add(&mut self.inflight, number(session.inflight_len()));
         add(
             &mut self.awaiting_pubcomp,
@@ -49,6 +52,7 @@ impl SessionTally {
         Self {
             queued_messages: self.queued_messages.saturating_add(other.queued_messages),
             queued_bytes: self.queued_bytes.saturating_add(other.queued_bytes),
+            largest_queue_bytes: self.largest_queue_bytes.max(other.largest_queue_bytes),
             inflight: self.inflight.saturating_add(other.inflight),
             awaiting_pubcomp: self.awaiting_pubcomp.saturating_add(other.awaiting_pubcomp),
             awaiting_pubrel: self.awaiting_pubrel.saturating_add(other.awaiting_pubrel),

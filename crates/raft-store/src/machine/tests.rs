@@ -8,10 +8,12 @@
 mod bodies;
 mod catch_up;
 mod derived;
+mod expiry;
 mod fan_out;
 mod members;
 mod order;
 mod owners;
+mod queue_limits;
 mod queues;
 mod random_steps;
 mod recover;
@@ -79,6 +81,16 @@ impl Tested {
         self.answer(&Command::RaiseVersion { version: 6 });
         let layout = layout(segment_messages, entry_work);
         assert_eq!(self.answer(&Command::SetLayout(layout)), Response::Done);
+    }
+
+    /// Runs one pass of a leader's search for expired messages. Returns the effects of each command.
+    fn expire_messages(&mut self, scan: &mut super::ExpiryScan) -> Vec<Vec<Effect>> {
+        let mut applied = Vec::new();
+        while let Some(commands) = self.machine.find_expired(scan, self.now()) {
+            assert!(applied.len() < 100_000);
+            applied.extend(commands.iter().map(|command| self.apply(command).1));
+        }
+        applied
     }
 
     /// Applies steps until no work is left. Returns the effects of each.

@@ -26,6 +26,8 @@ const SUPPORTS_LAYOUT: u32 = 6;
 /// From this version on, a read of retained messages evicts tracked topics instead of refusing live
 /// messages.
 const EVICTS_TRACKED_TOPICS: u32 = 7;
+/// From this version on, a leader may propose `SetQueueLimits` and `ExpireMessages`.
+const MAINTAINS_QUEUES: u32 = 7;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -69,6 +71,12 @@ impl Machine {
     #[must_use]
     pub fn supports_layout(&self) -> bool {
         self.cluster_version >= SUPPORTS_LAYOUT
+    }
+
+    /// Returns whether every member can apply `SetQueueLimits` and `ExpireMessages`.
+    #[must_use]
+    pub fn maintains_queues(&self) -> bool {
+        self.cluster_version >= MAINTAINS_QUEUES && self.paging.is_some()
     }
 
     pub(super) fn evicts_tracked_topics(&self) -> bool {

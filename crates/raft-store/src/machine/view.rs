@@ -152,7 +152,7 @@ impl Machine {
         Some(page)
     }
 
-    fn records_after(
+    pub(super) fn records_after(
         &self,
         after: Option<&ClientId>,
     ) -> impl Iterator<Item = (&ClientId, &SessionRecord)> {

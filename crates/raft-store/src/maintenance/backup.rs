@@ -56,6 +56,14 @@ pub struct Manifest {
 /// The reason why a backup cannot be created, verified or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    /// The disk of the data directory is too small for the backup.
+    #[error(
+        "the backup does not fit into the data directory: only {free} bytes are left; use a larger disk"
+    )]
+    NoSpace {
+        /// The bytes that were still free.
+        free: u64,
+    },
     /// The node could not take a consistent view of all shards.
     #[error("{0}: try again, or take the backup from another node")]
     Unavailable(#[from] ViewError),
@@ -152,6 +160,7 @@ impl From<ReceptionError> for BackupError {
     fn from(error: ReceptionError) -> Self {
         match error {
             ReceptionError::Store(error) => Self::Store(error),
+            ReceptionError::NoSpace { free, .. } => Self::NoSpace { free },
             ReceptionError::Damaged(damage) => BackupDamage::Snapshot(damage).into(),
             ReceptionError::Busy
             | ReceptionError::Stopped

@@ -9,7 +9,7 @@ use session::{Body, StoredMessage};
 
 use crate::model::ids::{Epoch, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::member_table::Member;
-use crate::model::paging::Layout;
+use crate::model::paging::{Layout, QueueLimits};
 
 mod effect;
 mod messages;
@@ -142,6 +142,16 @@ pub enum Command {
     SetLayout(Layout),
     /// Continues work that earlier entries left, such as a large fan-out.
     Step,
+    /// Replaces the queue limits of all sessions. Requires a layout and cluster version 7.
+    SetQueueLimits(QueueLimits),
+    /// Frees the expired messages at the front of a queue, and those from a position on, as far as
+    /// the budget allows. Requires cluster version 7.
+    ExpireMessages {
+        /// Client whose queue has expired messages.
+        client_id: ClientId,
+        /// The first position to check behind the front.
+        from: u64,
+    },
     /// Refuses further commands from older connections of a client whose session is hosted
     /// elsewhere.
     Fence {

@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::ops::{Range, RangeInclusive};
 
 use codec::{ClientId, Qos, Timestamp, TopicName};
+use session::{QueueOverflow, SessionLimits};
 
 /// How a shard stores queues and divides its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +13,38 @@ pub struct Layout {
     pub segment_messages: NonZeroU32,
     /// Units of work per batch, about one per delivery.
     pub entry_work: NonZeroU32,
+}
+
+/// The body ID of a queued delivery that has expired and whose body was freed. The delivery keeps its
+/// position until it reaches the front of its queue.
+pub const FREED_BODY: u64 = 0;
+
+/// The limits of every paged queue of a shard. They replace those that a session connected with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueLimits {
+    /// Maximum number of queued messages.
+    pub messages_max: u32,
+    /// Maximum queued bytes.
+    pub bytes_max: u64,
+    /// What happens to a message that does not fit.
+    pub overflow: QueueOverflow,
+    /// The size beyond which a queue does not grow, because disk space is limited. A larger queue
+    /// keeps its size, so that a passing shortage cannot delete a backlog under `drop_oldest`.
+    pub disk_share_bytes: Option<u64>,
+}
+
+impl QueueLimits {
+    /// Returns the limits of a session whose queue holds `queued_bytes`.
+    #[must_use]
+    pub fn of_session(self, connected_with: SessionLimits, queued_bytes: u64) -> SessionLimits {
+        let share = self.disk_share_bytes.unwrap_or(u64::MAX);
+        SessionLimits {
+            queue_messages_max: self.messages_max,
+            queue_bytes_max: self.bytes_max.min(share.max(queued_bytes)),
+            queue_overflow: self.overflow,
+            ..connected_with
+        }
+    }
 }
 
 /// The layout of a shard, and the counters that exist once it has one.
@@ -33,6 +66,8 @@ pub struct Paging {
     pub last_publisher: Option<ClientId>,
     /// The session whose window had the last turn.
     pub last_filled: Option<ClientId>,
+    /// The queue limits that the log last set.
+    pub queue_limits: Option<QueueLimits>,
 }
 
 /// The part of a queue that is stored in segments. Never empty.

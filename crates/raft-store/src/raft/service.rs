@@ -388,6 +388,17 @@ fn not_received(shard: &Shard, error: &ReceptionError) -> Status {
         ReceptionError::Busy | ReceptionError::Stopped => {
             return Status::unavailable(error.to_string());
         }
+        ReceptionError::NoSpace { needed, free } => {
+            if shard.replica().shortfall.record(*needed) {
+                tracing::error!(
+                    shard = id,
+                    needed,
+                    free,
+                    "not enough disk space for a snapshot; enlarge the disk or free space"
+                );
+            }
+            return Status::unavailable(error.to_string());
+        }
         ReceptionError::Store(StoreError::Write { .. } | StoreError::Read { .. }) => {
             shard.replica().fail(error.to_string());
         }

@@ -32,16 +32,20 @@ use crate::transport::local_history::LocalHistory;
 mod config;
 mod housekeeping;
 mod identify_response;
+mod reclaimer;
 mod reconfigure;
 mod store;
 
 pub use config::StoreConfig;
 use config::raft_config;
 use housekeeping::Housekeeping;
+pub use reclaimer::DiskSpace;
 pub use store::Store;
 
 /// How long a Raft group may take to stop. Exceeded only if the disk is stalled.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the whole shutdown. RocksDB waits indefinitely for a flush while the disk is full.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of this node's storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,8 +80,7 @@ pub struct Shards {
     stop: CancellationToken,
     tasks: TaskTracker,
     pub(crate) declines_leadership: AtomicBool,
-    /// The free bytes on the disk, while they are too few.
-    disk_shortage: Mutex<Option<u64>>,
+    disk_space: Mutex<DiskSpace>,
 }
 
 impl fmt::Debug for Shards {
@@ -174,7 +177,7 @@ impl Shards {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             declines_leadership: AtomicBool::new(false),
-            disk_shortage: Mutex::default(),
+            disk_space: Mutex::default(),
         });
         this.spawn_tasks();
         Ok(this)
@@ -301,6 +304,16 @@ impl Shards {
     /// # Errors
     /// [`StoreError::Write`] if the state could not be made durable.
     pub async fn shutdown(&self) -> Result<(), StoreError> {
+        let flushed = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.stop_and_flush()).await;
+        flushed.unwrap_or_else(|_elapsed| {
+            Err(StoreError::Write {
+                path: self.state.path().to_owned(),
+                reason: "the final flush timed out, and the next start replays the log".to_owned(),
+            })
+        })
+    }
+
+    async fn stop_and_flush(&self) -> Result<(), StoreError> {
         self.stop.cancel();
         let stopping = self
             .iter()

@@ -32,6 +32,7 @@ impl Replica {
         let counters = Counters::of(&state.machine);
         drop(state);
         self.watches.applied(counters);
+        self.shortfall.clear();
         count_event("installed");
         record_duration("install", began);
         tracing::info!(

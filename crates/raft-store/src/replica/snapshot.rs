@@ -24,6 +24,7 @@ use crate::storage::type_config::TypeConfig;
 
 pub mod incoming;
 pub(crate) mod outgoing;
+pub(crate) mod space;
 
 pub(crate) use incoming::ReceivedTables;
 

@@ -567,6 +567,7 @@ pub(crate) mod tests {
         replica.fail("no space left on device".to_owned());
 
         let head = SnapshotHead {
+            disk_bytes: 0,
             lineage: crate::storage::history::Lineage::default(),
             vote: Vote {
                 leader_id: LeaderId::new(1, 1),

@@ -114,7 +114,7 @@ impl Budget {
         let log_files = ((256_u64 << 20) / bytes.max(1)).clamp(16, 48);
         Self {
             write_buffer_bytes: usize::try_from(bytes).unwrap_or(usize::MAX),
-            table_file_bytes: bytes.saturating_mul(4).clamp(16 << 20, 64 << 20),
+            table_file_bytes: bytes.saturating_mul(4).clamp(4 << 20, 64 << 20),
             log_files_before_merge: i32::try_from(log_files).unwrap_or(i32::MAX),
             ..self
         }
@@ -150,7 +150,13 @@ pub fn open(
     let log = LogDb::open(data_dir.join("log"), &log_options, budget, owner)?;
     let state_options = options(budget, &env, &filtered_blocks(&cache));
     let cache_bytes = budget.state_cache_bytes / u64::from(owner.shards.max(1));
-    let state = StateDb::open(data_dir.join("state"), &state_options, cache_bytes)?;
+    let level_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
+    let state = StateDb::open(
+        data_dir.join("state"),
+        &state_options,
+        cache_bytes,
+        level_bytes,
+    )?;
     Ok((log, state))
 }
 
@@ -246,6 +252,8 @@ pub(crate) struct WritePressure {
     pub(crate) is_delayed: bool,
     /// Writes are stopped entirely.
     pub(crate) is_stopped: bool,
+    /// Flushes and compactions that have failed since the start.
+    pub(crate) background_errors: u64,
 }
 
 fn write_pressure(db: &DB) -> WritePressure {
@@ -257,6 +265,7 @@ fn write_pressure(db: &DB) -> WritePressure {
         pending_compaction_bytes: property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
         is_delayed: property(properties::ACTUAL_DELAYED_WRITE_RATE) > 0,
         is_stopped: property(properties::IS_WRITE_STOPPED) > 0,
+        background_errors: property(properties::BACKGROUND_ERRORS),
     }
 }
 

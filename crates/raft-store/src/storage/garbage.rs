@@ -5,9 +5,6 @@
 
 use std::time::Duration;
 
-/// While disk space is low, a state database up to this size is compacted after any change. One
-/// compaction step of a larger database needs about as much free space.
-const SHORTAGE_STATE_BYTES_MAX: u64 = 256 << 20;
 /// The state is compacted when a third of its rows are deleted, and those are this many or it has
 /// this size.
 const DELETED_SHARE_DIVISOR: u64 = 3;
@@ -25,6 +22,9 @@ pub(crate) struct Garbage {
     pub(crate) values: u64,
     pub(crate) deletions: u64,
     pub(crate) state_bytes: u64,
+    /// About the free space that one compaction needs. While disk space is low, a state up to this
+    /// size is compacted after any change.
+    pub(crate) compaction_bytes: u64,
     /// Whether entries were applied since the last compaction.
     pub(crate) has_changed: bool,
     /// How long a compaction has been allowed.
@@ -44,9 +44,11 @@ impl Garbage {
             let is_due = is_large_share || self.age.as_secs() >= seconds;
             return is_due && self.deletions > 0 && self.state_bytes >= STATE_BYTES_MIN;
         };
-        let is_small = self.state_bytes <= SHORTAGE_STATE_BYTES_MAX;
-        let fits = self.state_bytes.min(SHORTAGE_STATE_BYTES_MAX) <= free_bytes / 2;
-        fits && (self.deletions > 0 || (is_small && self.has_changed))
+        let is_small = self.state_bytes <= self.compaction_bytes;
+        let fits = self.state_bytes.min(self.compaction_bytes) <= free_bytes / 3 * 2;
+        // If most rows are deleted, a compaction writes little, however large they were.
+        let is_mostly_deleted = self.deletions > self.values / 2;
+        is_mostly_deleted || (fits && (self.deletions > 0 || (is_small && self.has_changed)))
     }
 }
 
@@ -59,6 +61,7 @@ mod tests {
         values: 100_000,
         deletions: 400,
         state_bytes: 600 << 20,
+        compaction_bytes: 256 << 20,
         has_changed: true,
         age: Duration::ZERO,
     };
@@ -71,6 +74,12 @@ mod tests {
         let age = Duration::from_secs(1200);
         assert!(Garbage { age, ..FEW }.is_worth_compacting(None));
         assert!(Garbage { values: 900, ..FEW }.is_worth_compacting(None));
+    }
+
+    #[test]
+    fn a_drained_state_of_few_large_rows_is_compacted_on_a_full_disk() {
+        let drained = Garbage { values: 410, ..FEW };
+        assert!(drained.is_worth_compacting(Some(10 << 20)));
     }
 
     #[test]

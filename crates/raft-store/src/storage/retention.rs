@@ -19,6 +19,8 @@ use parking_lot::Mutex;
 const SNAPSHOT_AFTER_BYTES: u64 = 64 << 20;
 /// Bytes retained after a compaction: a few seconds at full load.
 const KEPT_BYTES: u64 = 32 << 20;
+/// On a small disk, the tails of all logs together are this fraction of the usable space.
+const KEPT_DISK_DIVISOR: u64 = 32;
 /// Divisor of `snapshot_after` that gives the number of entries retained after a compaction.
 const KEPT_ENTRIES_DIVISOR: u64 = 4;
 /// Maximum log length, as a multiple of the normal length, that is retained for a follower. Beyond
@@ -59,6 +61,17 @@ impl Retention {
             snapshot_after,
             snapshot_after_bytes: SNAPSHOT_AFTER_BYTES,
             kept_bytes: KEPT_BYTES,
+        }
+    }
+
+    /// Returns the thresholds for a shard that may use this much disk space. A tail always remains,
+    /// because a full disk may have no space for the snapshot that would replace it.
+    pub(crate) fn within(self, usable_bytes: u64) -> Self {
+        let tail = (usable_bytes / KEPT_DISK_DIVISOR).max(2 * MARK_INTERVAL_BYTES);
+        Self {
+            snapshot_after_bytes: self.snapshot_after_bytes.min(tail.saturating_mul(2)),
+            kept_bytes: self.kept_bytes.min(tail),
+            ..self
         }
     }
 

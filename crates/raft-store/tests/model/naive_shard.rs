@@ -202,6 +202,8 @@ impl NaiveShard {
             | Command::Recover(_)
             | Command::SetLayout(_)
             | Command::Step
+            | Command::SetQueueLimits(_)
+            | Command::ExpireMessages { .. }
             | Command::Compare => {}
             Command::Barrier => {
                 let version = self.versions;

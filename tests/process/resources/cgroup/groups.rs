@@ -60,6 +60,13 @@ impl MemoryGroups {
         self.directory.path().join("holdfast")
     }
 
+    /// Lowers the limit of every cgroup, as resizing a pod does.
+    pub(super) fn shrink(&self, limit_bytes: u64) {
+        for group in &self.groups {
+            limit(group, limit_bytes).unwrap();
+        }
+    }
+
     /// The processes that the kernel has killed in all cgroups.
     pub(super) fn oom_kills(&self) -> u64 {
         let kills = self.groups.iter().map(|group| oom_kills(group));

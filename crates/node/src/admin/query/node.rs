@@ -11,6 +11,7 @@ use crate::api::nodes::{
 };
 use crate::api::probes::Check;
 use crate::base::clock;
+use crate::base::file_system::FileSystem;
 use crate::base::memory;
 use crate::base::timestamp::rfc_3339;
 use crate::base::version;
@@ -152,11 +153,11 @@ fn replica_status(status: &ShardStatus) -> ReplicaStatus {
 
 /// Describes the file system of the data directory, if it can be queried.
 fn disk(config: &Config) -> Option<Disk> {
-    match rustix::fs::statvfs(&config.node.data_dir) {
-        Ok(file_system) => Some(Disk {
-            free_bytes: file_system.f_bavail.saturating_mul(file_system.f_frsize),
-            total_bytes: file_system.f_blocks.saturating_mul(file_system.f_frsize),
-            limit_bytes: Some(config.storage.min_free_disk),
+    match FileSystem::of(&config.node.data_dir) {
+        Ok(FileSystem { total, free }) => Some(Disk {
+            free_bytes: free,
+            total_bytes: total,
+            limit_bytes: Some(config.storage.min_free(total)),
             other: UnknownFields::new(),
         }),
         Err(error) => {

@@ -31,6 +31,10 @@ const FAN_OUT_LIMITS: [(u64, usize); 2] = [(32 << 20, 16), (FAN_OUT_BYTES_HIGH, 
 /// Size of a shard's pending fan-outs at which new broadcasts are rejected.
 pub(crate) const FAN_OUT_BYTES_HIGH: u64 = 16 << 20;
 
+/// Once the reserve for wills is spent, a will of this size is still accepted at CONNECT, and may
+/// enlarge a retained message by as much. The numbers of connections and topics bound both.
+const SMALL_WILL_BYTES: u64 = 1024;
+
 /// A resource that can be short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
@@ -298,6 +302,53 @@ impl Broker {
         }
         short.count_rejection(Request::Publish);
         Err(short)
+    }
+
+    /// Checks the will of a CONNECT, which the shard stores while the client is connected.
+    ///
+    /// # Errors
+    /// The will is large, disk space is exhausted, and the client has no backlog to consume.
+    pub(crate) fn admit_will(
+        &self,
+        client_id: Option<&ClientId>,
+        will: &Message,
+    ) -> Result<(), Refused> {
+        let has_backlog = |client_id: &ClientId| {
+            self.query(self.shard_of(client_id), |machine| {
+                machine.has_backlog(client_id)
+            })
+        };
+        let size = u64::try_from(will.size()).unwrap_or(u64::MAX);
+        if size <= SMALL_WILL_BYTES
+            || !self.disk.is_exhausted()
+            || client_id.is_some_and(has_backlog)
+        {
+            return Ok(());
+        }
+        Err(Resource::Disk.reject_connect(Request::Connection))
+    }
+
+    /// Checks whether a due will may be retained.
+    ///
+    /// # Errors
+    /// It would grow the state, and this resource is exhausted.
+    pub(crate) fn admit_retained_will(&self, will: &Message) -> Result<(), Resource> {
+        let exhausted = if self.disk.is_exhausted() {
+            Resource::Disk
+        } else if self.overload.level() >= Level::Exhausted {
+            Resource::Memory
+        } else {
+            return Ok(());
+        };
+        let shard = self.shard_of_topic(&will.topic);
+        let before = self.query(shard, |machine| machine.retained_size(&will.topic));
+        let size = u64::try_from(will.size()).unwrap_or(u64::MAX);
+        let replaces = before.is_some_and(|before| size <= before.saturating_add(SMALL_WILL_BYTES));
+        if replaces || will.payload.is_empty() {
+            return Ok(());
+        }
+        exhausted.count_rejection(Request::Retained);
+        Err(exhausted)
     }
 
     fn exceeds_fan_out_limits(&self, message: &Message) -> bool {

@@ -88,6 +88,9 @@ pub(super) fn check_pressure(
         SessionKind::Transient
     };
     let client_id = ClientId::new(connect.client_id.as_str()).ok();
+    if let Some(will) = &connect.will {
+        broker.admit_will(client_id.as_ref(), &will.message)?;
+    }
     broker.admit_under_pressure(client_id.as_ref(), kind)
 }
 

@@ -9,7 +9,7 @@ use crate::model::paging::SegmentId;
 use crate::model::state::StateKey;
 
 /// Adds an offline session `c` with `count` queued messages, numbered from 0.
-fn queue(tested: &mut Tested, count: usize, expiry_s: Option<u32>) {
+pub(super) fn queue(tested: &mut Tested, count: usize, expiry_s: Option<u32>) {
     let epoch = tested.connect("c");
     tested.subscribe("c", epoch, "t", Qos::AtLeastOnce);
     tested.disconnect("c", epoch, Ending::Normal);
@@ -33,7 +33,7 @@ fn payload(tested: &Tested, id: u64) -> String {
     String::from_utf8(stored.payload.to_vec()).unwrap()
 }
 
-fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+pub(super) fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }
 
@@ -62,7 +62,7 @@ fn listed(tested: &Tested, from: u64, max: usize) -> Vec<String> {
 }
 
 /// Connects `c`, acknowledges everything, and returns the payloads in the order sent.
-fn drain(tested: &mut Tested) -> Vec<String> {
+pub(super) fn drain(tested: &mut Tested) -> Vec<String> {
     let (epoch, mut effects) = tested.connect_with(|_| {});
     effects.extend(tested.finish_steps().concat());
     let mut all = sends(tested, &effects);
@@ -75,17 +75,17 @@ fn drain(tested: &mut Tested) -> Vec<String> {
     all.into_iter().map(|(payload, _)| payload).collect()
 }
 
-fn dropped(effects: &[Effect], cause: DropCause) -> usize {
+pub(super) fn dropped(effects: &[Effect], cause: DropCause) -> usize {
     let is_drop = |effect: &&Effect| **effect == Effect::Dropped { cause };
     effects.iter().filter(is_drop).count()
 }
 
-fn count_rows(tested: &Tested, is_counted: impl Fn(&StateKey) -> bool) -> usize {
+pub(super) fn count_rows(tested: &Tested, is_counted: impl Fn(&StateKey) -> bool) -> usize {
     let keys = tested.rows.keys().map(|key| decode_key(key).unwrap());
     keys.filter(is_counted).count()
 }
 
-fn is_of_a_message(key: &StateKey) -> bool {
+pub(super) fn is_of_a_message(key: &StateKey) -> bool {
     use StateKey::{Body, BodyIndex, Delivery, EndedQueue, Segment};
     matches!(
         key,

@@ -37,6 +37,7 @@ enum Action {
     NodeDown,
     Wait,
     Step,
+    Expire,
     SetLayout {
         segment_messages: u32,
         entry_work: u32,
@@ -65,6 +66,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(Action::NodeDown),
         1 => Just(Action::Wait),
         14 => Just(Action::Step),
+        2 => Just(Action::Expire),
         2 => (1..5_u32, 1..30_u32).prop_map(|(segment_messages, entry_work)| Action::SetLayout { segment_messages, entry_work }),
         4 => prop_oneof![Just(0), 0..8000_u64].prop_map(|cache_bytes| Action::Save { cache_bytes }),
         3 => Just(Action::Evict),
@@ -269,6 +271,17 @@ impl Run {
         }));
     }
 
+    /// Applies the first round of a search for expired messages.
+    fn expire(&mut self) {
+        self.submit(&Command::RaiseVersion { version: 7 });
+        let (scan, now) = (
+            &mut crate::machine::ExpiryScan::default(),
+            self.paging.now(),
+        );
+        let commands = self.paging.machine.find_expired(scan, now);
+        commands.iter().flatten().for_each(|one| self.submit(one));
+    }
+
     fn act(&mut self, action: &Action) {
         match *action {
             Action::Publish { .. } => self.publish(action),
@@ -317,6 +330,7 @@ impl Run {
                 .into_iter()
                 .for_each(|one| one.wait_s(1)),
             Action::Step => self.submit(&Command::Step),
+            Action::Expire => self.expire(),
             Action::SetLayout {
                 segment_messages,
                 entry_work,

@@ -16,13 +16,14 @@ use crate::model::command::Command;
 pub const BATCH_FORMAT: u32 = 7;
 /// A batch uses the oldest format that can express it, so that older nodes can read it: 3 for a
 /// client with a username, 4 for raising the cluster version and for replacement replicas, 5 for
-/// membership changes and settings, 6 for windows, layouts and steps. From 6 on, the entry that raises the
-/// cluster version uses that version as its format.
+/// membership changes and settings, 6 for windows, layouts and steps, 7 for queue limits and message
+/// expiry. From 6 on, the entry that raises the cluster version uses that version as its format.
 const FORMAT_WITH_OWNERS: u32 = 3;
 const FORMAT_WITHOUT_OWNERS: u32 = 2;
 const FORMAT_WITH_LATER_LOGS: u32 = 4;
 const FORMAT_WITH_SETTINGS: u32 = 5;
 const FORMAT_WITH_WINDOWS: u32 = 6;
+const FORMAT_WITH_QUEUE_LIMITS: u32 = 7;
 /// First byte of an encoded `Command::Connect`: field 3, length-delimited.
 const CONNECT_TAG: u8 = 0x1A;
 /// The first bytes of an encoded `Command::RaiseVersion` and `Command::Admit`: fields 24 and 25,
@@ -41,6 +42,9 @@ const TAGS_OF_5: [[u8; 2]; 5] = [
 /// fields 31 to 33, length-delimited.
 const TAGS_OF_6: [[u8; 2]; 3] = [[0xFA, 0x01], [0x82, 0x02], STEP_TAG];
 const STEP_TAG: [u8; 2] = [0x8A, 0x02];
+/// The first bytes of an encoded `Command::SetQueueLimits` and `Command::ExpireMessages`: fields 34
+/// and 35, length-delimited.
+const TAGS_OF_7: [[u8; 2]; 2] = [[0x92, 0x02], [0x9A, 0x02]];
 
 /// Returns whether an encoded command is `Command::Step`.
 #[must_use]
@@ -82,7 +86,10 @@ fn format_of(commands: &[Bytes]) -> u32 {
         };
     let is_of_6 = |command: &Bytes| TAGS_OF_6.iter().any(|tag| command.starts_with(tag));
     let raised_to = commands.iter().map(raised_to).max().unwrap_or(0);
-    if raised_to > FORMAT_WITH_SETTINGS {
+    let is_of_7 = |command: &Bytes| TAGS_OF_7.iter().any(|tag| command.starts_with(tag));
+    if commands.iter().any(is_of_7) {
+        FORMAT_WITH_QUEUE_LIMITS
+    } else if raised_to > FORMAT_WITH_SETTINGS {
         raised_to
     } else if commands.iter().any(is_of_6) {
         FORMAT_WITH_WINDOWS

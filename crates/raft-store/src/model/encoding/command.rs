@@ -24,7 +24,9 @@ use super::outbox::{
     outbox_target_to_proto, shards_from_proto, shards_to_proto, shared_from_proto, shared_to_proto,
     take_outbox_from_proto,
 };
-use super::paging::{layout_from_proto, layout_to_proto};
+use super::paging::{
+    layout_from_proto, layout_to_proto, queue_limits_from_proto, queue_limits_to_proto,
+};
 use super::proto::{acknowledgement, command::Kind};
 use super::retained::{
     deliver_retained_from_proto, filter_rest_to_proto, retained_copy_to_proto,
@@ -166,6 +168,13 @@ fn command_to_proto(command: &Command) -> Kind {
         Command::Compare => Kind::Compare(proto::Nothing {}),
         Command::SetLayout(layout) => Kind::SetLayout(layout_to_proto(*layout)),
         Command::Step => Kind::Step(proto::Nothing {}),
+        Command::SetQueueLimits(limits) => Kind::SetQueueLimits(queue_limits_to_proto(*limits)),
+        Command::ExpireMessages { client_id, from } => {
+            Kind::ExpireMessages(proto::ExpireMessages {
+                client_id: client_id_to_proto(client_id),
+                from: *from,
+            })
+        }
         Command::Admit {
             instead_of,
             replica,
@@ -302,6 +311,11 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::Compare(proto::Nothing {}) => Command::Compare,
         Kind::SetLayout(layout) => Command::SetLayout(layout_from_proto(layout)?),
         Kind::Step(proto::Nothing {}) => Command::Step,
+        Kind::SetQueueLimits(limits) => Command::SetQueueLimits(queue_limits_from_proto(limits)?),
+        Kind::ExpireMessages(expire) => Command::ExpireMessages {
+            client_id: client_id_from_proto("ExpireMessages.client_id", &expire.client_id)?,
+            from: expire.from,
+        },
         Kind::Admit(admit) => admit_from_proto(admit)?,
         Kind::SetMembers(set) => set_members_from_proto(set)?,
         Kind::SetSettings(set) => set_settings_from_proto(set)?,

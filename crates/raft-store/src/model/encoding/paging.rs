@@ -6,8 +6,9 @@ use codec::{ClientId, Timestamp};
 
 use super::field::{client_id_from_proto, client_id_to_proto, invalid, present};
 use super::message::{qos_from_proto, topic_from_proto};
+use super::session_parts::{overflow_from_proto, overflow_to_proto};
 use super::{EncodingError, proto};
-use crate::model::paging::{EndedQueue, FanOut, Layout, PagedQueue, Paging, Pass};
+use crate::model::paging::{EndedQueue, FanOut, Layout, PagedQueue, Paging, Pass, QueueLimits};
 
 fn positive(field: &'static str, value: u32) -> Result<NonZeroU32, EncodingError> {
     NonZeroU32::new(value).ok_or_else(|| invalid(field, value))
@@ -27,6 +28,26 @@ pub(super) fn layout_from_proto(layout: proto::Layout) -> Result<Layout, Encodin
     })
 }
 
+pub(super) fn queue_limits_to_proto(limits: QueueLimits) -> proto::QueueLimits {
+    proto::QueueLimits {
+        messages_max: limits.messages_max,
+        bytes_max: limits.bytes_max,
+        overflow: overflow_to_proto(limits.overflow),
+        disk_share_bytes: limits.disk_share_bytes,
+    }
+}
+
+pub(super) fn queue_limits_from_proto(
+    limits: proto::QueueLimits,
+) -> Result<QueueLimits, EncodingError> {
+    Ok(QueueLimits {
+        messages_max: limits.messages_max,
+        bytes_max: limits.bytes_max,
+        overflow: overflow_from_proto("QueueLimits.overflow", limits.overflow)?,
+        disk_share_bytes: limits.disk_share_bytes,
+    })
+}
+
 pub(super) fn paging_to_proto(paging: &Paging) -> proto::PagingRecord {
     proto::PagingRecord {
         layout: Some(layout_to_proto(paging.layout)),
@@ -37,6 +58,7 @@ pub(super) fn paging_to_proto(paging: &Paging) -> proto::PagingRecord {
         expiring_bodies: paging.expiring_bodies,
         last_publisher: paging.last_publisher.as_ref().map(client_id_to_proto),
         last_filled: paging.last_filled.as_ref().map(client_id_to_proto),
+        queue_limits: paging.queue_limits.map(queue_limits_to_proto),
     }
 }
 
@@ -58,6 +80,10 @@ pub(super) fn paging_from_proto(paging: &proto::PagingRecord) -> Result<Paging, 
             paging.last_publisher.as_deref(),
         )?,
         last_filled: client("PagingRecord.last_filled", paging.last_filled.as_deref())?,
+        queue_limits: paging
+            .queue_limits
+            .map(queue_limits_from_proto)
+            .transpose()?,
     })
 }
 

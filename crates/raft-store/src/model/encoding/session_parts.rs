@@ -69,36 +69,44 @@ pub(super) fn identifier_from_proto(
     SubscriptionIdentifier::new(value).ok_or_else(|| invalid(field, value))
 }
 
-pub(super) fn limits_to_proto(limits: SessionLimits) -> proto::SessionLimits {
-    let queue_overflow = match limits.queue_overflow {
+pub(super) fn overflow_to_proto(overflow: QueueOverflow) -> i32 {
+    let overflow = match overflow {
         QueueOverflow::Reject => proto::QueueOverflow::Reject,
         QueueOverflow::DropNewest => proto::QueueOverflow::DropNewest,
         QueueOverflow::DropOldest => proto::QueueOverflow::DropOldest,
         QueueOverflow::Disconnect => proto::QueueOverflow::Disconnect,
     };
+    overflow.into()
+}
+
+pub(super) fn overflow_from_proto(
+    field: &'static str,
+    overflow: i32,
+) -> Result<QueueOverflow, EncodingError> {
+    match proto::QueueOverflow::try_from(overflow) {
+        Ok(proto::QueueOverflow::Reject) => Ok(QueueOverflow::Reject),
+        Ok(proto::QueueOverflow::DropNewest) => Ok(QueueOverflow::DropNewest),
+        Ok(proto::QueueOverflow::DropOldest) => Ok(QueueOverflow::DropOldest),
+        Ok(proto::QueueOverflow::Disconnect) => Ok(QueueOverflow::Disconnect),
+        Ok(proto::QueueOverflow::Unspecified) | Err(_) => Err(EncodingError::Missing { field }),
+    }
+}
+
+pub(super) fn limits_to_proto(limits: SessionLimits) -> proto::SessionLimits {
     proto::SessionLimits {
         inflight_max: limits.inflight_max.into(),
         receive_maximum: limits.receive_maximum.into(),
         queue_messages_max: limits.queue_messages_max,
         queue_bytes_max: limits.queue_bytes_max,
-        queue_overflow: queue_overflow.into(),
+        queue_overflow: overflow_to_proto(limits.queue_overflow),
     }
 }
 
 pub(super) fn limits_from_proto(
     limits: proto::SessionLimits,
 ) -> Result<SessionLimits, EncodingError> {
-    let queue_overflow = match proto::QueueOverflow::try_from(limits.queue_overflow) {
-        Ok(proto::QueueOverflow::Reject) => QueueOverflow::Reject,
-        Ok(proto::QueueOverflow::DropNewest) => QueueOverflow::DropNewest,
-        Ok(proto::QueueOverflow::DropOldest) => QueueOverflow::DropOldest,
-        Ok(proto::QueueOverflow::Disconnect) => QueueOverflow::Disconnect,
-        Ok(proto::QueueOverflow::Unspecified) | Err(_) => {
-            return Err(EncodingError::Missing {
-                field: "SessionLimits.queue_overflow",
-            });
-        }
-    };
+    let queue_overflow =
+        overflow_from_proto("SessionLimits.queue_overflow", limits.queue_overflow)?;
     Ok(SessionLimits {
         inflight_max: narrow("SessionLimits.inflight_max", limits.inflight_max)?,
         receive_maximum: narrow("SessionLimits.receive_maximum", limits.receive_maximum)?,

@@ -305,6 +305,27 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
     let step = encode_command(&Command::Step);
     assert!(super::is_step(&step) && !super::is_step(&publish()));
     assert_eq!(format(vec![step]), 6);
+}
+
+#[test]
+fn queue_limits_and_message_expiry_need_format_7() {
+    let limits = Command::SetQueueLimits(crate::model::paging::QueueLimits {
+        messages_max: 1,
+        bytes_max: 1,
+        overflow: session::QueueOverflow::Reject,
+        disk_share_bytes: None,
+    });
+    let client_id = ClientId::new("c").unwrap();
+    for command in [limits, Command::ExpireMessages { client_id, from: 1 }] {
+        let batch = Batch {
+            proposer: ProposerId::Idempotent,
+            sequence: 0,
+            leader_time: Timestamp::ZERO,
+            commands: vec![encode_command(&Command::Step), encode_command(&command)],
+        };
+        let encoded: proto::Batch = super::from_bytes("Batch", encode_batch(&batch)).unwrap();
+        assert_eq!(encoded.format, 7);
+    }
     assert_eq!(BATCH_FORMAT, 7);
 }
 

@@ -1,18 +1,16 @@
 //! Periodic maintenance of a node's shards: saving clocks and state, compacting logs, reclaiming
 //! disk space, updating gauges and balancing leadership.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::model::ids::ShardId;
 use crate::raft::leadership::LeaderBalancer;
 use crate::raft::shard::Shard;
 use crate::raft::shards::Shards;
+use crate::raft::shards::reclaimer::Reclaimer;
 use crate::replica::clock::kept::ClockFile;
-use crate::storage::garbage::Garbage;
 use crate::storage::retention::{LogPosition, Retention};
 
 /// Interval between housekeeping runs.
@@ -23,24 +21,8 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 /// The tables are also flushed after this many bytes of entries, over all shards, so that the
 /// replay at startup takes seconds at most.
 const FLUSH_AFTER_BYTES: u64 = 64 << 20;
-/// Minimum interval between manual compactions of the log database, which copy all unpurged
-/// entries.
-const RECLAIM_INTERVAL: Duration = Duration::from_secs(60);
-/// Disk space that the log database may use beyond twice the size of the logs: about what normally
-/// awaits compaction.
-const RECLAIM_SLACK_BYTES: u64 = 128 << 20;
-/// Writes have paused when fewer than [`PAUSE_BYTES_MAX`] are applied in this time. A compaction
-/// then delays few fsyncs.
-const PAUSE_DURATION: Duration = Duration::from_secs(10);
-const PAUSE_BYTES_MAX: u64 = 1 << 20;
-/// Purged bytes that are worth a compaction when writes have paused.
-const PAUSE_SLACK_BYTES: u64 = 8 << 20;
-/// Minimum interval between the purges, and between the compactions, while disk space is low.
-const SHORTAGE_INTERVAL: Duration = Duration::from_secs(2);
-/// A log below this size is not worth purging while disk space is low.
-const SHORTAGE_LOG_BYTES_MIN: u64 = 512 << 10;
-/// A full compaction is followed by a pause of this many times its duration.
-const COMPACTION_PAUSE_FACTOR: u32 = 10;
+/// Replaces [`FLUSH_INTERVAL`] while disk space is tight, because only flushed deletions free space.
+const TIGHT_FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the periodic maintenance of a node's shards until they stop.
 pub(super) struct Housekeeping {
@@ -54,6 +36,8 @@ pub(super) struct Housekeeping {
     /// The disk space reclaimer; `None` while it is running.
     reclaimer: Option<Reclaimer>,
     freeing: Option<JoinHandle<Reclaimer>>,
+    /// The failed flushes and compactions of the log and the state that were reported.
+    background_errors: [u64; 2],
 }
 
 impl Housekeeping {
@@ -71,6 +55,7 @@ impl Housekeeping {
             clocks,
             reclaimer: Some(reclaimer),
             freeing: None,
+            background_errors: [0; 2],
         }
     }
 
@@ -130,7 +115,11 @@ impl Housekeeping {
             .iter()
             .map(|shard| shard.replica().applied_bytes());
         let applied: u64 = applied.sum();
-        let due = self.flushed_at.elapsed() >= FLUSH_INTERVAL
+        let interval = match self.shards.disk_space.lock().tight_free_bytes {
+            Some(_) => TIGHT_FLUSH_INTERVAL,
+            None => FLUSH_INTERVAL,
+        };
+        let due = self.flushed_at.elapsed() >= interval
             || applied.saturating_sub(self.flushed_bytes) >= FLUSH_AFTER_BYTES;
         if !due {
             return;
@@ -160,18 +149,21 @@ impl Housekeeping {
             outdated: shard.replica().lineage().outdated(),
         };
         let length = shard.replica().log().length();
+        let usable_bytes = self.shards.disk_space.lock().usable_bytes;
+        let retention =
+            (self.retention).within(usable_bytes / u64::from(self.shards.count().max(1)));
         let trigger = shard.raft().trigger();
         let mut triggered = Ok(());
-        if let Some(upto) = self.retention.purge_upto(at, &length) {
+        if let Some(upto) = retention.purge_upto(at, &length) {
             triggered = trigger.purge_log(upto).await;
             // openraft retains entries that it is streaming; it retries the purge when a stream
             // ends.
-            if self.retention.is_overlong(at, &length) {
+            if retention.is_overlong(at, &length) {
                 self.interrupt_lagging_followers(shard, upto);
             }
         }
         // Under load, the next snapshot is due by the time the last one can be used.
-        if self.retention.is_snapshot_due(at, &length) {
+        if retention.is_snapshot_due(at, &length) {
             triggered = triggered.and(trigger.snapshot().await);
         }
         if let Err(error) = triggered {
@@ -205,7 +197,6 @@ impl Housekeeping {
             self.reclaimer = freeing.await.ok();
         }
         if let Some(mut reclaimer) = self.reclaimer.take() {
-            reclaimer.shorten_logs().await;
             self.freeing = Some(spawn_blocking(move || {
                 reclaimer.free();
                 reclaimer
@@ -213,12 +204,24 @@ impl Housekeeping {
         }
     }
 
-    fn report(&self) {
+    fn report(&mut self) {
         let databases = [
             ("log", self.shards.log.pressure()),
             ("state", self.shards.state.pressure()),
         ];
-        for (database, pressure) in databases {
+        for ((database, pressure), reported) in
+            databases.into_iter().zip(&mut self.background_errors)
+        {
+            let errors = pressure.background_errors;
+            metrics::counter!("holdfast_rocksdb_background_errors_total", "database" => database)
+                .absolute(errors);
+            if std::mem::replace(reported, errors) < errors {
+                tracing::error!(
+                    database,
+                    errors,
+                    "a flush or compaction failed; check the free disk space and the database's LOG file"
+                );
+            }
             #[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
             metrics::gauge!("holdfast_rocksdb_pending_compaction_bytes", "database" => database)
                 .set(pressure.pending_compaction_bytes as f64);
@@ -230,149 +233,5 @@ impl Housekeeping {
                     .set(if is_active { 1.0 } else { 0.0 });
             }
         }
-    }
-}
-
-impl Shards {
-    /// Reports the free bytes on the disk while they are too few, and otherwise `None`. During a
-    /// shortage, the shards spend I/O and the tails of their logs to free space.
-    pub fn set_disk_shortage(&self, free_bytes: Option<u64>) {
-        *self.disk_shortage.lock() = free_bytes;
-    }
-}
-
-/// Frees disk space that the logs and the state no longer need.
-struct Reclaimer {
-    shards: Arc<Shards>,
-    reclaimed_at: Instant,
-    /// Per shard, the last purged entry whose files were deleted.
-    dropped: BTreeMap<ShardId, u64>,
-    /// Whether entries were purged since the log was last compacted.
-    has_purged: bool,
-    /// When the last burst of writes was seen, and the bytes applied until then.
-    written: (Instant, u64),
-    shortened_at: Instant,
-    /// When the state may be compacted again, and the bytes applied before its last compaction.
-    state_compaction: (Instant, Option<u64>),
-}
-
-impl Reclaimer {
-    fn new(shards: Arc<Shards>) -> Self {
-        let now = Instant::now();
-        Self {
-            shards,
-            reclaimed_at: now,
-            dropped: BTreeMap::new(),
-            has_purged: false,
-            written: (now, 0),
-            shortened_at: now,
-            state_compaction: (now, None),
-        }
-    }
-
-    /// While disk space is low, purges each log up to its durable state, and makes the state
-    /// durable for the next call. Normal retention waits for more writes, which are being rejected.
-    async fn shorten_logs(&mut self) {
-        let is_short = self.shards.disk_shortage.lock().is_some();
-        if !is_short || self.shortened_at.elapsed() < SHORTAGE_INTERVAL {
-            return;
-        }
-        self.shortened_at = Instant::now();
-        for shard in self.shards.iter() {
-            if shard.replica().log().length().bytes() < SHORTAGE_LOG_BYTES_MIN {
-                continue;
-            }
-            let metrics = shard.metrics();
-            let snapshot = metrics.snapshot.map(|log_id| log_id.index);
-            let purged = metrics.purged.map(|log_id| log_id.index);
-            // The receiver of a snapshot needs the entries after it.
-            let sending = shard.replica().sending().oldest().unwrap_or(u64::MAX);
-            let upto = snapshot.map(|snapshot| snapshot.min(sending));
-            let trigger = shard.raft().trigger();
-            let mut triggered = Ok(());
-            if let Some(upto) = upto.filter(|upto| Some(*upto) > purged) {
-                triggered = trigger.purge_log(upto).await;
-            }
-            if snapshot < Some(shard.applied_index()) {
-                triggered = triggered.and(trigger.snapshot().await);
-            }
-            if let Err(error) = triggered {
-                tracing::debug!(shard = shard.id().0, %error, "the shard has stopped");
-            }
-        }
-    }
-
-    fn free(&mut self) {
-        for shard in self.shards.iter() {
-            shard.replica().reclaim();
-            let log = shard.replica().log();
-            let Some(purged) = log.durable_purge().map(|purged| purged.index) else {
-                continue;
-            };
-            if self.dropped.insert(shard.id(), purged) == Some(purged) {
-                continue;
-            }
-            self.has_purged = true;
-            if let Err(error) = log.drop_purged_files() {
-                tracing::warn!(shard = shard.id().0, %error, "failed to delete purged log files");
-            }
-        }
-        let shards = self.shards.iter();
-        let applied: u64 = shards.map(|shard| shard.replica().applied_bytes()).sum();
-        if applied.saturating_sub(self.written.1) >= PAUSE_BYTES_MAX {
-            self.written = (Instant::now(), applied);
-        }
-        let shortage = *self.shards.disk_shortage.lock();
-        if self.is_log_compaction_due() || (self.has_purged && shortage.is_some()) {
-            for shard in self.shards.iter() {
-                shard.replica().log().reclaim();
-            }
-            self.reclaimed_at = Instant::now();
-            self.has_purged = false;
-        }
-        self.compact_state(shortage, applied);
-    }
-
-    /// Returns whether the purged entries on disk are worth a compaction. Those in level 0 are
-    /// freed only by one, and RocksDB starts none until more files are written.
-    fn is_log_compaction_due(&self) -> bool {
-        let shards = self.shards.iter();
-        let logs: u64 = shards
-            .map(|shard| shard.replica().log().length().bytes())
-            .sum();
-        let purged = self.shards.log.disk_bytes().saturating_sub(logs);
-        let has_paused = self.written.0.elapsed() >= PAUSE_DURATION;
-        if self.has_purged && has_paused && purged >= PAUSE_SLACK_BYTES {
-            return true;
-        }
-        purged > logs.saturating_add(RECLAIM_SLACK_BYTES)
-            && self.reclaimed_at.elapsed() >= RECLAIM_INTERVAL
-    }
-
-    /// Compacts the state when it is due, which RocksDB does only when more is written.
-    fn compact_state(&mut self, free_bytes: Option<u64>, applied: u64) {
-        let (due, compacted) = self.state_compaction;
-        let started = Instant::now();
-        if started < due {
-            return;
-        }
-        let state = &self.shards.state;
-        let (values, deletions) = state.values_and_deletions();
-        let garbage = Garbage {
-            values,
-            deletions,
-            state_bytes: state.disk_bytes(),
-            has_changed: compacted != Some(applied),
-            age: started.duration_since(due),
-        };
-        if !garbage.is_worth_compacting(free_bytes) {
-            return;
-        }
-        for shard in self.shards.iter() {
-            shard.replica().save();
-            state.reclaim(shard.id(), shard.replica().live_slot());
-        }
-        let pause = SHORTAGE_INTERVAL.max(started.elapsed() * COMPACTION_PAUSE_FACTOR);
-        self.state_compaction = (Instant::now() + pause, Some(applied));
     }
 }

@@ -1,12 +1,14 @@
 //! Receives a snapshot: verifies it chunk by chunk, and writes it to the inactive slot.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use super::space;
 use crate::model::encoding::{EncodingError, decode_key, decode_record};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
@@ -35,6 +37,14 @@ pub enum ReceptionError {
     /// An earlier write of this shard's state failed.
     #[error("the storage of this shard has failed: check the disk, then restart the node")]
     Stopped,
+    /// The snapshot does not fit on the disk beside the current state.
+    #[error("the snapshot needs {needed} bytes of free disk space, and {free} are free")]
+    NoSpace {
+        /// The free bytes that it needs.
+        needed: u64,
+        /// The bytes that are free.
+        free: u64,
+    },
     /// The received data failed verification.
     #[error("the snapshot is corrupt: {0}")]
     Damaged(#[from] SnapshotDamage),
@@ -105,6 +115,8 @@ pub struct SnapshotHead {
     pub membership: StoredMembership,
     /// The leaders of the entries in it.
     pub lineage: Lineage,
+    /// The approximate disk space of its rows; 0 if the sender does not report it.
+    pub disk_bytes: u64,
 }
 
 /// Decodes the header of a snapshot.
@@ -119,6 +131,7 @@ pub fn head_from_wire(head: wire::SnapshotHead) -> Result<SnapshotHead, EntryErr
     Ok(SnapshotHead {
         vote: vote_from_wire(head.vote)?,
         applied,
+        disk_bytes: head.disk_bytes,
         lineage: Lineage::new(leaders, Marks::from_wire(&head.marks), applied.into()),
         membership: StoredMembership::new(head.membership_log_id.map(log_id_from_wire), membership),
     })
@@ -263,6 +276,8 @@ struct FillingSlot {
     shard: ShardId,
     slot: Slot,
     live: bool,
+    /// Tells the replica to reclaim the space of a cleared slot.
+    emptied: Arc<AtomicBool>,
     _exclusive: OwnedMutexGuard<()>,
 }
 
@@ -275,6 +290,7 @@ impl Drop for FillingSlot {
             // The next reception, or the next start, tries again.
             tracing::error!(shard = self.shard.0, %error, "failed to delete an unused snapshot");
         }
+        self.emptied.store(true, Ordering::Relaxed);
     }
 }
 
@@ -287,11 +303,13 @@ impl Reception {
         if replica.failure().is_some() {
             return Err(ReceptionError::Stopped);
         }
+        space::check(replica.db(), head.disk_bytes)?;
         let slot = FillingSlot {
             db: Arc::clone(replica.db()),
             shard: replica.shard(),
             slot: replica.live_slot().other(),
             live: false,
+            emptied: Arc::clone(&replica.emptied),
             _exclusive: exclusive,
         };
         let cleared = slot.db.clear(slot.shard, slot.slot);
@@ -305,6 +323,8 @@ impl Reception {
 
     /// Stores a chunk. Blocks.
     pub(crate) fn add(&mut self, chunk: &wire::SnapshotChunk) -> Result<(), ReceptionError> {
+        // The size in the header is an estimate, and other programs may use the disk.
+        space::check(&self.slot.db, u64::try_from(chunk.rows.len()).unwrap_or(0))?;
         let rows = self.arrived.add(chunk)?;
         // Installation frees the old state first, so a row that fails then would stop the node.
         for (key, value) in &rows {

@@ -62,7 +62,11 @@ pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
     };
     let read = spawn_blocking(move || {
         let (db, shard) = (replica.db(), replica.shard());
-        read_parts(&db.view(), shard, &vote, send)
+        let disk_bytes = db.slot_bytes(shard, replica.live_slot());
+        read_parts(&db.view(), shard, &vote, |part| match part {
+            Part::Head(head) => send(Part::Head(wire::SnapshotHead { disk_bytes, ..head })),
+            Part::Chunk(_) | Part::End(_) => send(part),
+        })
     });
     Outgoing {
         parts,
@@ -155,6 +159,7 @@ fn head_to_wire(shard: ShardId, vote: &Vote, state: &AppliedState) -> wire::Snap
         membership: Some(membership_to_wire(state.membership.membership())),
         leaders: state.leaders.iter().map(|id| (*id).into()).collect(),
         marks: state.marks.to_wire(),
+        disk_bytes: 0,
     }
 }
 

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Direction, FlushOptions,
-    IteratorMode, Options, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
+    IteratorMode, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
 
 use super::damage::Damage;
 use super::{WritePressure, create_directory, open_error, size_property, write_pressure};
+use crate::model::encoding::KeyRange;
 use crate::model::ids::ShardId;
 use crate::storage::entry::{AppliedState, Slot, decode_applied, encode_applied};
 use crate::storage::error::StoreError;
@@ -18,8 +19,6 @@ const APPLIED: u8 = 0;
 const SLOT_A: u8 = 1;
 const SLOT_B: u8 = 2;
 
-/// Bounds the free disk space that compacting a large state needs.
-const COMPACTION_BYTES_MAX: u64 = 256 << 20;
 /// Read-ahead size for full table scans.
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
@@ -39,6 +38,8 @@ pub struct StateDb {
     db: DB,
     path: PathBuf,
     cache_bytes_per_shard: u64,
+    /// About the free disk space that one compaction needs. RocksDB exceeds it for level 0.
+    pub(crate) compaction_bytes: u64,
     pub(crate) damage: Damage,
 }
 
@@ -47,17 +48,19 @@ impl StateDb {
         path: PathBuf,
         options: &Options,
         cache_bytes_per_shard: u64,
+        compaction_bytes: u64,
     ) -> Result<Self, StoreError> {
         create_directory(&path)?;
         let mut options = options.clone();
         options.set_compression_type(DBCompressionType::Lz4);
-        options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
+        options.set_max_compaction_bytes(compaction_bytes);
         let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
         Ok(Self {
             db,
             damage: Damage::of(&path),
             path,
             cache_bytes_per_shard,
+            compaction_bytes,
         })
     }
 
@@ -256,6 +259,30 @@ impl StateDb {
         let entries: u64 = files.iter().map(|file| file.num_entries).sum();
         let deletions: u64 = files.iter().map(|file| file.num_deletions).sum();
         (entries.saturating_sub(deletions), deletions)
+    }
+
+    /// Returns the approximate disk space of a slot, including deleted rows that await compaction.
+    pub(crate) fn slot_bytes(&self, shard: ShardId, slot: Slot) -> u64 {
+        self.range_bytes(&slot_prefix(shard, slot), &slot_end(shard, slot))
+    }
+
+    /// Returns the part of [`Self::slot_bytes`] that holds queues and their messages.
+    pub(crate) fn queue_bytes(&self, shard: ShardId, slot: Slot) -> u64 {
+        let key = |kind: [u8; 1]| state_key(shard, slot_kind(slot), &kind);
+        let (indexes, segments) = (KeyRange::BODY_INDEXES, KeyRange::SEGMENTS);
+        let indexes = self.range_bytes(&key(indexes.start), &key(indexes.end));
+        indexes.saturating_add(self.range_bytes(&key(segments.start), &key(KeyRange::BODIES.end)))
+    }
+
+    fn range_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        let sizes = self.db.get_approximate_sizes(&[Range::new(start, end)]);
+        sizes.first().copied().unwrap_or(0)
+    }
+
+    /// Returns the free bytes on the disk of this database; `None` if they cannot be read.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let disk = rustix::fs::statvfs(&self.path).ok()?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     /// Returns the total size of the table files.

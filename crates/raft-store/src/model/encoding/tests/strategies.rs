@@ -182,6 +182,17 @@ fn limits() -> impl Strategy<Value = SessionLimits> {
     )
 }
 
+fn queue_limits() -> impl Strategy<Value = crate::model::paging::QueueLimits> {
+    (limits(), any::<Option<u64>>()).prop_map(|(limits, disk_share_bytes)| {
+        crate::model::paging::QueueLimits {
+            messages_max: limits.queue_messages_max,
+            bytes_max: limits.queue_bytes_max,
+            overflow: limits.queue_overflow,
+            disk_share_bytes,
+        }
+    })
+}
+
 fn meta() -> BoxedStrategy<SessionMeta> {
     let connection = prop_oneof![
         Just(ConnectionState::Connected),
@@ -492,7 +503,10 @@ fn cluster_command() -> BoxedStrategy<Command> {
         prop_oneof![
             Just(Command::Compare),
             Just(Command::Step),
-            layout().prop_map(Command::SetLayout)
+            layout().prop_map(Command::SetLayout),
+            queue_limits().prop_map(Command::SetQueueLimits),
+            (client_id(), any::<u64>())
+                .prop_map(|(client_id, from)| Command::ExpireMessages { client_id, from })
         ],
         any::<u32>().prop_map(|version| Command::RaiseVersion { version }),
         (any::<u64>(), members(), any::<u64>()).prop_map(|(upto, members, unix_s)| {
@@ -944,8 +958,13 @@ fn segment() -> impl Strategy<Value = StateRecord> {
 
 fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
     let turns = (option::of(client_id()), option::of(client_id()));
-    let paging =
-        (layout(), any::<[u64; 5]>(), turns).prop_map(|(layout, counters, turns)| Paging {
+    let paging = (
+        layout(),
+        any::<[u64; 5]>(),
+        turns,
+        option::of(queue_limits()),
+    )
+        .prop_map(|(layout, counters, turns, queue_limits)| Paging {
             layout,
             next_queue: counters[0],
             next_fan_out: counters[1],
@@ -954,6 +973,7 @@ fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
             expiring_bodies: counters[3],
             last_publisher: turns.0,
             last_filled: turns.1,
+            queue_limits,
         });
     let fan_out = (
         client_id(),

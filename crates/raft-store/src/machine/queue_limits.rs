@@ -1,0 +1,52 @@
+//! PURE. The limits that the log sets for all queues of a shard (decision 0067).
+
+use codec::ClientId;
+use session::SessionLimits;
+
+use super::{Machine, SessionRecord};
+use crate::model::command::{Refusal, Response};
+use crate::model::paging::{Paging, QueueLimits};
+
+impl SessionRecord {
+    /// Returns the limits that currently apply to the session; `None` if it is not hosted.
+    pub(super) fn limits(&self, paging: Option<&Paging>) -> Option<SessionLimits> {
+        let connected_with = self.session.as_deref()?.meta().limits;
+        let logged = paging.and_then(|paging| paging.queue_limits);
+        Some(logged.map_or(connected_with, |logged| {
+            logged.of_session(connected_with, self.queue_bytes())
+        }))
+    }
+}
+
+impl Machine {
+    /// Returns the limits of all queues; `None` while each session has those that it connected with.
+    #[must_use]
+    pub fn queue_limits(&self) -> Option<QueueLimits> {
+        self.paging.as_ref()?.queue_limits
+    }
+
+    pub(super) fn set_queue_limits(&mut self, limits: QueueLimits) -> Response {
+        let is_supported = self.maintains_queues();
+        let Some(paging) = self.paging.as_mut().filter(|_| is_supported) else {
+            return Response::Refused(Refusal::Malformed);
+        };
+        paging.queue_limits = Some(limits);
+        Response::Done
+    }
+
+    /// Passes the client and queued bytes of up to `max` sessions after `after` to `visit`. Returns
+    /// the cursor for the next page, or `None` at the end.
+    pub fn visit_queue_sizes(
+        &self,
+        after: Option<&ClientId>,
+        max: usize,
+        mut visit: impl FnMut(&ClientId, u64),
+    ) -> Option<ClientId> {
+        let mut last = None;
+        for (client_id, record) in self.records_after(after).take(max) {
+            visit(client_id, record.queue_bytes());
+            last = Some(client_id);
+        }
+        last.cloned()
+    }
+}

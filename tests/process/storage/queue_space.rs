@@ -1,0 +1,140 @@
+//! Current limits and message expiry apply to the queues of offline sessions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use codec::{ProtocolVersion, Qos};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, wait_until};
+
+use crate::harness::bulk::Bulk;
+use crate::harness::exchange::{Sent, take_up_to, texts};
+use crate::harness::operator::{command, gauge, insist};
+use crate::harness::scene::{options, publisher};
+
+const V5: ProtocolVersion = ProtocolVersion::V5;
+const IN_TIME: Duration = Duration::from_secs(60);
+
+/// Random bytes, which the tables cannot compress.
+pub(super) fn noise(bytes: usize) -> Bytes {
+    let mut payload = vec![0_u8; bytes];
+    rand::fill(&mut payload[..]);
+    payload.into()
+}
+
+/// Leaves a persistent session with one subscription.
+pub(super) async fn abandon(cluster: &Cluster, client_id: &str, filter: &str) {
+    let options = ConnectOptions::persistent(client_id, V5);
+    let mut client = Bulk::connect(cluster.mqtt(1), &options).await;
+    client
+        .subscribe(&[filter.to_owned()], Qos::AtLeastOnce)
+        .await;
+    client.disconnect().await;
+}
+
+/// The sum of a gauge over the running nodes.
+pub(super) async fn total(cluster: &Cluster, name: &str) -> f64 {
+    let mut sum = 0.0;
+    for id in cluster.running() {
+        sum += gauge(cluster.admin(id), name).await;
+    }
+    sum
+}
+
+pub(super) async fn dropped(cluster: &Cluster, reason: &str) -> f64 {
+    let mut sum = 0.0;
+    for id in cluster.running() {
+        let label = ("reason", reason);
+        sum += cluster
+            .metric(id, "holdfast_messages_dropped_total", label)
+            .await;
+    }
+    sum
+}
+
+pub(super) async fn alerts(cluster: &Cluster) -> String {
+    command(cluster, 1, "alerts").await.out
+}
+
+async fn backlog(cluster: &Cluster, last: &str) -> Vec<String> {
+    let options = ConnectOptions::persistent("offline", V5);
+    let mut client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
+    let mut source = publisher(cluster, 1, "source", V5).await;
+    source.publish_qos1(1, "t", last).await;
+    texts(&take_up_to(&mut client, last).await)
+}
+
+#[tokio::test]
+async fn expired_messages_are_freed_anywhere_in_an_offline_queue() {
+    let name = "expired_messages_are_freed_anywhere_in_an_offline_queue";
+    let mut cluster = Cluster::start(name, options()).await;
+    abandon(&cluster, "offline", "t").await;
+    let mut source = publisher(&cluster, 2, "source", V5).await;
+    for number in 0..300 {
+        let sent = match number % 100 {
+            50 => Sent::new("t", number.to_string(), Qos::AtLeastOnce),
+            _ => Sent::new("t", "x".repeat(1_000), Qos::AtLeastOnce).expires_after_s(2),
+        };
+        sent.publish(&mut source, 1).await;
+    }
+    wait_until(
+        "only the unexpired messages have content",
+        IN_TIME,
+        async || {
+            let is_counted = dropped(&cluster, "expired").await > 49.5;
+            is_counted && (1.0..1_000.0).contains(&total(&cluster, "holdfast_queued_bytes").await)
+        },
+    )
+    .await;
+    insist(&cluster, 1, "compare").await;
+    cluster.kill_all();
+    cluster.restart_all().await;
+    assert_eq!(
+        backlog(&cluster, "last").await,
+        ["50", "150", "250", "last"]
+    );
+}
+
+#[tokio::test]
+async fn a_lower_queue_limit_applies_to_a_session_that_is_offline() {
+    let name = "a_lower_queue_limit_applies_to_a_session_that_is_offline";
+    let mut cluster = Cluster::start(name, options()).await;
+    abandon(&cluster, "offline", "t").await;
+    cluster.kill_all();
+    for id in cluster.ids() {
+        cluster.configure(id, |text| {
+            text.replace("[limits]", "[limits]\nqueue_max_messages = 3")
+        });
+    }
+    cluster.restart_all().await;
+    let mut source = publisher(&cluster, 2, "source", V5).await;
+    wait_until("the queue is full", IN_TIME, async || {
+        source.publish_qos1(1, "t", "m").await;
+        dropped(&cluster, "queue_full").await > 0.5
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_abandoned_session_reaches_its_limit_before_disk_max() {
+    let name = "an_abandoned_session_reaches_its_limit_before_disk_max";
+    let options = ClusterOptions {
+        nodes: 1,
+        storage: "disk_max = \"128MiB\"",
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    abandon(&cluster, "offline", "t").await;
+    let mut source = Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("source", V5)).await;
+    let mut was_named = false;
+    for _ in 0..128 {
+        let published = source.publish("t", 1, [noise(512 << 10)].into_iter()).await;
+        assert_eq!(published.refused, 0);
+        if dropped(&cluster, "queue_full").await > 0.5 {
+            assert!(was_named, "no alert preceded the first loss");
+            return;
+        }
+        was_named |= alerts(&cluster).await.contains("queue of client offline");
+        testkit::let_pass(Duration::from_millis(80)).await;
+    }
+    panic!("the queue takes half of disk_max");
+}
