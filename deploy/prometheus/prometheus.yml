@@ -20,6 +20,10 @@ scrape_configs:
     static_configs:
       - targets: ["holdfast-1:8080", "holdfast-2:8080", "holdfast-3:8080"]
         labels: {cluster: holdfast}
+    # If the admin port uses TLS:
+    #scheme: https
+    #tls_config:
+    #  ca_file: /etc/prometheus/holdfast-ca.pem
     # If admin.metrics_auth is true, provide a token with the viewer role:
     #authorization:
     #  credentials_file: /etc/prometheus/holdfast-token

@@ -600,6 +600,133 @@ tests:
       - eval_time: 5m
         alertname: HoldfastLinkBroken
         exp_alerts: []
+  - name: HoldfastAcknowledgementsSlow (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_publish_ack_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="0.1"}'
+        values: '0x30'
+      - series: 'holdfast_publish_ack_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="0.5"}'
+        values: '0+100x30'
+      - series: 'holdfast_publish_ack_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="+Inf"}'
+        values: '0+100x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastAcknowledgementsSlow
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
+            exp_annotations:
+              summary: 'Half of the acknowledgements on n1:8080 take more than 100 ms'
+              description: 'A slow link, disk or subscriber is delaying publishers.'
+              runbook: docs/operations/alerts.md#holdfastacknowledgementsslow
+  - name: HoldfastAcknowledgementsSlow (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_publish_ack_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="0.1"}'
+        values: '0+100x30'
+      - series: 'holdfast_publish_ack_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="0.5"}'
+        values: '0+100x30'
+      - series: 'holdfast_publish_ack_duration_seconds_bucket{job="holdfast",instance="n1:8080",le="+Inf"}'
+        values: '0+100x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastAcknowledgementsSlow
+        exp_alerts: []
+  - name: HoldfastLinkSlow (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_peer_rtt_seconds{job="holdfast",instance="n1:8080",peer="3"}'
+        values: '0.3x30'
+      - series: 'holdfast_peer_up{job="holdfast",instance="n1:8080",peer="3"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastLinkSlow
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning", "peer": "3"}
+            exp_annotations:
+              summary: 'The round trip from n1:8080 to node 3 exceeds 100 ms'
+              description: 'If another node fails, every write waits for this link.'
+              runbook: docs/operations/alerts.md#holdfastlinkslow
+  - name: HoldfastLinkSlow (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_peer_rtt_seconds{job="holdfast",instance="n1:8080",peer="3"}'
+        values: '0.002x30'
+      - series: 'holdfast_peer_up{job="holdfast",instance="n1:8080",peer="3"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastLinkSlow
+        exp_alerts: []
+  - name: HoldfastCrlExpiresSoon (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_tls_crl_expiry_timestamp_seconds{job="holdfast",instance="n1:8080",listener="tls"}'
+        values: '3600x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastCrlExpiresSoon
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning", "listener": "tls"}
+            exp_annotations:
+              summary: 'A CRL of listener tls on n1:8080 expires within six hours'
+              description: 'Once it has expired, new connections that depend on it are rejected.'
+              runbook: docs/operations/alerts.md#holdfastcrlexpiressoon
+  - name: HoldfastCrlExpiresSoon (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_tls_crl_expiry_timestamp_seconds{job="holdfast",instance="n1:8080",listener="tls"}'
+        values: '864000x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastCrlExpiresSoon
+        exp_alerts: []
+  - name: HoldfastReloadFailed (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_access_reload_failures_total{job="holdfast",instance="n1:8080"}'
+        values: '0x14 1x15'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastReloadFailed
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
+            exp_annotations:
+              summary: 'A credential file on n1:8080 failed to reload'
+              description: 'The previous contents stay in effect, so a revocation may not have been applied.'
+              runbook: docs/operations/alerts.md#holdfastreloadfailed
+  - name: HoldfastReloadFailed (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_access_reload_failures_total{job="holdfast",instance="n1:8080"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastReloadFailed
+        exp_alerts: []
+  - name: HoldfastAclDrops (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_messages_dropped_total{job="holdfast",instance="n1:8080",reason="acl"}'
+        values: '0+5x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastAclDrops
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
+            exp_annotations:
+              summary: 'ACL rules are dropping messages on n1:8080'
+              description: 'A client publishes to a denied topic, or a change to the rules denies queued messages.'
+              runbook: docs/operations/alerts.md#holdfastacldrops
+  - name: HoldfastAclDrops (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_messages_dropped_total{job="holdfast",instance="n1:8080",reason="acl"}'
+        values: '5x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastAclDrops
+        exp_alerts: []
   - name: HoldfastBackupOld (warning) fires
     interval: 1h
     input_series:

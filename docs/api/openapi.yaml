@@ -70,6 +70,12 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Readiness'
+        '404':
+          description: With `draining_404`, the node is draining and still serves its clients.
+          content:
+            text/plain:
+              schema:
+                type: string
         '503':
           description: The node is not ready. The text has one line per reason.
           content:
@@ -85,6 +91,12 @@ paths:
           in: query
           required: false
           description: Return the state of each check as JSON.
+          schema:
+            type: string
+        - name: draining_404
+          in: query
+          required: false
+          description: Respond with 404 instead of 503 while the node is only draining, for HAProxy's `disable-on-404`.
           schema:
             type: string
   /metrics:
@@ -2577,6 +2589,9 @@ components:
           type: [string, 'null']
         address:
           type: [string, 'null']
+        revision:
+          type: [string, 'null']
+          description: The commit that the node was built from.
         answers:
           type: boolean
           description: Whether the node responded to the status request.
@@ -2686,6 +2701,35 @@ components:
           description: The node that served the request.
         has_quorum:
           type: boolean
+        failures_tolerated:
+          type: integer
+          description: How many more nodes can fail without an outage.
+        critical_nodes:
+          description: The available nodes that must not be stopped.
+          type: array
+          items:
+            type: integer
+        risks:
+          description: Conditions under which a ready cluster may not survive a failure or a restart.
+          type: array
+          items:
+            type: string
+        differing_settings:
+          description: Settings that should be the same on all nodes, and are not.
+          type: array
+          items:
+            type: object
+            properties:
+              name:
+                type: string
+              values:
+                description: Each value, with the nodes that have it.
+                type: object
+                additionalProperties:
+                  type: array
+                  items:
+                    type: integer
+            required: [name, values]
         history:
           description: The last replacement or removal of each node, oldest first.
           type: array
@@ -2803,6 +2847,26 @@ components:
           type: boolean
         has_lease:
           type: boolean
+        settings:
+          description: The settings that should be the same on all nodes.
+          type: object
+          additionalProperties:
+            type: string
+        links:
+          description: The node's links to its peers.
+          type: array
+          items:
+            type: object
+            properties:
+              node:
+                type: integer
+              round_trip_ms:
+                type: [integer, 'null']
+                description: The shortest recent heartbeat; null if the peer does not respond.
+              connect_error:
+                type: [string, 'null']
+                description: Why a new connection fails, although the established ones work.
+            required: [node]
         drain:
           $ref: '#/components/schemas/DrainStage'
         quorum_critical:
@@ -3147,14 +3211,17 @@ components:
             - follower_lags
             - history_conflict
             - link_broken
+            - link_slow
             - messages_lost
             - node_down
             - node_idle
             - node_not_ready
             - overload
             - queue_large
+            - quorum_at_risk
             - quorum_critical
             - replicas_differ
+            - settings_differ
             - shard_without_leader
           description: |-
             - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.

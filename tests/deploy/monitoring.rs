@@ -174,7 +174,7 @@ async fn prometheus_scrapes_a_cluster() {
     let (Some(program), Some(promtool)) = (installed("prometheus"), installed("promtool")) else {
         return skip(name, "prometheus is not installed");
     };
-    let cluster = Cluster::start(name, ClusterOptions::default()).await;
+    let cluster = Cluster::start(name, ClusterOptions::sharded()).await;
     traffic(&cluster).await;
     let prometheus = Prometheus::start(&program, &cluster);
     wait_until("three nodes are scraped", SCRAPED_WITHIN, async || {

@@ -59,7 +59,8 @@ impl Backups {
                 addresses: cluster.mqtt_from(1 + shard % 3),
                 topic: "saved".to_owned(),
                 qos: Qos::ExactlyOnce,
-                in_flight_max: 10,
+                // Lets the publisher repeat a message that a full disk rejects, in order.
+                in_flight_max: 1,
                 interval: PUBLISH_EVERY,
                 count: Some(MESSAGES_MAX),
             };

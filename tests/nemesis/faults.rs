@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use testkit::cluster::Disk;
 use testkit::monitor::{Event, Monitor};
+use testkit::proxy::Mode;
 use testkit::recording::{Fault, Recording};
 use testkit::{Cluster, NodeId, let_pass, wait_until};
 use tokio::time::Instant;
@@ -183,6 +184,8 @@ impl Nemesis<'_> {
                 self.restart(one);
             }
             Plan::FullDisk => self.fill_disks(ids).await,
+            Plan::SlowLinks => self.slow_links(one, other).await,
+            Plan::Pauses => self.pause_repeatedly(one, other).await,
             Plan::Replace => self.replace(one).await,
             Plan::GrowAndShrink => self.grow_and_shrink().await,
             Plan::ShrinkAndGrow => self.shrink_and_grow(one).await,
@@ -197,6 +200,39 @@ impl Nemesis<'_> {
         self.cluster.kill_all();
         self.calm(500).await;
         for id in ids {
+            self.restart(id);
+        }
+    }
+
+    async fn slow_links(&mut self, slow: NodeId, other: NodeId) {
+        let delay = Duration::from_millis(20 + self.cluster.random().below(450));
+        self.note(format!("the links of node {slow} take {delay:?} each way"));
+        for peer in self.members().into_iter().filter(|peer| *peer != slow) {
+            for (from, to) in [(slow, peer), (peer, slow)] {
+                self.record(Fault::Cut(from, to));
+                self.cluster.set_mode(from, to, Mode::Delay(delay));
+            }
+        }
+        self.calm(5_000).await;
+        self.maybe_crash(other).await;
+        self.cluster.heal();
+        self.record(Fault::Healed);
+    }
+
+    async fn pause_repeatedly(&mut self, paused: NodeId, other: NodeId) {
+        for _ in 0..4 {
+            self.stop(paused).await;
+            self.calm(900).await;
+            self.wake(paused);
+            self.calm(1_500).await;
+        }
+        self.maybe_crash(other).await;
+    }
+
+    async fn maybe_crash(&mut self, id: NodeId) {
+        if self.cluster.random().below(2) == 0 {
+            self.kill(id);
+            self.calm(6_000).await;
             self.restart(id);
         }
     }

@@ -23,6 +23,10 @@ pub(crate) enum Plan {
     Cut,
     /// One node dies and comes back without its data.
     Empty,
+    /// One node has slow links, and another may die meanwhile.
+    SlowLinks,
+    /// One node is paused repeatedly, and another may die meanwhile.
+    Pauses,
     /// One disk or all of them are full, while a node dies and comes back.
     FullDisk,
     /// A node is added, and another one removed.
@@ -59,7 +63,7 @@ pub(crate) enum Lasting {
 }
 
 /// Each plan, and how often it is in the deck.
-const PLANS: [(Plan, usize); 23] = [
+const PLANS: [(Plan, usize); 25] = [
     (Plan::Kill, 4),
     (Plan::KillTwo, 2),
     (Plan::KillAll, 1),
@@ -70,6 +74,8 @@ const PLANS: [(Plan, usize); 23] = [
     (Plan::Cut, 3),
     (Plan::Empty, 2),
     (Plan::FullDisk, 2),
+    (Plan::SlowLinks, 2),
+    (Plan::Pauses, 1),
     (Plan::Replace, 1),
     (Plan::GrowAndShrink, 1),
     (Plan::ShrinkAndGrow, 1),
@@ -90,6 +96,7 @@ impl Plan {
         matches!(
             self,
             Self::Cut
+                | Self::SlowLinks
                 | Self::Lasting(Lasting::InboundCut | Lasting::OutboundCut | Lasting::OneWayLink)
         )
     }

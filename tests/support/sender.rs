@@ -30,7 +30,8 @@ pub struct SenderOptions {
     pub topic: String,
     /// QoS 1 or 2.
     pub qos: Qos,
-    /// The maximum number of messages in flight.
+    /// The maximum number of messages in flight. With 1, a QoS 2 message that is rejected with Quota
+    /// exceeded is sent again; otherwise, a rejection is a violation.
     pub in_flight_max: usize,
     /// The interval between two messages.
     pub interval: Duration,
@@ -268,8 +269,12 @@ impl Agent {
         let Some(entry) = self.in_flight.iter_mut().find(|(known, ..)| *known == id) else {
             return self.violation(format!("PUBREC for {id}, which is not in flight"));
         };
-        entry.2 = Step::AwaitPubcomp;
         let number = entry.1;
+        if reason == ReasonCode::QuotaExceeded && self.options.in_flight_max == 1 {
+            crate::let_pass(self.options.interval).await;
+            return self.send(id, number, false, client).await;
+        }
+        entry.2 = Step::AwaitPubcomp;
         if reason.is_error() {
             return self.violation(format!("PUBREC for {id} refuses: {reason:?}"));
         }

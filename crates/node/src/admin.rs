@@ -30,6 +30,7 @@ pub(crate) mod query;
 mod request;
 mod response;
 mod retained;
+mod risks;
 mod route;
 mod rules;
 mod rules_preview;

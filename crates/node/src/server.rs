@@ -56,6 +56,7 @@ use crate::cluster::peer_probe;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::peers::PeerService;
 use crate::cluster::reachability::Reachability;
+use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::settings;
 use crate::cluster::slow_subscribers;
 use crate::cluster::steps;
@@ -430,6 +431,7 @@ fn broker(
         tls,
         drain,
         epochs: Epochs::default(),
+        responsiveness: Responsiveness::default(),
         disk: Disk::default(),
         upgrade,
         fatal_error: OnceLock::new(),

@@ -15,6 +15,7 @@
 
 pub(crate) mod append_responses;
 pub(crate) mod group_commit;
+mod leader_pin;
 pub mod leadership;
 pub(crate) mod linger;
 pub mod network;

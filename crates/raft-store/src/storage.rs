@@ -24,5 +24,6 @@ pub mod history;
 pub mod log_store;
 pub mod log_writer;
 pub(crate) mod retention;
+pub mod runtime;
 pub mod type_config;
 pub(crate) mod wal;

@@ -190,6 +190,49 @@ groups:
           summary: '{{ $labels.instance }} reports a broken link between two nodes'
           description: 'One of the two nodes is out of service. Run `holdfast status` to see which direction is broken.'
           runbook: docs/operations/alerts.md#holdfastlinkbroken
+      - alert: HoldfastAcknowledgementsSlow
+        expr: 'histogram_quantile(0.5, sum by (job, cluster, instance, le) (rate(holdfast_publish_ack_duration_seconds_bucket{job="holdfast"}[5m]))) > 0.1'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Half of the acknowledgements on {{ $labels.instance }} take more than 100 ms'
+          description: 'A slow link, disk or subscriber is delaying publishers.'
+          runbook: docs/operations/alerts.md#holdfastacknowledgementsslow
+      - alert: HoldfastLinkSlow
+        expr: 'min_over_time(holdfast_peer_rtt_seconds{job="holdfast"}[2m]) > 0.1 and holdfast_peer_up{job="holdfast"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The round trip from {{ $labels.instance }} to node {{ $labels.peer }} exceeds 100 ms'
+          description: 'If another node fails, every write waits for this link.'
+          runbook: docs/operations/alerts.md#holdfastlinkslow
+      - alert: HoldfastCrlExpiresSoon
+        expr: 'holdfast_tls_crl_expiry_timestamp_seconds{job="holdfast"} - time() < 6 * 3600'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A CRL of listener {{ $labels.listener }} on {{ $labels.instance }} expires within six hours'
+          description: 'Once it has expired, new connections that depend on it are rejected.'
+          runbook: docs/operations/alerts.md#holdfastcrlexpiressoon
+      - alert: HoldfastReloadFailed
+        expr: 'increase(holdfast_access_reload_failures_total{job="holdfast"}[15m]) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A credential file on {{ $labels.instance }} failed to reload'
+          description: 'The previous contents stay in effect, so a revocation may not have been applied.'
+          runbook: docs/operations/alerts.md#holdfastreloadfailed
+      - alert: HoldfastAclDrops
+        expr: 'sum by (job, cluster, instance) (increase(holdfast_messages_dropped_total{job="holdfast",reason="acl"}[15m])) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'ACL rules are dropping messages on {{ $labels.instance }}'
+          description: 'A client publishes to a denied topic, or a change to the rules denies queued messages.'
+          runbook: docs/operations/alerts.md#holdfastacldrops
       - alert: HoldfastBackupOld
         expr: 'time() - max by (job, cluster) (max_over_time(holdfast_backup_last_success_timestamp_seconds{job="holdfast"}[30d])) > 2 * 86400'
         labels:

@@ -308,3 +308,77 @@ async fn a_qos1_counter_never_goes_backward_for_a_new_subscriber() {
     let name = "a_qos1_counter_never_goes_backward_for_a_new_subscriber";
     new_subscribers_of_a_counter(name, Qos::AtLeastOnce).await;
 }
+
+#[tokio::test]
+async fn waiting_retained_values_never_close_a_subscriber() {
+    let name = "waiting_retained_values_never_close_a_subscriber";
+    let limits = "queue_max_messages = 400\nqueue_max_bytes = \"8MiB\"";
+    let cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..options()
+        },
+    )
+    .await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    for options in both_kinds("reader") {
+        let mut reader = Bulk::connect(cluster.mqtt(2), &options.receive_maximum(1)).await;
+        reader
+            .subscribe(&["live/#".to_owned()], Qos::AtLeastOnce)
+            .await;
+        publish_all(
+            &mut source,
+            Qos::AtLeastOnce,
+            "live/backlog",
+            &payloads("m", 0..2),
+        )
+        .await;
+        let Some(Packet::Publish(first)) = reader.recv().await else {
+            panic!("the backlog is missing");
+        };
+        // The second message is queued, so all values wait: 12 MB on one topic, then 600 topics.
+        let frames = (0..60).map(|frame| {
+            (
+                "live/camera".to_owned(),
+                format!("{frame:<50000}").repeat(4),
+            )
+        });
+        let states = (0..600).map(|number| (format!("live/{number}"), "on".to_owned()));
+        let values: BTreeMap<_, _> = frames.clone().chain(states.clone()).collect();
+        let mut bulk =
+            Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("camera", V5)).await;
+        let sending = async {
+            for (topic, payload) in frames.chain(states) {
+                bulk.send(&retained(&topic, payload, Qos::AtMostOnce).packet(0, false))
+                    .await;
+                testkit::let_pass(std::time::Duration::from_millis(2)).await;
+            }
+        };
+        let mut last = BTreeMap::new();
+        let reading = async {
+            while !values
+                .iter()
+                .all(|(topic, value)| last.get(topic) == Some(value))
+            {
+                let publish = reader
+                    .take()
+                    .await
+                    .expect("a reading subscriber is not closed");
+                last.insert(publish.topic.as_ref().unwrap().to_string(), text(&publish));
+                if last.len() == 500 && !last.contains_key("live/backlog") {
+                    let ack = codec::Ack::success(first.packet_id.unwrap());
+                    reader.send(&Packet::Puback(ack)).await;
+                }
+            }
+        };
+        tokio::join!(sending, reading);
+        reader.disconnect().await;
+        for topic in values.keys() {
+            bulk.send(&retained(topic, "", Qos::AtMostOnce).packet(0, false))
+                .await;
+        }
+        bulk.publish("cleared", 1, [bytes::Bytes::new()].into_iter())
+            .await;
+    }
+}

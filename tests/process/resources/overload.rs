@@ -10,6 +10,7 @@ use testkit::{
 };
 
 use crate::harness::scene::{options, tag};
+use crate::mqtt::shared::dropped;
 
 const IN_TIME: Duration = Duration::from_secs(60);
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -338,8 +339,11 @@ async fn disk_pressure_ends_when_the_backlog_is_drained() {
         accepted += 1;
     }
     let mut client = connect(&cluster, &consumer(V5)).await;
-    for _ in 0..accepted {
+    // The queue may reach its disk share before the node finds the disk full.
+    let mut accounted = dropped(&cluster, "queue_full").await;
+    while accounted < f64::from(accepted) {
         client.take_message().await;
+        accounted += 1.0;
     }
     client.subscribe("queued", Qos::AtLeastOnce).await;
     wait_until("the space is free again", IN_TIME, async || {

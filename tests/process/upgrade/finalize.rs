@@ -121,3 +121,23 @@ async fn a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own() {
     }
     assert_ne!(ids[0], ids[1]);
 }
+
+#[tokio::test]
+async fn the_previous_release_rejects_a_finalized_data_directory() {
+    let name = "the_previous_release_rejects_a_finalized_data_directory";
+    let Some(previous) = super::rolling_upgrade::PREVIOUS.binary(name) else {
+        return;
+    };
+    let mut cluster = upgraded_from(name, "031b394").await;
+    ask(cluster.admin(1), &["upgrade", "finalize"]).await;
+    ask(cluster.admin(1), &["compare"]).await;
+    // After a clean stop, no entry of the new format is replayed.
+    cluster.terminate_and_wait(3).await;
+    cluster.use_binary(3, &previous);
+    cluster.restart(3);
+    wait_until("the directory is rejected", READY_WITHIN, async || {
+        cluster.node_log(3).contains("unsupported format 2")
+    })
+    .await;
+    assert!(!cluster.is_ready(3).await);
+}

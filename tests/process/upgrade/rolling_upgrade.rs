@@ -26,7 +26,7 @@ pub(crate) struct Release {
     version: u64,
 }
 
-const PREVIOUS: Release = Release {
+pub(super) const PREVIOUS: Release = Release {
     commit: "031b394",
     version: 6,
 };

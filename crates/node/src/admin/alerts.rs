@@ -16,10 +16,11 @@ use super::comparison::compare_replicas;
 use super::query::{Cluster, NodeStatus, Nodes, unreachable_nodes};
 use super::request::{NoParams, Params};
 use super::response::{Reply, ok};
+use super::risks::{differing_settings, risks, slow_links};
 use crate::api::alerts::{Alert, AlertName, Alerts, Severity};
 use crate::api::cluster::BrokenLink;
 use crate::api::nodes::{Certificate, ClientLosses, Crl, Disk, Node};
-use crate::cluster::health::MEMBERSHIP;
+use crate::cluster::health::{MEMBERSHIP, RESPONSIVE};
 use crate::transport::crl_warning_s;
 
 /// Free space below the disk size divided by this number raises a warning.
@@ -69,6 +70,7 @@ pub(super) async fn list(
     let voters = count_voters(cluster, &nodes);
     let mut alerts = cluster_alerts(cluster);
     alerts.extend(replica_alerts(cluster, &nodes));
+    alerts.extend(risk_alerts(&nodes));
     alerts.extend(queues::alerts(&cluster.broker).await);
     for (NodeId(node), status) in &nodes {
         match status {
@@ -124,7 +126,7 @@ fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
         .broker
         .shards
         .iter()
-        .filter(|shard| shard.leader().is_none())
+        .filter(|shard| !shard.has_working_leader())
         .map(|shard| shard.id().to_string())
         .collect();
     let detail = match leaderless.as_slice() {
@@ -145,6 +147,25 @@ fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
     alerts
 }
 
+fn risk_alerts(nodes: &Nodes) -> Vec<Alert> {
+    let risks = risks(nodes).into_iter().map(|(node, risk)| {
+        let detail = format!("The cluster may not survive a failure: {risk}");
+        critical(AlertName::QuorumAtRisk, Some(node), detail)
+    });
+    let slow = slow_links(nodes).into_iter().map(|((one, other), ms)| {
+        let detail = format!("The round trip between nodes {one} and {other} is {ms} ms");
+        warning(AlertName::LinkSlow, None, detail)
+    });
+    let differing = differing_settings(nodes).into_iter().map(|setting| {
+        warning(
+            AlertName::SettingsDiffer,
+            None,
+            format!("The setting {setting}"),
+        )
+    });
+    risks.chain(slow).chain(differing).collect()
+}
+
 /// Returns an alert for each shard whose replicas differ.
 fn replica_alerts(cluster: &Cluster, nodes: &Nodes) -> Vec<Alert> {
     let shards = cluster.broker.shards.iter().map(raft_store::Shard::id);
@@ -160,7 +181,9 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
     for check in report.checks.iter().filter(|check| !check.ok) {
         let mut raised = check_alerts(node, &check.name, &check.reason);
         // An overloaded node remains ready while no peer can take its clients.
-        if report.ready && RESOURCE_CHECKS.contains(&check.name.as_str()) {
+        let is_waivable =
+            RESOURCE_CHECKS.contains(&check.name.as_str()) || check.name == RESPONSIVE;
+        if report.ready && is_waivable {
             raised.retain(|alert| alert.name != AlertName::NodeNotReady);
         }
         alerts.extend(raised);

@@ -12,6 +12,7 @@ use super::problem::Problem;
 use super::query::{Cluster, NodeStatus, unreachable_nodes};
 use super::request::{Json, Name, NoParams, Params};
 use super::response::{Reply, ok};
+use super::risks::{differing_settings, risks};
 use crate::api::cluster::{
     BrokenLink, HistoryConflict, MemberEvent, MemberEventKind, Membership, NodeState, NodeSummary,
 };
@@ -35,6 +36,7 @@ pub(super) async fn cluster(
     let broker = &cluster.broker;
     let nodes = cluster.nodes().await;
     let stored = statistics::stored(broker);
+    let tolerance = broker.fault_tolerance();
     ok(api::cluster::Cluster {
         name: broker.config.cluster.name.clone(),
         cluster_id: broker.history().map(|history| history.id.to_string()),
@@ -42,6 +44,10 @@ pub(super) async fn cluster(
         broken_links: broken_links(cluster),
         asked: broker.node.0,
         has_quorum: broker.lease.is_held(),
+        failures_tolerated: Some(tolerance.failures_tolerated()),
+        critical_nodes: tolerance.critical_nodes().map(|node| node.0).collect(),
+        risks: risks(&nodes).into_iter().map(|(_, risk)| risk).collect(),
+        differing_settings: differing_settings(&nodes),
         nodes: nodes
             .iter()
             .map(|(node, status)| node_summary(cluster, *node, status))
@@ -256,7 +262,7 @@ pub(super) async fn balance(
     transfer_all(cluster, targets).await
 }
 
-/// Transfers each shard that its target does not already lead. A failure does not stop the
+/// Transfers each shard to its target. A failure does not stop the
 /// remaining transfers.
 async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Reply<Transfers> {
     let mut moved = Vec::new();
@@ -267,10 +273,9 @@ async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Rep
             .shards
             .shard(shard)
             .and_then(|shard| shard.leader());
-        if leader == Some(to) {
-            continue;
-        }
+        // The current leader is told too, so that it keeps the shard.
         match cluster.transfer(shard, to).await {
+            Ok(()) | Err(_) if leader == Some(to) => {}
             Ok(()) => moved.push(Transfer {
                 shard: shard.0,
                 to: to.0,
@@ -361,6 +366,7 @@ fn node_summary(cluster: &Cluster, node: NodeId, status: &NodeStatus) -> NodeSum
         shards_voted_in: Some(broker.shards.voted_in(node)),
         replica: Some(broker.shards.replica_of(node).to_string()),
         version: report.map(|report| report.version.clone()),
+        revision: report.map(|report| report.revision.clone()),
         uptime_s: report.map(|report| report.uptime_s),
         connections: report.map(|report| report.connections),
         shards_led: led.count(),

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use raft_store::{Command, NodeId, Shard, ShardId};
-use tokio::time::Instant;
+use raft_store::{Command, NodeId, Shard, ShardId, WriteError};
+use tokio::time::{Instant, sleep};
 
 use super::AdminState;
 use super::problem::Problem;
@@ -25,6 +25,9 @@ use crate::cluster::broker::Broker;
 use crate::cluster::upgrade::{self, WITH_SETTINGS};
 use crate::metrics::count;
 
+/// How long a request waits for a shard to have a leader.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const START_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a leader checks whether a comparison is due or has finished.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between automatic comparisons.
@@ -151,8 +154,7 @@ pub(super) async fn compare(
         .require_version(WITH_SETTINGS, "comparing replicas")
         .await?;
     for shard in broker.shards.iter().map(Shard::id) {
-        let proposed = broker.propose_idempotent(shard, &[Command::Compare]).await;
-        proposed.map_err(|error| {
+        start(broker, shard).await.map_err(|error| {
             Problem::unavailable(format!(
                 "cannot start the comparison of shard {shard}: {error}"
             ))
@@ -161,6 +163,18 @@ pub(super) async fn compare(
     ok(ComparisonStarted {
         shards: broker.shards.count(),
     })
+}
+
+/// Starts the comparison of a shard, and retries while its leader changes.
+async fn start(broker: &Broker, shard: ShardId) -> Result<(), WriteError> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        match broker.propose_idempotent(shard, &[Command::Compare]).await {
+            Ok(_) => return Ok(()),
+            Err(error) if Instant::now() >= deadline => return Err(error),
+            Err(_) => sleep(START_RETRY_INTERVAL).await,
+        }
+    }
 }
 
 /// Compares the shards that this node leads once a day, and reports the results. Never returns.

@@ -29,12 +29,17 @@ pub(super) async fn ready(
 ) -> Response {
     let reports = state.health.reports();
     let ok = !reports.iter().any(CheckReport::blocks_readiness);
-    let is_verbose = query.is_some_and(|query| {
+    let query = query.unwrap_or_default();
+    let has = |name| {
         query
             .split('&')
-            .any(|pair| pair.split('=').next() == Some("verbose"))
-    });
-    if is_verbose {
+            .any(|pair| pair.split('=').next() == Some(name))
+    };
+    // On a 404, HAProxy sends no new clients to a node, and leaves its connections open.
+    if has("draining_404") && state.health.is_only_draining() {
+        return (StatusCode::NOT_FOUND, "draining\n").into_response();
+    }
+    if has("verbose") {
         let checks = reports.into_iter().map(Check::from).collect();
         return (status(ok), JsonResponse(Readiness { ready: ok, checks })).into_response();
     }

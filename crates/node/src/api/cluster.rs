@@ -1,5 +1,6 @@
 //! The cluster as a whole: status, membership, version and backups.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,17 @@ pub(crate) struct Cluster {
     pub(crate) asked: u16,
     /// Whether the node that served the request is in contact with a majority.
     pub(crate) has_quorum: bool,
+    /// How many more nodes can fail without an outage. Absent in earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failures_tolerated: Option<usize>,
+    /// The available nodes that must not be stopped.
+    #[serde(default)]
+    pub(crate) critical_nodes: Vec<u16>,
+    /// Conditions under which a ready cluster may not survive a failure or a restart.
+    #[serde(default)]
+    pub(crate) risks: Vec<String>,
+    #[serde(default)]
+    pub(crate) differing_settings: Vec<DifferingSetting>,
     pub(crate) nodes: Vec<NodeSummary>,
     /// Earlier releases do not report the cluster version.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,6 +78,8 @@ pub(crate) struct NodeSummary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replica: Option<String>,
     pub(crate) version: Option<String>,
+    /// The commit that the node was built from, which tells releases apart.
+    pub(crate) revision: Option<String>,
     pub(crate) uptime_s: Option<u64>,
     pub(crate) connections: Option<u64>,
     pub(crate) shards_led: usize,
@@ -138,6 +152,27 @@ pub(crate) struct HistoryConflict {
     pub(crate) cluster_id: Option<String>,
     /// The ID, age and size of both histories, in human-readable form.
     pub(crate) detail: String,
+}
+
+/// A setting that should be the same on all nodes, and is not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct DifferingSetting {
+    pub(crate) name: String,
+    /// Each value, with the nodes that have it.
+    pub(crate) values: BTreeMap<String, Vec<u16>>,
+}
+
+impl fmt::Display for DifferingSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = |(value, nodes): (&String, &Vec<u16>)| {
+            let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+            let nodes: Vec<String> = nodes.iter().map(u16::to_string).collect();
+            format!("{value} on {noun} {}", nodes.join(", "))
+        };
+        let values: Vec<String> = self.values.iter().map(value).collect();
+        write!(f, "{} is {}", self.name, values.join("; "))
+    }
 }
 
 /// A direction in which one running node cannot reach another.

@@ -53,6 +53,25 @@ pub(crate) struct Node {
     /// `None` if the file system cannot be queried.
     pub(crate) disk: Option<Disk>,
     pub(crate) certificates: Vec<Certificate>,
+    /// The settings that should be the same on all nodes. Absent in earlier releases.
+    #[serde(default)]
+    pub(crate) settings: BTreeMap<String, String>,
+    /// The node's links to its peers. Absent in earlier releases.
+    #[serde(default)]
+    pub(crate) links: Vec<Link>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// The link from a node to one peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Link {
+    pub(crate) node: u16,
+    /// The shortest recent heartbeat; `None` if the peer does not respond.
+    pub(crate) round_trip_ms: Option<u64>,
+    /// Why a new connection fails, although the established ones work.
+    pub(crate) connect_error: Option<String>,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }

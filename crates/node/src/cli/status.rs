@@ -55,7 +55,7 @@ pub(super) struct LeaderArguments {
 enum LeaderCommand {
     /// Transfer shard leadership to a node.
     ///
-    /// The preferred leader of a shard takes the leadership back after a few seconds.
+    /// The node keeps the leadership until it stops, fails or becomes slow, or until the next transfer or balance.
     #[command(after_help = example("holdfast leader transfer --to 3"))]
     Transfer {
         #[command(flatten)]
@@ -126,6 +126,9 @@ fn describe(cluster: &Cluster) -> String {
             .iter()
             .map(|id| format!("cluster ID {id}")),
     );
+    lines.extend(tolerance(cluster));
+    let differing = cluster.differing_settings.iter();
+    lines.extend(differing.map(|setting| format!("differs: {}", printable(&setting.to_string()))));
     let mut blocks = vec![
         lines.join("\n"),
         node_table(&cluster.nodes),
@@ -136,12 +139,32 @@ fn describe(cluster: &Cluster) -> String {
     blocks.join("\n\n")
 }
 
+/// Describes how many nodes can fail now, and which must not be stopped.
+fn tolerance(cluster: &Cluster) -> Option<String> {
+    let tolerated = cluster.failures_tolerated.filter(|_| cluster.has_quorum)?;
+    let critical: Vec<String> = cluster.critical_nodes.iter().map(u16::to_string).collect();
+    Some(match (tolerated, critical.as_slice()) {
+        (0, []) => "no node can fail".to_owned(),
+        (0, critical) => format!(
+            "no node can fail; do not stop node {}",
+            critical.join(" or ")
+        ),
+        (tolerated, _) => format!("{} can fail", counted(tolerated, "node")),
+    })
+}
+
 /// Summarizes the cluster as `healthy`, `no quorum`, or `degraded` with the reasons.
 fn health(cluster: &Cluster) -> String {
     if !cluster.has_quorum {
         // Without this hint, an operator might run `recover`, which is not the fix for a conflict.
         return if cluster.history_conflicts.is_empty() {
-            "no quorum".to_owned()
+            let node = cluster.asked;
+            match cluster.incomplete.len() {
+                0 => format!("no quorum on node {node}"),
+                _ => format!(
+                    "no quorum on node {node}; the nodes that it cannot reach may be serving"
+                ),
+            }
         } else {
             "no quorum: other nodes have a different history".to_owned()
         };
@@ -160,6 +183,7 @@ fn health(cluster: &Cluster) -> String {
     for shard in cluster.shards.iter().filter(|shard| shard.leader.is_none()) {
         problems.push(format!("shard {} has no leader", shard.shard));
     }
+    problems.extend(cluster.risks.iter().cloned());
     if problems.is_empty() {
         return "healthy".to_owned();
     }
@@ -204,7 +228,7 @@ pub(super) fn node_table<'a>(nodes: impl IntoIterator<Item = &'a NodeSummary>) -
                 cell(node.name.as_ref()),
                 cell(node.address.as_ref()),
                 state_cell(node),
-                cell(node.version.as_ref()),
+                version_cell(node),
                 cell(node.connections),
                 node.shards_led.to_string(),
                 cell(used_bytes.map(size)),
@@ -224,6 +248,14 @@ pub(super) fn node_table<'a>(nodes: impl IntoIterator<Item = &'a NodeSummary>) -
         "DISK FREE",
     ];
     table(&headings, &rows)
+}
+
+/// Formats the version with the revision, because releases share a version number.
+fn version_cell(node: &NodeSummary) -> String {
+    match (&node.version, &node.revision) {
+        (Some(version), Some(revision)) => cell(Some(format!("{version}+{revision}"))),
+        (version, _) => cell(version.as_ref()),
+    }
 }
 
 /// Formats the state of a node, with its progress if it is joining or leaving.

@@ -26,6 +26,7 @@ use crate::cluster::overload::Overload;
 use crate::cluster::partitions::Partitions;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::reachability::Reachability;
+use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
 use crate::config::{
@@ -90,6 +91,8 @@ pub(crate) struct Broker {
     pub(crate) drain: Drain,
     /// The newest connection epochs, used to detect a delayed CONNECT.
     pub(crate) epochs: Epochs,
+    /// Whether this node is slow or unsteady.
+    pub(crate) responsiveness: Responsiveness,
     /// Whether disk space is low.
     pub(crate) disk: Disk,
     /// The state of an upgrade that is not finalized yet.

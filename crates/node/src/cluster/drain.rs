@@ -25,7 +25,8 @@ use tokio_util::task::TaskTracker;
 use crate::access::refused::Refused;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
-use crate::cluster::listed;
+use crate::cluster::fault_tolerance::QuorumRisk;
+use crate::cluster::lease::LeaseState;
 use crate::config::ShutdownConfig;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
@@ -52,29 +53,6 @@ pub(crate) enum Stage {
     Immediate,
     /// No client is left.
     Drained,
-}
-
-/// Why stopping a node would leave the cluster without a quorum.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "stopping node {node} would lose the quorum: {remaining} of {counted} nodes would remain, and \
-     {required} are required{}",
-    unavailable_suffix(.unavailable)
-)]
-pub(crate) struct QuorumRisk {
-    node: NodeId,
-    remaining: usize,
-    counted: usize,
-    required: usize,
-    unavailable: Vec<NodeId>,
-}
-
-fn unavailable_suffix(nodes: &[NodeId]) -> String {
-    if nodes.is_empty() {
-        return String::new();
-    }
-    let verb = if nodes.len() == 1 { "is" } else { "are" };
-    format!("; {} {verb} unavailable", listed(nodes))
 }
 
 /// Why a drain request was refused.
@@ -202,42 +180,6 @@ impl Drain {
 }
 
 impl Broker {
-    /// Returns the reason why stopping this node would lose the quorum: too few other nodes are
-    /// reachable, serving and not draining. Returns `None` if it is safe, and for a single node.
-    pub(crate) fn quorum_critical(&self) -> Option<String> {
-        self.quorum_risk().map(|risk| risk.to_string())
-    }
-
-    fn quorum_risk(&self) -> Option<QuorumRisk> {
-        let members = self.members();
-        let counted: Vec<_> = members.counted().collect();
-        if counted == [self.node] {
-            return None;
-        }
-        let live = self.live_nodes();
-        let leaving = self.reports.draining(self.lease.duration());
-        let stays = |node: &NodeId| {
-            live.contains_key(node)
-                && !self.heard.reachable_for(*node).is_zero()
-                && !leaving.contains(node)
-                && !self.is_outside(*node)
-                && !self.reports.is_starting(*node)
-        };
-        let peers = counted.iter().filter(|node| **node != self.node);
-        let peers: Vec<_> = peers.copied().collect();
-        let staying = peers.iter().filter(|peer| stays(peer)).count();
-        if staying >= self.majority() {
-            return None;
-        }
-        Some(QuorumRisk {
-            node: self.node,
-            remaining: staying,
-            counted: counted.len(),
-            required: self.majority(),
-            unavailable: peers.into_iter().filter(|peer| !stays(peer)).collect(),
-        })
-    }
-
     /// Starts to drain this node in the background; [`Drain::stage`] reports the progress. Does
     /// nothing if a drain has already started.
     ///
@@ -369,13 +311,22 @@ impl Broker {
             since: Instant::now(),
         });
         let left = limit.saturating_sub(started.elapsed());
-        if timeout(left, drain.connections.wait()).await.is_err() {
-            let open = drain.connections.len();
-            tracing::warn!(
-                open,
-                "shutdown.drain_timeout expired; closing the remaining connections"
-            );
-            self.close_clients().await;
+        let mut lease = self.lease.watch();
+        tokio::select! {
+            biased;
+            closed = timeout(left, drain.connections.wait()) => if closed.is_err() {
+                let open = drain.connections.len();
+                tracing::warn!(
+                    open,
+                    "shutdown.drain_timeout expired; closing the remaining connections"
+                );
+                self.close_clients().await;
+            },
+            // The clients are disconnected, and their tasks would wait for a commit in vain.
+            () = async { drop(lease.wait_for(|state| *state == LeaseState::Closing).await) } => {
+                tracing::warn!("no quorum; not waiting for disconnections to be recorded");
+                drain.close_immediately();
+            }
         }
         self.health.drained();
     }

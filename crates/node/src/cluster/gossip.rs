@@ -1,5 +1,7 @@
 //! The state that both sides of a heartbeat exchange, and its validation.
 
+use std::time::Duration;
+
 use raft_store::storage::history::{DirectoryId, EntryId, Provenance};
 use raft_store::transport::identify::PROCESS;
 use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, Shard, ShardId};
@@ -20,7 +22,12 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             leader: id.leader,
             index: id.index,
         });
+    let is_impaired = broker.is_impaired();
+    let round_trip = broker.responsiveness.majority_round_trip();
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1);
     Gossip {
+        is_impaired,
+        majority_round_trip_us: round_trip.map_or(0, micros),
         replica: broker.shards.own().0,
         process: *PROCESS,
         batch_format: BATCH_FORMAT,
@@ -31,7 +38,7 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
         committed: committed.collect(),
         reports: broker.reachability.reports(),
         serving: broker.serving().map(|_| Serving {
-            has_capacity: !broker.is_under_pressure() && broker.health.is_ready(),
+            has_capacity: !broker.is_under_pressure() && broker.health.is_ready() && !is_impaired,
             applied_index: broker.shards.iter().map(Shard::applied_index).collect(),
             disk_share_bytes: broker.disk.queue_share_bytes(),
         }),
@@ -73,6 +80,10 @@ pub(crate) fn receive(broker: &Broker, peer: NodeId, gossip: Gossip) {
     broker
         .reports
         .record_format(peer, gossip.batch_format, directory);
+    let round_trip = Duration::from_micros(gossip.majority_round_trip_us);
+    broker
+        .reports
+        .record_responsiveness(peer, gossip.is_impaired, round_trip);
     broker.reports.record_serving(peer, gossip.serving);
     let members = broker.members();
     let is_member = |node| members.members.contains_key(&node);

@@ -36,10 +36,12 @@ pub(crate) enum Check {
     Reachability,
     /// Writes to the Raft log complete.
     Fsync,
+    /// This node is neither too slow nor unsteady.
+    Responsive,
 }
 
 impl Check {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Startup,
         Self::Leaders,
         Self::Lease,
@@ -51,6 +53,7 @@ impl Check {
         Self::Membership,
         Self::Reachability,
         Self::Fsync,
+        Self::Responsive,
     ];
 
     /// Returns whether the check passes until a failure is reported.
@@ -63,12 +66,13 @@ impl Check {
                 | Self::Membership
                 | Self::Reachability
                 | Self::Fsync
+                | Self::Responsive
         )
     }
 
-    /// Returns whether the check is about a resource that all replicas may lack together.
-    fn is_resource(self) -> bool {
-        matches!(self, Self::Disk | Self::Memory)
+    /// Returns whether all nodes may fail the check together, and can serve even so.
+    fn is_waivable(self) -> bool {
+        matches!(self, Self::Disk | Self::Memory | Self::Responsive)
     }
 
     fn name(self) -> &'static str {
@@ -84,12 +88,15 @@ impl Check {
             Self::Membership => MEMBERSHIP,
             Self::Reachability => "reachability",
             Self::Fsync => "fsync",
+            Self::Responsive => RESPONSIVE,
         }
     }
 }
 
 /// The name of [`Check::Membership`], used to find that check in the status of another node.
 pub(crate) const MEMBERSHIP: &str = "membership";
+/// The name of [`Check::Responsive`].
+pub(crate) const RESPONSIVE: &str = "responsive";
 
 /// The current result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +142,7 @@ type FsyncAge = Box<dyn Fn() -> Duration + Send + Sync>;
 /// The health of one node. Share it as `Arc<Health>`.
 pub(crate) struct Health {
     /// In the order of [`Check::ALL`].
-    checks: Mutex<[CheckReport; 11]>,
+    checks: Mutex<[CheckReport; 12]>,
     created: Instant,
     /// When the watchdog last ticked, milliseconds after `created`.
     ticked_ms: AtomicU64,
@@ -170,7 +177,7 @@ impl Health {
             } else {
                 "starting".to_owned()
             },
-            is_waived: check.is_resource(),
+            is_waived: check.is_waivable(),
         });
         Self {
             checks: Mutex::new(checks),
@@ -190,11 +197,11 @@ impl Health {
         self.set(check, if reason.is_empty() { "failed" } else { reason });
     }
 
-    /// Records whether a peer without pressure can take this node's clients. Only then does a lack
-    /// of memory or disk space make this node unready.
+    /// Records whether a peer without pressure can take this node's clients. Only then is this
+    /// node unready for being slow, or short of memory or disk space.
     pub(crate) fn set_has_alternative(&self, has_alternative: bool) {
         for (check, report) in Check::ALL.iter().zip(self.checks().iter_mut()) {
-            report.is_waived = check.is_resource() && !has_alternative;
+            report.is_waived = check.is_waivable() && !has_alternative;
         }
     }
 
@@ -275,6 +282,19 @@ impl Health {
         membership.map(|report| report.reason.clone())
     }
 
+    /// Returns whether this node is draining, and can still serve the clients that it has.
+    pub(crate) fn is_only_draining(&self) -> bool {
+        let checks = self.checks();
+        let mut failing = Check::ALL
+            .iter()
+            .zip(checks.iter())
+            .filter(|(_, report)| !report.ok);
+        failing.clone().any(|(check, _)| *check == Check::Draining)
+            && failing.all(|(check, _)| {
+                matches!(check, Check::Draining | Check::Listeners) || check.is_waivable()
+            })
+    }
+
     /// Returns whether every check passes or is waived.
     pub(crate) fn is_ready(&self) -> bool {
         !self.checks().iter().any(CheckReport::blocks_readiness)
@@ -307,7 +327,7 @@ impl Health {
         self.ticked_ms.store(ms, Ordering::Relaxed);
     }
 
-    fn checks(&self) -> MutexGuard<'_, [CheckReport; 11]> {
+    fn checks(&self) -> MutexGuard<'_, [CheckReport; 12]> {
         self.checks.lock()
     }
 }
@@ -335,6 +355,7 @@ fn log_transition(check: Check, reason: &str) {
         | Check::Disk
         | Check::Reachability
         | Check::Fsync
+        | Check::Responsive
         | Check::Memory => tracing::warn!(check = name, reason, "readiness check failed"),
     }
 }

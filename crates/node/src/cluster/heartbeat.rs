@@ -163,6 +163,9 @@ async fn beat(
             return false;
         }
     };
+    broker
+        .responsiveness
+        .record(peer, clock::now().saturating_sub(sent));
     let grant = reply.grant();
     if matches!(grant, Grant::Granted | Grant::NotReady) {
         broker.heard.heard(peer);
@@ -204,6 +207,11 @@ fn extend_lease(
             time: Duration::from_millis(reply.clock_ms),
         };
         broker.lease.compare(peer, clock);
+    }
+    if reply.lease_ms > 0 {
+        broker
+            .lease
+            .record_granted(peer, Duration::from_millis(reply.lease_ms));
     }
     let (needed, seen) = (seen_from_proto(reply), broker.dispatch.routes.seen());
     let missing = missing_announcements(&needed, &seen);

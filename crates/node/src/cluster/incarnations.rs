@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::{Command, Incarnation, ShardId};
+use raft_store::{Command, Incarnation, NodeId, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -73,8 +73,17 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 async fn begin(broker: &Broker) -> Incarnation {
     // A new log must first receive all data and become a voter in every shard.
     while !broker.shards.votes_everywhere() {
-        let reason = "this node has a new log and is copying shard data from its peers";
-        broker.health.fail(Check::CaughtUp, reason);
+        let is_missing = |peer: &NodeId| broker.heard.reachable_for(*peer).is_zero();
+        let missing: Vec<NodeId> = broker.peers().into_iter().filter(is_missing).collect();
+        let mut reason =
+            "this node has a new log and is copying shard data from its peers".to_owned();
+        if !missing.is_empty() {
+            reason += &format!(
+                ", or waiting for {} to start or be removed",
+                super::listed(&missing)
+            );
+        }
+        broker.health.fail(Check::CaughtUp, &reason);
         sleep(RETRY_DELAY).await;
     }
     let (node, replica) = (broker.node, Some(broker.shards.own()));

@@ -5,6 +5,9 @@
 //! can consider it expired. A node that was paused (SIGSTOP, a stalled host) must hear from a
 //! majority again before it serves, because its clients may have moved to other nodes.
 //!
+//! Nodes may differ in `cluster.lease`. A lease is no longer than that of any peer that has
+//! responded, so a node that waits for leases to expire needs only the durations of a majority.
+//!
 //! The local clock does not always reveal a pause: the clock of a virtual machine may stop while
 //! the host suspends it. Each response therefore carries the peer's clock, and the time elapsed
 //! there is compared with the time elapsed here.
@@ -47,6 +50,10 @@ pub(crate) struct Lease {
     /// Expiry of the lease, in milliseconds of `clock::now`; `u64::MAX` for a single node.
     until_ms: AtomicU64,
     responses: Mutex<Responses>,
+    /// The lease duration that each peer last reported.
+    granted: Mutex<BTreeMap<NodeId, Duration>>,
+    /// How often the lease was lost after it had been held.
+    losses: AtomicU64,
     state: watch::Sender<LeaseState>,
 }
 
@@ -125,6 +132,8 @@ impl Lease {
             checked_at_ms: AtomicU64::new(0),
             until_ms: AtomicU64::new(0),
             responses: Mutex::new(Responses::default()),
+            granted: Mutex::default(),
+            losses: AtomicU64::new(0),
             state: watch::Sender::new(LeaseState::Lost),
         }
     }
@@ -149,6 +158,21 @@ impl Lease {
     /// Returns how long a heartbeat response is valid.
     pub(crate) fn duration(&self) -> Duration {
         self.duration
+    }
+
+    /// Returns [`Self::duration`] in milliseconds, for replies to peers.
+    pub(crate) fn duration_ms(&self) -> u64 {
+        millis(self.duration)
+    }
+
+    /// Records the duration of the leases that a peer grants. Call it before recording the response.
+    pub(crate) fn record_granted(&self, peer: NodeId, duration: Duration) {
+        self.granted.lock().insert(peer, duration);
+    }
+
+    /// Returns how often the lease was lost after it had been held.
+    pub(crate) fn losses(&self) -> u64 {
+        self.losses.load(Ordering::Relaxed)
     }
 
     /// Returns whether the node may serve at this instant.
@@ -285,9 +309,12 @@ impl Lease {
         let counted = peers.filter_map(|(_, responses)| responses.counted);
         let mut counted: Vec<Duration> = counted.collect();
         counted.sort_unstable_by(|a, b| b.cmp(a));
+        let granted = self.granted.lock();
+        let granted = electorate.peers.iter().filter_map(|peer| granted.get(peer));
+        let duration = granted.copied().fold(self.duration, Duration::min);
         counted
             .get(index)
-            .map_or(0, |sent| millis(sent.saturating_add(self.duration)))
+            .map_or(0, |sent| millis(sent.saturating_add(duration)))
     }
 
     fn lock(&self) -> parking_lot::MutexGuard<'_, Responses> {
@@ -310,6 +337,9 @@ impl Lease {
                 self.was_held.store(true, Ordering::Release);
             }
             let changed = *state != new;
+            if changed && *state == LeaseState::Held {
+                self.losses.fetch_add(1, Ordering::Relaxed);
+            }
             *state = new;
             changed
         });

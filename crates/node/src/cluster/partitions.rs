@@ -91,7 +91,8 @@ fn disk_speed(broker: &Broker) -> DiskSpeed {
     }
 }
 
-fn is_stalled(broker: &Broker) -> bool {
+/// Returns whether a write to the Raft log has been pending for two election timeouts.
+pub(crate) fn is_stalled(broker: &Broker) -> bool {
     disk_speed(broker) == DiskSpeed::Stalled
 }
 
@@ -185,8 +186,8 @@ impl View {
             .map(|link| link.to_string())
             .collect();
         Some(format!(
-            "this node is partitioned from the serving majority ({}): {}; check DNS, firewalls and \
-             the cluster port addresses",
+            "this node is partitioned from the serving majority ({}): {}; check DNS, firewalls, \
+             the cluster port addresses, and that the cluster secret or CA is the same on all nodes",
             listed(chosen),
             if links.is_empty() {
                 "the majority does not list this node as a voter".to_owned()

@@ -1,6 +1,9 @@
 //! Probes peers that do not respond to heartbeats: finds those that have moved, compares their
 //! history with this node's, admits those with an empty disk, and logs the others. Also stops this
 //! node if another process is running with the same identity.
+//!
+//! A peer that responds is dialed now and then, because established connections outlive a change of
+//! the cluster secret or CA.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,7 +12,9 @@ use metrics::counter;
 use raft_store::storage::history::Provenance;
 use raft_store::transport::identify::{Identification, objection};
 use raft_store::transport::local_history::Relation;
-use raft_store::{Command, IdentifyClient, Introduction, NodeId, ReplicaId, ShardId};
+use raft_store::{
+    Command, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, ShardId,
+};
 use tokio::time::sleep;
 
 use super::Reminder;
@@ -27,11 +32,20 @@ const PROBE_DELAY: Duration = Duration::from_millis(100);
 /// How long a peer may be missing before that is logged. A restart takes less.
 const WARN_DELAY: Duration = Duration::from_secs(5);
 
+/// Interval between new connections to a peer that responds.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(10);
+/// Over a slower link, a new connection may only have timed out.
+const REDIAL_ROUND_TRIP_MAX: Duration = Duration::from_millis(100);
+/// Consecutive failures after which they are reported.
+const REDIAL_FAILURES_MIN: u32 = 3;
+
 /// The state of the probe of one peer.
 struct ProbeState {
     peer: NodeId,
     missing_since: Option<Instant>,
     reminder: Reminder,
+    redialed: Instant,
+    redial_failures: u32,
 }
 
 /// Probes this node's own address until it gets a response, which must come from this process. If
@@ -75,6 +89,8 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
         peer,
         missing_since: None,
         reminder: Reminder::default(),
+        redialed: Instant::now(),
+        redial_failures: 0,
     };
     let mut tick = ticks::every(PROBE_INTERVAL);
     loop {
@@ -86,6 +102,7 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
             Some(problem) => state.record_missing(&broker, &problem),
             None => state.record_found(&broker),
         }
+        state.redial(&broker).await;
         sleep(PROBE_DELAY).await;
     }
 }
@@ -217,6 +234,33 @@ async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
 }
 
 impl ProbeState {
+    /// Checks that a peer that responds to heartbeats also accepts a new connection.
+    async fn redial(&mut self, broker: &Broker) {
+        let peer = self.peer;
+        let round_trip = broker.responsiveness.round_trip(peer);
+        let is_near = round_trip.is_some_and(|round_trip| round_trip <= REDIAL_ROUND_TRIP_MAX);
+        let is_due = self.redial_failures > 0 || self.redialed.elapsed() >= REDIAL_INTERVAL;
+        let mut error = None;
+        if is_due && is_near && is_healthy(broker, peer) {
+            self.redialed = Instant::now();
+            if let Some(client) = broker.shards.dialer().new_inquiry(peer)
+                && let Err(IdentifyError::Unreachable(reason)) =
+                    client.ask(broker.shards.history()).await
+            {
+                error = Some(reason);
+            }
+        }
+        self.redial_failures = match error {
+            Some(_) => self.redial_failures.saturating_add(1),
+            None => 0,
+        };
+        if self.redial_failures == REDIAL_FAILURES_MIN {
+            tracing::warn!(%peer, reason = error, "new connections to the peer fail; check the cluster secret or CA");
+        }
+        let error = error.filter(|_| self.redial_failures >= REDIAL_FAILURES_MIN);
+        broker.reports.record_connect_error(peer, error);
+    }
+
     fn record_missing(&mut self, broker: &Broker, problem: &str) {
         let since = *self.missing_since.get_or_insert_with(Instant::now);
         if since.elapsed() >= WARN_DELAY && self.reminder.is_due() {

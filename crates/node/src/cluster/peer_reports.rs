@@ -21,6 +21,10 @@ pub(crate) struct PeerReports {
     starting: Mutex<BTreeSet<NodeId>>,
     /// The peers that last reported that they serve clients, and when they did.
     serving: Mutex<BTreeMap<NodeId, (Instant, Serving)>>,
+    /// Whether each peer is impaired, its round trip to a majority, and when it reported them.
+    responsiveness: Mutex<BTreeMap<NodeId, (Instant, bool, Duration)>>,
+    /// The peers that respond on established connections only, and why a new one fails.
+    connect_errors: Mutex<BTreeMap<NodeId, String>>,
     /// The newest batch format that each peer supports, and when it was reported.
     formats: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
     /// The directory id that each last reported, until the cluster has an id.
@@ -90,6 +94,48 @@ impl PeerReports {
             .filter(|(since, _)| since.elapsed() < fresh)
             .filter_map(|(_, serving)| serving.applied_index.get(usize::from(shard.0)).copied())
             .min()
+    }
+
+    /// Records whether a peer is impaired, and its round trip to a majority; zero if that is unknown.
+    pub(crate) fn record_responsiveness(
+        &self,
+        peer: NodeId,
+        is_impaired: bool,
+        round_trip: Duration,
+    ) {
+        let report = (Instant::now(), is_impaired, round_trip);
+        self.responsiveness.lock().insert(peer, report);
+    }
+
+    /// Returns whether the peer last reported that a majority cannot depend on it.
+    pub(crate) fn is_impaired(&self, peer: NodeId) -> bool {
+        let all = self.responsiveness.lock();
+        all.get(&peer)
+            .is_some_and(|(_, is_impaired, _)| *is_impaired)
+    }
+
+    /// Returns the shortest round trip to a majority that an unimpaired peer has reported within
+    /// `fresh`.
+    pub(crate) fn best_round_trip(&self, fresh: Duration) -> Option<Duration> {
+        let all = self.responsiveness.lock();
+        let usable = all.values().filter(|(since, is_impaired, round_trip)| {
+            since.elapsed() < fresh && !is_impaired && !round_trip.is_zero()
+        });
+        usable.map(|(_, _, round_trip)| *round_trip).min()
+    }
+
+    /// Records why a new connection to a peer fails although it responds; `None` if it succeeds.
+    pub(crate) fn record_connect_error(&self, peer: NodeId, error: Option<String>) {
+        let mut all = self.connect_errors.lock();
+        match error {
+            Some(error) => all.insert(peer, error),
+            None => all.remove(&peer),
+        };
+    }
+
+    /// Returns why a new connection to a responding peer fails, if it does.
+    pub(crate) fn connect_error(&self, peer: NodeId) -> Option<String> {
+        self.connect_errors.lock().get(&peer).cloned()
     }
 
     /// Returns the disk shares that serving peers have reported within `fresh`.

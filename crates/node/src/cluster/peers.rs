@@ -193,6 +193,7 @@ impl Peers for PeerService {
         Ok(Response::new(AwaitSeenReply {
             seen,
             long_over,
+            lease_ms: self.broker.lease.duration_ms(),
             idle: !self.incarnation().is_ok_and(|local| local.is_ready()),
         }))
     }

@@ -3,7 +3,8 @@
 //!
 //! This holds when every node that is not declared down confirms the change, or one lease duration
 //! after a majority has confirmed it. A node that renews its lease after that point learns of the
-//! change from that majority, and has no lease until it has applied it.
+//! change from that majority, and has no lease until it has applied it. The duration is the longest
+//! that a node of this majority grants.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,9 +75,13 @@ impl Visibility {
         let mut seen = usize::from(counts(&broker.node));
         let mut expired = broker.expired_nodes();
         let mut down = BTreeSet::new();
+        let mut lease = broker.lease.duration();
         while seen < broker.majority() {
             match queries.next().await {
                 Some((peer, outcome)) => {
+                    if let PeerOutcome::Seen { lease: theirs, .. } = outcome {
+                        lease = lease.max(theirs);
+                    }
                     let has_seen = outcome.merge(&mut expired, &mut down) && counts(&peer);
                     seen = seen.saturating_add(usize::from(has_seen));
                 }
@@ -95,7 +100,7 @@ impl Visibility {
         };
         tokio::select! {
             () = remaining => {}
-            () = sleep(broker.lease.duration()) => {}
+            () = sleep(lease) => {}
         }
         broker.members().change == members.change
     }
@@ -142,7 +147,10 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
         .keys()
         .all(|node| seen.contains(node) || is_over(node))
     {
-        sleep(broker.lease.duration()).await;
+        let leases = replies
+            .iter()
+            .map(|(_, reply)| Duration::from_millis(reply.lease_ms));
+        sleep(leases.fold(broker.lease.duration(), Duration::max)).await;
     }
     broker.members().change == members.change
 }
@@ -201,9 +209,13 @@ async fn query_gathered(broker: &Broker, local: &LocalIncarnation) {
 
 /// The outcome of querying one peer.
 enum PeerOutcome {
-    /// The peer has seen the change, and lists the nodes that have been down for longer than a
-    /// lease.
-    Seen(BTreeSet<NodeId>),
+    /// The peer has seen the change.
+    Seen {
+        /// The nodes that have been down for longer than its lease.
+        expired: BTreeSet<NodeId>,
+        /// The duration of the leases that it grants.
+        lease: Duration,
+    },
     /// The peer has no live incarnation.
     Down(NodeId),
 }
@@ -213,7 +225,9 @@ impl PeerOutcome {
     /// change.
     fn merge(self, expired: &mut BTreeSet<NodeId>, down: &mut BTreeSet<NodeId>) -> bool {
         match self {
-            Self::Seen(theirs) => {
+            Self::Seen {
+                expired: theirs, ..
+            } => {
                 expired.retain(|node| theirs.contains(node));
                 true
             }
@@ -238,7 +252,10 @@ async fn query(
     };
     let nodes = reply.long_over.into_iter();
     let nodes = nodes.filter_map(|node| u16::try_from(node).ok());
-    PeerOutcome::Seen(nodes.map(NodeId).collect())
+    PeerOutcome::Seen {
+        expired: nodes.map(NodeId).collect(),
+        lease: Duration::from_millis(reply.lease_ms),
+    }
 }
 
 /// Queries one peer until its reply satisfies `is_enough`. Returns `None` if it is declared down.

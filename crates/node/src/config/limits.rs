@@ -160,14 +160,27 @@ pub(crate) enum QueueOverflow {
     Disconnect,
 }
 
+impl QueueOverflow {
+    /// Returns the value in the configuration.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Reject => "reject",
+            Self::DropNewest => "drop_newest",
+            Self::DropOldest => "drop_oldest",
+            Self::Disconnect => "disconnect",
+        }
+    }
+}
+
 pub(super) fn read(reader: &mut Reader, root: &mut Table, mqtt: &MqttConfig) -> LimitsConfig {
     let mut section = reader.section(root, "limits");
     let overflows = [
-        ("reject", QueueOverflow::Reject),
-        ("drop_newest", QueueOverflow::DropNewest),
-        ("drop_oldest", QueueOverflow::DropOldest),
-        ("disconnect", QueueOverflow::Disconnect),
-    ];
+        QueueOverflow::Reject,
+        QueueOverflow::DropNewest,
+        QueueOverflow::DropOldest,
+        QueueOverflow::Disconnect,
+    ]
+    .map(|overflow| (overflow.name(), overflow));
     let queue_messages = section.unless_auto("queue_max_messages", |section, key| {
         section.integer(key, MEMORY_QUEUE_MESSAGES, 1..=1_000_000_000)
     });

@@ -129,6 +129,11 @@ impl Mailbox {
         }
     }
 
+    /// Returns the limits of the connection's live messages.
+    pub(crate) fn limits(&self) -> LiveLimits {
+        self.limits
+    }
+
     /// Returns the state shared by all connections of the node.
     pub(crate) fn pressure(&self) -> &Arc<Pressure> {
         &self.pressure

@@ -11,13 +11,12 @@ use crate::metrics::count;
 /// Updates the readiness checks and the related gauges periodically. Never returns.
 pub(super) async fn watch_health(broker: Arc<Broker>) {
     let mut tick = ticks::every(HEALTH_CHECK_INTERVAL);
-    let confirmation_timeout = 2 * broker.config.cluster.election_timeout.1;
     loop {
         tick.tick().await;
         let leaderless: Vec<String> = broker
             .shards
             .iter()
-            .filter(|shard| !shard.has_leader_confirmed(confirmation_timeout))
+            .filter(|shard| !shard.has_working_leader())
             .map(|shard| shard.id().to_string())
             .collect();
         if leaderless.is_empty() {
@@ -33,6 +32,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
             count::raft_role(shard.id(), shard.is_leader());
             broker.dispatch.set_leads(shard.id(), shard.is_leader());
         }
+        broker.update_responsiveness();
         count::quorum_critical(broker.quorum_critical().is_some());
         let fresh = broker.config.cluster.link_timeout();
         let has_alternative = broker.reports.has_peer_with_capacity(fresh);

@@ -5,6 +5,10 @@
 //! the shard without a leader for a few milliseconds, so it waits until the target has been
 //! responding to heartbeats, and has stored and applied nearly the whole log, for a few seconds. A
 //! node that has just restarted replays its log first.
+//!
+//! A *reluctant* node, which is distant or unsteady, declines these transfers, and gives its shards to
+//! any eligible voter. A leader that an operator has chosen keeps its shard, unless it becomes
+//! reluctant afterward (decision 0068).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -48,6 +52,8 @@ pub fn preferred_leader(shard: ShardId, voters: &BTreeSet<u64>) -> Option<u64> {
 pub(crate) struct LeaderBalancer {
     heartbeat_age_max: Duration,
     candidates: BTreeMap<ShardId, Candidate>,
+    /// For each shard, the last pinned term in which this node was not reluctant.
+    willing_in: BTreeMap<ShardId, u64>,
 }
 
 struct Candidate {
@@ -62,19 +68,32 @@ impl LeaderBalancer {
         Self {
             heartbeat_age_max: heartbeat_age_max(heartbeat),
             candidates: BTreeMap::new(),
+            willing_in: BTreeMap::new(),
         }
     }
 
     /// Checks one shard; called about once a second.
     pub(crate) async fn check(&mut self, shard: &Shard, shards: &Shards) {
         let metrics = shard.metrics();
-        let preferred = eligible_preferred_leader(
-            shard.id(),
-            &metrics,
-            &shards.connections,
-            self.heartbeat_age_max,
-        );
-        let Some(node) = preferred.filter(|node| shards.may_lead(*node)) else {
+        let is_eligible = |node: &u64| {
+            let age_max = self.heartbeat_age_max;
+            let could_lead = could_lead(*node, shard.id(), &metrics, &shards.connections, age_max);
+            shards.may_lead(*node) && could_lead == Some(true)
+        };
+        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
+        let is_reluctant = shards.is_reluctant.load(Ordering::Relaxed);
+        let others = voters.iter().copied().filter(|_| is_reluctant);
+        let mut successors = preferred_leader(shard.id(), &voters)
+            .into_iter()
+            .chain(others);
+        let successor = successors.find(is_eligible);
+        let term = metrics.current_term;
+        let is_pinned = shard.pin.is_pinned(term);
+        if is_pinned && !is_reluctant {
+            self.willing_in.insert(shard.id(), term);
+        }
+        let has_worsened = is_reluctant && self.willing_in.get(&shard.id()) == Some(&term);
+        let Some(node) = successor.filter(|_| !is_pinned || has_worsened) else {
             if let Some(candidate) = self.candidates.get_mut(&shard.id()) {
                 candidate.eligible_since = Instant::now();
             }
@@ -98,6 +117,7 @@ impl LeaderBalancer {
         tracing::info!(
             shard = shard.id().0,
             to = %ReplicaId(node).node(),
+            is_reluctant,
             "transferring leadership to the preferred node"
         );
         if let Err(error) = shard.raft().trigger().transfer_leader(node).await {
@@ -106,35 +126,29 @@ impl LeaderBalancer {
     }
 }
 
-/// Returns the preferred leader, if this node leads in its place and it could take over now.
-fn eligible_preferred_leader(
+/// Returns whether a voter could take over from this node now; `None` if this node knows too little
+/// of it, or does not lead.
+fn could_lead(
+    node: u64,
     shard: ShardId,
     metrics: &RaftMetrics<TypeConfig>,
     connections: &Connections,
     heartbeat_age_max: Duration,
-) -> Option<u64> {
-    if metrics.state != ServerState::Leader {
+) -> Option<bool> {
+    if metrics.state != ServerState::Leader || node == metrics.id {
         return None;
     }
-    let voters = metrics.membership_config.membership().voter_ids().collect();
-    let preferred = preferred_leader(shard, &voters).filter(|node| *node != metrics.id)?;
-
-    let heard = metrics.heartbeat.as_ref()?.get(&preferred)?.as_ref()?;
-    let matching = metrics
-        .replication
-        .as_ref()?
-        .get(&preferred)?
-        .as_ref()?
-        .index;
+    let heard = metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?;
+    let matching = metrics.replication.as_ref()?.get(&node)?.as_ref()?.index;
     let committed = metrics.local_committed.as_ref()?.index;
     let applied_here = metrics.last_applied.as_ref()?.index;
     // Acknowledged entries also count as `heard`, but a node whose heartbeats time out cannot lead.
-    let applied_there = connections.applied(preferred, shard, heartbeat_age_max)?;
+    let applied_there = connections.applied(node, shard, heartbeat_age_max)?;
     let is_eligible = heard.elapsed() <= heartbeat_age_max
         && metrics.last_log_index?.saturating_sub(matching) <= LAG_MAX
         && committed.saturating_sub(applied_here) <= LAG_MAX
         && committed.saturating_sub(applied_there) <= LAG_MAX;
-    is_eligible.then_some(preferred)
+    Some(is_eligible)
 }
 
 /// How long a follower may take to assume leadership in a transfer.
@@ -219,7 +233,8 @@ impl Shard {
         }
     }
 
-    /// Transfers leadership from this node to a voter, and waits until it has taken over.
+    /// Transfers leadership from this node to a voter, and waits until it has taken over. That
+    /// voter then keeps the shard until it stops, fails or becomes reluctant.
     ///
     /// # Errors
     /// See [`TransferError`]; the shard may briefly be without a leader.
@@ -234,8 +249,10 @@ impl Shard {
             return Err(TransferError::NotVoter(to));
         };
         if id == metrics.id {
+            self.pin.pin(metrics.current_term);
             return Ok(());
         }
+        self.pin.request(metrics.current_term);
         let mut leader = self.leader_watch();
         if let Err(error) = self.raft().trigger().transfer_leader(id).await {
             tracing::debug!(
@@ -271,7 +288,14 @@ impl Shards {
     }
 
     pub(crate) fn declines_leadership(&self) -> bool {
-        self.declines_leadership.load(Ordering::Relaxed) || !self.may_lead(self.own().0)
+        self.declines_leadership.load(Ordering::Relaxed)
+            || self.is_reluctant.load(Ordering::Relaxed)
+            || !self.may_lead(self.own().0)
+    }
+
+    /// Sets whether this node should lead only while no other node can.
+    pub fn set_reluctant(&self, is_reluctant: bool) {
+        self.is_reluctant.store(is_reluctant, Ordering::Relaxed);
     }
 
     /// Excludes these nodes from leadership transfers, because they are partitioned, in either

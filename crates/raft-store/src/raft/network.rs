@@ -28,6 +28,7 @@ use tonic::{Status, Streaming};
 
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
+use crate::raft::leader_pin::LeaderPin;
 use crate::raft::send_snapshot::send_snapshot;
 use crate::replica::Replica;
 use crate::replica::snapshot::SnapshotData;
@@ -49,6 +50,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between attempts to reach a peer, so that a restarted one is found within 100 ms.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
+/// A vote may take this many leases, because the voter syncs it first. A heartbeat may take one: a
+/// later response would not renew the lease.
+const VOTE_TIMEOUT_LEASES: u32 = 4;
+
 type Append = AppendEntriesRequest<TypeConfig>;
 type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
@@ -58,6 +63,9 @@ pub(crate) struct NetworkFactory {
     pub(crate) connections: Arc<Connections>,
     pub(crate) replica: Weak<Replica>,
     pub(crate) history: Weak<LocalHistory>,
+    /// The leader's lease; see [`Timeouts`](crate::Timeouts).
+    pub(crate) lease: Duration,
+    pub(crate) pin: Arc<LeaderPin>,
 }
 
 impl NetworkFactory {
@@ -67,6 +75,8 @@ impl NetworkFactory {
             peer: self.connections.peer(target, node),
             replica: Weak::clone(&self.replica),
             history: Weak::clone(&self.history),
+            lease: self.lease,
+            pin: Arc::clone(&self.pin),
             appends,
         }
     }
@@ -90,6 +100,8 @@ pub(crate) struct Network {
     peer: Arc<Peer>,
     replica: Weak<Replica>,
     history: Weak<LocalHistory>,
+    lease: Duration,
+    pin: Arc<LeaderPin>,
     appends: Appends,
 }
 
@@ -130,15 +142,13 @@ impl Network {
         }
     }
 
-    /// Waits for a response, no longer than openraft does.
+    /// Waits for a response for up to this many leases.
     async fn await_response<T>(
         &self,
-        option: &RPCOption,
+        leases: u32,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
-        // Use the hard limit, not openraft's shorter soft limit: a voter with a slow disk needs the
-        // time.
-        let limit = option.hard_ttl();
+        let limit = self.lease.saturating_mul(leases);
         let Ok(response) = tokio::time::timeout(limit, call).await else {
             return Err(self
                 .peer
@@ -373,13 +383,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn append_entries(
         &mut self,
         append: Append,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(Self::append_to_wire(self.shard, &append));
-        let response = self
-            .await_response(&option, client.heartbeat(request))
-            .await?;
+        let response = self.await_response(1, client.heartbeat(request)).await?;
         let applied = (!response.declines_leadership).then_some(response.applied);
         self.peer.record_applied(self.shard, applied);
         let result = append_result(response).map_err(|error| self.peer.malformed(&error))?;
@@ -415,23 +423,25 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn vote(
         &mut self,
         vote: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(self.vote_to_wire(&vote));
-        let response = self.await_response(&option, client.vote(request)).await?;
+        let response = self
+            .await_response(VOTE_TIMEOUT_LEASES, client.vote(request))
+            .await?;
         self.vote_response(response)
     }
 
     async fn pre_vote(
         &mut self,
         vote: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(self.vote_to_wire(&vote));
         let response = self
-            .await_response(&option, client.pre_vote(request))
+            .await_response(VOTE_TIMEOUT_LEASES, client.pre_vote(request))
             .await?;
         self.vote_response(response)
     }
@@ -463,7 +473,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn transfer_leader(
         &mut self,
         transfer: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(wire::TransferLeaderRequest {
@@ -472,9 +482,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
             from: Some(vote_to_wire(transfer.from_leader())),
             to: *transfer.to_node_id(),
             last_log_id: transfer.last_log_id().map(log_id_to_wire),
+            is_requested: self.pin.is_requested(transfer.from_leader().leader_id.term),
         });
         let response = self
-            .await_response(&option, client.transfer_leader(request))
+            .await_response(VOTE_TIMEOUT_LEASES, client.transfer_leader(request))
             .await?;
         transfer_answer(response).map_err(|error| self.peer.malformed(&error))
     }
@@ -591,6 +602,8 @@ mod tests {
             history: Weak::new(),
             shard: ShardId(3),
             peer: connections.peer(2, &address),
+            lease: Duration::from_millis(500),
+            pin: Arc::default(),
             appends: Appends::Streamed,
         }
     }

@@ -372,6 +372,9 @@ impl Raft for RaftService {
         check_format(request.format).map_err(malformed)?;
         let from = vote_from_wire(request.from).map_err(malformed)?;
         let last_log_id = request.last_log_id.map(log_id_from_wire);
+        if request.is_requested && request.to == shard.own().0 {
+            shard.pin.pin(from.leader_id.term.saturating_add(1));
+        }
         let transfer = TransferLeaderRequest::new(from, request.to, last_log_id);
         let response = shard
             .raft()

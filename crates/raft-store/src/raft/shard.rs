@@ -21,6 +21,7 @@ use crate::model::command::{OutboxItem, OutboxTarget, Responses, WaitingItem};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::membership::Members;
 use crate::raft::group_commit::GroupCommit;
+use crate::raft::leader_pin::LeaderPin;
 use crate::replica::clock::since_boot;
 use crate::replica::state_machine::StateMachine;
 use crate::replica::{Overview, Replica};
@@ -53,6 +54,7 @@ pub struct Shard {
     heard: HeardFromLeader,
     counters: Counters,
     group_commit: GroupCommit,
+    pub(crate) pin: Arc<LeaderPin>,
 }
 
 /// When this node last accepted a message from the shard's leader.
@@ -111,7 +113,13 @@ impl Counters {
 }
 
 impl Shard {
-    pub(crate) fn new(id: ShardId, own: ReplicaId, raft: ShardRaft, replica: Arc<Replica>) -> Self {
+    pub(crate) fn new(
+        id: ShardId,
+        own: ReplicaId,
+        raft: ShardRaft,
+        replica: Arc<Replica>,
+        pin: Arc<LeaderPin>,
+    ) -> Self {
         let (leader, _) = watch::channel(None);
         let (server, metrics) = (raft.server_metrics(), raft.metrics());
         let (heard, counters) = (HeardFromLeader::default(), Counters::new());
@@ -126,6 +134,7 @@ impl Shard {
             heard,
             counters,
             group_commit: GroupCommit::default(),
+            pin,
         }
     }
 
@@ -271,6 +280,14 @@ impl Shard {
             }
             Some(_) => self.heard.within(limit),
         }
+    }
+
+    /// Returns whether leadership was confirmed within two election timeouts.
+    #[must_use]
+    pub fn has_working_leader(&self) -> bool {
+        // See `Timeouts` for why this is half of the election timeout.
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
+        self.has_leader_confirmed(lease.saturating_mul(4))
     }
 
     /// Reads the replica's state. No entries are applied meanwhile, so `read` must be quick; it

@@ -80,6 +80,8 @@ pub struct Shards {
     stop: CancellationToken,
     tasks: TaskTracker,
     pub(crate) declines_leadership: AtomicBool,
+    /// Whether another node would be a better leader.
+    pub(crate) is_reluctant: AtomicBool,
     disk_space: Mutex<DiskSpace>,
 }
 
@@ -147,7 +149,10 @@ impl Shards {
                     shard: id,
                     reason: error.to_string(),
                 })?;
+            let pin = Arc::default();
             let network = NetworkFactory {
+                lease: Duration::from_millis(raft_config.election_timeout_max),
+                pin: Arc::clone(&pin),
                 shard: id,
                 connections: Arc::clone(&connections),
                 replica: Arc::downgrade(&replica),
@@ -159,7 +164,7 @@ impl Shards {
                 shard: id,
                 reason: error.to_string(),
             })?;
-            shards.push(Shard::new(id, own, raft, replica));
+            shards.push(Shard::new(id, own, raft, replica, pin));
         }
         let this = Arc::new(Self {
             config,
@@ -177,6 +182,7 @@ impl Shards {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             declines_leadership: AtomicBool::new(false),
+            is_reluctant: AtomicBool::new(false),
             disk_space: Mutex::default(),
         });
         this.spawn_tasks();

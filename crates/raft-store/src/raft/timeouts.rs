@@ -5,10 +5,6 @@
 //! random time between its two timeouts. Operators expect a single timeout, counted from the
 //! leader's last message. So half of the configured maximum is the lease, and the rest is the
 //! random time.
-//!
-//! openraft allows a vote request `election_timeout_min` to complete. The voter syncs its vote
-//! before it responds, and its disk may be busy with another write. So this is a fixed fraction of
-//! the configured timeout, which operators with slow disks can raise.
 
 use std::time::Duration;
 
@@ -21,8 +17,7 @@ pub struct Timeouts {
     pub(crate) heartbeat: u64,
     /// How long a follower refuses to grant votes after it has heard from its leader.
     pub(crate) lease: u64,
-    /// The minimum time after the lease until a follower starts an election; also the timeout of a
-    /// vote request.
+    /// The minimum time after the lease until a follower starts an election.
     pub(crate) vote: u64,
 }
 

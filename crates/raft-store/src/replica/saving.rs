@@ -9,7 +9,7 @@ use tokio::task::JoinError;
 
 use super::{Replica, State, write_error};
 use crate::storage::db::Changes;
-use crate::storage::entry::AppliedState;
+use crate::storage::entry::{AppliedState, tables_format};
 use crate::storage::error::StoreError;
 use crate::storage::history::Lineage;
 
@@ -64,6 +64,7 @@ impl State {
         let lineage = lineage.lock().clone();
         Some(PendingChanges {
             state: AppliedState {
+                format: tables_format(self.machine.cluster_version()),
                 applied,
                 membership: self.membership.clone(),
                 slot: self.tables.slot(),

@@ -365,6 +365,7 @@ pub(crate) mod tests {
 
     fn at(index: u64) -> AppliedState {
         AppliedState {
+            format: 1,
             leaders: Vec::new(),
             marks: crate::storage::history::Marks::default(),
             applied: blank(index).log_id,
@@ -567,6 +568,7 @@ pub(crate) mod tests {
         replica.fail("no space left on device".to_owned());
 
         let head = SnapshotHead {
+            format: 1,
             disk_bytes: 0,
             lineage: crate::storage::history::Lineage::default(),
             vote: Vote {

@@ -26,6 +26,9 @@ use crate::storage::type_config::{
 
 /// The format of entries, messages and records that this version writes. Older ones stay readable.
 pub const FORMAT: u32 = 1;
+/// The format of state tables from cluster version 7 on. Their rows still decode in earlier releases,
+/// which would apply entries to them differently.
+const TABLES_FORMAT_7: u32 = 2;
 
 /// An entry or record cannot be decoded by this version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -375,6 +378,27 @@ pub struct AppliedState {
     pub leaders: Vec<EntryId>,
     /// Hashes of some of their entries.
     pub marks: Marks,
+    /// The oldest format that may use the tables; see [`tables_format`].
+    pub format: u32,
+}
+
+/// Returns the format of state tables at a cluster version. It stays at [`FORMAT`] while a rollback
+/// is possible.
+pub(crate) fn tables_format(cluster_version: u32) -> u32 {
+    if cluster_version >= 7 {
+        TABLES_FORMAT_7
+    } else {
+        FORMAT
+    }
+}
+
+/// Checks the format of state tables or of a snapshot.
+pub(crate) fn check_tables_format(found: u32) -> Result<(), EntryError> {
+    if found == TABLES_FORMAT_7 {
+        Ok(())
+    } else {
+        check_format(found)
+    }
 }
 
 impl AppliedState {
@@ -413,7 +437,7 @@ impl Slot {
 #[must_use]
 pub fn encode_applied(state: &AppliedState) -> Vec<u8> {
     let record = wire::AppliedState {
-        format: FORMAT,
+        format: state.format,
         applied: Some(log_id_to_wire(&state.applied)),
         membership_log_id: state.membership.log_id().as_ref().map(log_id_to_wire),
         membership: Some(membership_to_wire(state.membership.membership())),
@@ -434,7 +458,7 @@ pub fn encode_applied(state: &AppliedState) -> Vec<u8> {
 /// See [`decode_entry`].
 pub fn decode_applied(bytes: &[u8]) -> Result<AppliedState, EntryError> {
     let record = wire::AppliedState::decode(bytes)?;
-    check_format(record.format)?;
+    check_tables_format(record.format)?;
     let applied = required_log_id(record.applied, "applied")?;
     let membership = membership_from_wire(record.membership.unwrap_or_default())?;
     let slot = match record.slot {
@@ -443,6 +467,7 @@ pub fn decode_applied(bytes: &[u8]) -> Result<AppliedState, EntryError> {
         slot => return Err(EntryError::Slot(slot)),
     };
     Ok(AppliedState {
+        format: record.format,
         applied,
         membership: StoredMembership::new(
             record.membership_log_id.map(log_id_from_wire),
@@ -553,6 +578,7 @@ mod tests {
         );
         for slot in [Slot::A, Slot::B] {
             let state = AppliedState {
+                format: FORMAT,
                 leaders: Vec::new(),
                 marks: Marks::from_wire(&[wire::Mark { index: 4, hash: 9 }]),
                 applied: log_id(12),

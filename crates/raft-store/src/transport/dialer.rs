@@ -207,6 +207,12 @@ impl Dialer {
         tokio::time::timeout(timeout, socket::is_refused(&address, last)).await == Ok(true)
     }
 
+    /// Returns a client that opens a new connection to where a peer last responded.
+    #[must_use]
+    pub fn new_inquiry(&self, peer: NodeId) -> Option<IdentifyClient> {
+        self.with_route(peer, |route| route.new_inquiry(self))
+    }
+
     /// Identifies a peer, first at the address where it last responded, then at the other
     /// candidates. `replica` is its expected replica ID, if known. Later connections use the
     /// address where it responded.

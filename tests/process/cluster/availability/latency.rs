@@ -1,8 +1,8 @@
-//! A leader with slow links: its followers hear it, but their responses arrive too late.
+//! Nodes with slow links: they lead only if they must, and a majority may depend on them.
 
 use std::time::Duration;
 
-use codec::{ProtocolVersion, Qos};
+use codec::{Packet, ProtocolVersion, Qos};
 use testkit::cluster::READY_WITHIN;
 use testkit::proxy::Mode;
 use testkit::{
@@ -12,90 +12,267 @@ use testkit::{
 use tokio::time::Instant;
 
 use super::options;
-use crate::harness::operator::{balance_leaders, insist};
+use crate::harness::exchange::Sent;
+use crate::harness::operator::{balance_leaders, command, insist};
+use crate::harness::scene::publisher;
 
 /// Longer than a leader waits before it suspends its heartbeats, or transfers its shard to the
 /// preferred leader.
 const OBSERVED_FOR: Duration = Duration::from_secs(6);
 /// What a leader logs when it suspends its heartbeats.
 const SUSPENDED: &str = "allowing another node to lead";
+const RELOADED: &str = "configuration reloaded";
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 fn whole_log(cluster: &Cluster, node: NodeId) -> String {
     std::fs::read_to_string(cluster.log_file(node)).unwrap()
 }
 
-/// Counts the transfers to node 1 that the leader balancer has started.
-fn transfers_to_node_1(cluster: &Cluster) -> usize {
-    let log = whole_log(cluster, 2) + &whole_log(cluster, 3);
-    let transfers = log.lines().filter(|line| {
-        line.contains("transferring leadership to the preferred node")
-            && line.contains(r#""to":"1""#)
-    });
-    transfers.count()
+/// Adds this round trip between a node and each other one.
+fn slow_down(cluster: &mut Cluster, node: NodeId, round_trip_ms: u64) {
+    let delay = Mode::Delay(Duration::from_millis(round_trip_ms / 2));
+    for other in cluster.others(node) {
+        cluster.set_mode(node, other, delay);
+        cluster.set_mode(other, node, delay);
+    }
 }
 
-/// Waits until the leader balancer, after `transfers` earlier ones, has returned shard 0 to node 1.
-async fn wait_for_transfer(cluster: &Cluster, transfers: usize) {
-    wait_until("node 1 leads shard 0 again", READY_WITHIN, async || {
-        transfers_to_node_1(cluster) > transfers && cluster.leaders().await[&0] == 1
+async fn wait_for_leader(cluster: &Cluster, is_wanted: impl Fn(NodeId) -> bool) {
+    wait_until("the wanted node leads shard 0", READY_WITHIN, async || {
+        is_wanted(cluster.leaders().await[&0])
     })
     .await;
 }
 
-/// Delays all traffic to node 1, the leader of shard 0, while the cluster is idle.
-async fn survive(name: &'static str, delay: Duration) {
-    let mut cluster = Cluster::start(name, options()).await;
-    // Whichever node leads next must remember node 1 as a follower that responded in time.
-    for other in [2, 3] {
-        balance_leaders(&cluster).await;
-        let transfers = transfers_to_node_1(&cluster);
-        insist(
-            &cluster,
-            1,
-            &format!("leader transfer --shard 0 --to {other}"),
-        )
-        .await;
-        wait_for_transfer(&cluster, transfers).await;
-    }
-    for other in [2, 3] {
-        cluster.set_mode(other, 1, Mode::Delay(delay));
-    }
-    wait_until("other nodes lead all shards", READY_WITHIN, async || {
-        cluster.leaders().await.values().all(|leader| *leader != 1)
-    })
-    .await;
-    assert!(whole_log(&cluster, 1).contains(SUSPENDED));
-
-    // Node 1 acknowledges these entries, but must not get its shard back.
-    let transfers = transfers_to_node_1(&cluster);
+/// Writes to shard 0 through a node for a while, during which its leader must not change.
+async fn expect_stable_leader(cluster: &Cluster, through: NodeId) {
+    let term = async || {
+        cluster
+            .metric(through, "holdfast_raft_term", ("shard", "0"))
+            .await
+    };
     let id = client_id_in_shard("writer", 0, cluster.shards());
     let options = ConnectOptions::persistent(id, ProtocolVersion::V5);
-    let mut client = Client::connect_any(&[cluster.mqtt(2)], &options, cluster.history()).await;
+    let address = [cluster.mqtt(through)];
+    let mut client = Client::connect_any(&address, &options, cluster.history()).await;
     client.subscribe("t", Qos::AtLeastOnce).await;
-    let began = Instant::now();
+    // The gauge is refreshed once per second.
+    let_pass(Duration::from_secs(2)).await;
+    let (began, before) = (Instant::now(), term().await);
     while began.elapsed() < OBSERVED_FOR {
         client.disconnect().await;
         let_pass(WRITE_INTERVAL).await;
-        client = Client::connect_any(&[cluster.mqtt(2)], &options, cluster.history()).await;
+        client = Client::connect_any(&address, &options, cluster.history()).await;
     }
-    assert_eq!(transfers_to_node_1(&cluster), transfers);
+    assert!(term().await <= before, "another leader was elected");
+}
 
+/// Slows down the preferred leader of shard 0 while the cluster is idle.
+async fn replace_slow_leader(name: &'static str, round_trip_ms: u64) {
+    let mut cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    slow_down(&mut cluster, 1, round_trip_ms);
+    wait_for_leader(&cluster, |leader| leader != 1).await;
+    expect_stable_leader(&cluster, 2).await;
     cluster.heal();
     cluster.wait_ready().await;
-    wait_for_transfer(&cluster, transfers).await;
+    // After repeated lapses of its lease, the node avoids leading for a minute.
+    wait_until("node 1 leads again", 2 * READY_WITHIN, async || {
+        cluster.leaders().await[&0] == 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_leader_whose_round_trip_exceeds_the_heartbeat_is_replaced() {
-    let name = "a_leader_whose_round_trip_exceeds_the_heartbeat_is_replaced";
-    survive(name, Duration::from_millis(300)).await;
+async fn a_distant_leader_hands_over_until_it_is_close_again() {
+    replace_slow_leader("a_distant_leader_hands_over_until_it_is_close_again", 80).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_leader_whose_round_trip_exceeds_the_lease_is_replaced() {
     let name = "a_leader_whose_round_trip_exceeds_the_lease_is_replaced";
-    survive(name, Duration::from_millis(1200)).await;
+    replace_slow_leader(name, 1_200).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_majority_that_needs_a_slow_node_elects_a_leader_and_serves() {
+    let name = "a_majority_that_needs_a_slow_node_elects_a_leader_and_serves";
+    let mut cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    slow_down(&mut cluster, 3, 280);
+    wait_until("the slow link is reported", READY_WITHIN, async || {
+        command(&cluster, 1, "alerts")
+            .await
+            .out
+            .contains("link_slow")
+    })
+    .await;
+    cluster.kill(1);
+    wait_for_leader(&cluster, |leader| leader != 1).await;
+    for node in [2, 3] {
+        let options = ConnectOptions::persistent(format!("client-{node}"), ProtocolVersion::V5);
+        let mut client =
+            Client::connect_any(&[cluster.mqtt(node)], &options, cluster.history()).await;
+        client.subscribe("t", Qos::AtLeastOnce).await;
+        assert!(!client.publish_qos1(1, "other", "m").await.is_error());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_node_may_be_stopped_while_another_is_too_slow() {
+    let name = "no_node_may_be_stopped_while_another_is_too_slow";
+    let mut cluster = Cluster::start(name, options()).await;
+    let shows = async |cluster: &Cluster, text: &str| {
+        wait_until(
+            &format!("status shows {text:?}"),
+            READY_WITHIN,
+            async || command(cluster, 2, "status").await.out.contains(text),
+        )
+        .await;
+    };
+    shows(&cluster, "1 node can fail").await;
+    for round_trip_ms in [420, 900] {
+        slow_down(&mut cluster, 3, round_trip_ms);
+        shows(&cluster, "no node can fail; do not stop node 1 or 2").await;
+        shows(&cluster, "degraded").await;
+        assert_ne!(command(&cluster, 2, "drain --check").await.code, 0);
+    }
+    cluster.heal();
+    shows(&cluster, "1 node can fail").await;
+}
+
+#[tokio::test]
+async fn the_leader_that_an_operator_chose_keeps_its_shard() {
+    let name = "the_leader_that_an_operator_chose_keeps_its_shard";
+    let cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    insist(&cluster, 1, "leader transfer --shard 0 --to 3").await;
+    expect_stable_leader(&cluster, 2).await;
+    assert_eq!(cluster.leaders().await[&0], 3);
+    balance_leaders(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_node_that_pauses_repeatedly_stays_unready_and_stops_leading() {
+    let name = "a_node_that_pauses_repeatedly_stays_unready_and_stops_leading";
+    let mut cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    for _ in 0..3 {
+        cluster.wait_ready().await;
+        cluster.suspend(1).await;
+        let_pass(Duration::from_millis(400)).await;
+        cluster.wake(1);
+        let_pass(Duration::from_secs(1)).await;
+    }
+    let (_, reasons) = cluster.get(1, "/readyz").await.unwrap();
+    assert!(reasons.contains("repeatedly"), "{reasons}");
+    wait_for_leader(&cluster, |leader| leader != 1).await;
+    cluster.wait_ready().await;
+    assert_ne!(cluster.leaders().await[&0], 1);
+}
+
+#[tokio::test]
+async fn a_node_with_a_longer_lease_acknowledges_nothing_that_a_subscriber_misses() {
+    let name = "a_node_with_a_longer_lease_acknowledges_nothing_that_a_subscriber_misses";
+    let mut cluster = Cluster::start(name, options()).await;
+    cluster.terminate_and_wait(3).await;
+    let longer = "[cluster]\nlease = \"5s\"\nnode_down_after = \"10s\"";
+    cluster.configure(3, |text| text.replacen("[cluster]", longer, 1));
+    cluster.restart_all().await;
+    balance_leaders(&cluster).await;
+    let status = command(&cluster, 1, "status").await.out;
+    assert!(
+        status.contains("cluster.lease is 1s on nodes 1, 2; 5s on node 3"),
+        "{status}"
+    );
+
+    let mut source = publisher(&cluster, 3, "source", ProtocolVersion::V5).await;
+    let mut subscriber = publisher(&cluster, 1, "subscriber", ProtocolVersion::V5).await;
+    for other in [1, 2] {
+        cluster.stall(3, other);
+        cluster.stall(other, 3);
+    }
+    subscriber.subscribe("t", Qos::AtLeastOnce).await;
+    source
+        .send(&Sent::new("t", "m", Qos::AtLeastOnce).packet(1, false))
+        .await;
+    let received = source.expect_closed(READY_WITHIN).await;
+    assert!(
+        !received
+            .iter()
+            .any(|packet| matches!(packet, Packet::Puback(_))),
+        "{received:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_node_without_a_quorum_reports_no_leader_and_stops_promptly() {
+    let name = "a_node_without_a_quorum_reports_no_leader_and_stops_promptly";
+    let mut cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    let options = ConnectOptions::persistent("client", ProtocolVersion::V5);
+    let _client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
+    cluster.kill(2);
+    cluster.kill(3);
+    wait_until("the shard has no leader", READY_WITHIN, async || {
+        cluster
+            .reported(1, "holdfast_raft_has_leader", ("shard", "0"))
+            .await
+            == Some(0.0)
+    })
+    .await;
+    assert!(
+        command(&cluster, 1, "status")
+            .await
+            .out
+            .contains("no quorum on node 1")
+    );
+    cluster.terminate_and_wait(1).await;
+    assert!(!whole_log(&cluster, 1).contains("drain_timeout expired"));
+}
+
+#[tokio::test]
+async fn a_secret_that_only_some_nodes_have_is_reported_before_a_restart() {
+    let name = "a_secret_that_only_some_nodes_have_is_reported_before_a_restart";
+    let directory = tempfile::tempdir().unwrap();
+    let secret = |node: NodeId| directory.path().join(format!("secret-{node}"));
+    let mut cluster = Cluster::start(name, options()).await;
+    cluster.kill_all();
+    for node in cluster.ids() {
+        std::fs::write(secret(node), "0".repeat(32)).unwrap();
+        let section = format!("[cluster]\nsecret_file = \"{}\"", secret(node).display());
+        cluster.configure(node, |text| text.replacen("[cluster]", &section, 1));
+    }
+    cluster.restart_all().await;
+    balance_leaders(&cluster).await;
+    wait_until("all nodes are connected", READY_WITHIN, async || {
+        let mut is_connected = true;
+        for node in cluster.ids() {
+            let status = command(&cluster, node, "status").await.out;
+            is_connected &= status.contains("1 node can fail");
+        }
+        is_connected
+    })
+    .await;
+    // A node accepts its previous secret for minutes, so the change is made twice.
+    for (changes, digit) in [(1, "1"), (2, "2")] {
+        for node in [1, 2] {
+            let before = whole_log(&cluster, node).matches(RELOADED).count();
+            std::fs::write(secret(node), digit.repeat(32)).unwrap();
+            cluster.hang_up(node);
+            wait_until(
+                &format!("change {changes} is loaded"),
+                READY_WITHIN,
+                async || whole_log(&cluster, node).matches(RELOADED).count() > before,
+            )
+            .await;
+        }
+    }
+    wait_until("status reports the risk", READY_WITHIN, async || {
+        let status = command(&cluster, 1, "status").await.out;
+        status.contains("degraded") && status.contains("check the cluster secret or CA")
+    })
+    .await;
 }
 
 /// A follower that returns with a shorter log cannot be elected, and needs the leader's heartbeats.

@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use raft_store::ShardStatus;
 
+use crate::admin::risks::shared_settings;
 use crate::api::UnknownFields;
 use crate::api::nodes::{
-    Certificate, Crl, Disk, DrainStage, Memory, Node, ReplicaHash, ReplicaStatus,
+    Certificate, Crl, Disk, DrainStage, Link, Memory, Node, ReplicaHash, ReplicaStatus,
 };
 use crate::api::probes::Check;
 use crate::base::clock;
@@ -63,6 +64,8 @@ pub(super) fn report(broker: &Broker) -> Node {
         },
         disk: disk(&broker.config),
         certificates: certificates(broker),
+        settings: shared_settings(broker),
+        links: links(broker),
         other: UnknownFields::new(),
     }
 }
@@ -149,6 +152,17 @@ fn replica_status(status: &ShardStatus) -> ReplicaStatus {
         checked: Some(last_hash),
         other: UnknownFields::new(),
     }
+}
+
+fn links(broker: &Broker) -> Vec<Link> {
+    let link = |peer: raft_store::NodeId| Link {
+        node: peer.0,
+        round_trip_ms: (broker.responsiveness.round_trip(peer))
+            .and_then(|round_trip| round_trip.as_millis().try_into().ok()),
+        connect_error: broker.reports.connect_error(peer),
+        other: UnknownFields::new(),
+    };
+    broker.peers().into_iter().map(link).collect()
 }
 
 /// Describes the file system of the data directory, if it can be queried.

@@ -112,6 +112,7 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
         incarnation: local.id.incarnation.0,
         subscription_index: seen.subscription_index.into_values().collect(),
         announced: announced.collect(),
+        lease_ms: broker.lease.duration_ms(),
         clock_ms: clock::timestamp().as_millis(),
         ..bare(Grant::Granted)
     }

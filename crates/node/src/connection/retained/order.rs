@@ -16,6 +16,9 @@ use crate::base::thresholds::Threshold;
 use crate::delivery::backlog::Backlog;
 use crate::metrics::count;
 
+/// Held messages of this size are compacted, however few they are.
+const COMPACTED_BYTES_MIN: usize = 4 << 20;
+
 /// The recent retained topics of one connection, and its held messages.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedOrder {
@@ -33,8 +36,8 @@ pub(crate) struct RetainedOrder {
     /// For the oldest held messages, the position that the session's deliveries must reach first.
     marks: VecDeque<u64>,
     held_bytes: usize,
-    /// Number of held messages that remained after the last compaction.
-    compacted: usize,
+    /// The held messages that remained after the last compaction.
+    compacted: Backlog,
 }
 
 #[derive(Debug, Default)]
@@ -162,8 +165,10 @@ impl RetainedOrder {
             version,
             delivery,
         });
-        let held_max = Threshold::HeldMessages.get();
-        if self.held.len() < held_max.max(self.compacted.saturating_mul(2)) {
+        let Backlog { messages, bytes } = self.compacted.plus(self.compacted);
+        if self.held.len() < messages.max(Threshold::HeldMessages.get())
+            && self.held_bytes < bytes.max(COMPACTED_BYTES_MIN)
+        {
             return 0;
         }
         count::reached(Threshold::HeldMessages);
@@ -176,16 +181,15 @@ impl RetainedOrder {
         let mut marks = std::mem::take(&mut self.marks).into_iter();
         for held in std::mem::take(&mut self.held) {
             let mark = marks.next();
-            let newest = self.topics.get(&held.key).map(|topic| topic.newest_held);
-            if held.version.is_some() && held.version < newest {
+            if self.is_outdated(&held) {
                 self.forget(&held);
             } else {
                 self.marks.extend(mark);
                 self.held.push_back(held);
             }
         }
-        self.compacted = self.held.len();
-        before.saturating_sub(self.compacted)
+        self.compacted = self.backlog();
+        before.saturating_sub(self.held.len())
     }
 
     /// Gives each held message without a mark the one that `mark` returns, until that is `None`.
@@ -201,15 +205,34 @@ impl RetainedOrder {
     /// Returns the oldest held message if all positions below `first_unsent` suffice for its mark.
     pub(super) fn release(&mut self, first_unsent: u64) -> Option<Delivery> {
         self.marks.pop_front_if(|mark| *mark <= first_unsent)?;
+        Some(self.pop_oldest()?.delivery)
+    }
+
+    /// Removes the oldest held message before it is due. Also returns whether a newer value of its
+    /// topic is held.
+    pub(super) fn release_early(&mut self) -> Option<(Delivery, bool)> {
+        self.marks.pop_front();
+        let held = self.pop_oldest()?;
+        let is_outdated = self.is_outdated(&held);
+        Some((held.delivery, is_outdated))
+    }
+
+    fn is_outdated(&self, held: &Held) -> bool {
+        let newest = self.topics.get(&held.key).map(|topic| topic.newest_held);
+        held.version.is_some() && held.version < newest
+    }
+
+    fn pop_oldest(&mut self) -> Option<Held> {
         let held = self.held.pop_front()?;
         self.forget(&held);
-        self.compacted = self.compacted.min(self.held.len());
+        self.compacted.messages = self.compacted.messages.min(self.held.len());
+        self.compacted.bytes = self.compacted.bytes.min(self.held_bytes);
         if self.held.is_empty() {
             // The connection may go idle.
             self.held.shrink_to(4);
             self.marks.shrink_to(4);
         }
-        Some(held.delivery)
+        Some(held)
     }
 
     fn forget(&mut self, held: &Held) {

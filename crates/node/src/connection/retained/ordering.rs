@@ -11,6 +11,10 @@ use crate::connection::session_store::SessionStore;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 
+/// Held messages take at most this size, and this fraction of the connection's queue limits.
+const HELD_BYTES_MAX: usize = 16 << 20;
+const HELD_SHARE_DIVISOR: usize = 4;
+
 impl Connection {
     /// Returns the state of the session's queue, and the first position that was not sent here.
     pub(super) fn queue_extent(&self) -> QueueExtent {
@@ -69,6 +73,28 @@ impl Connection {
         count::dropped_many(LossCause::Superseded, u64::try_from(dropped).unwrap_or(0));
         if is_next {
             self.advance_held();
+        }
+        self.release_excess();
+    }
+
+    /// Sends the oldest held messages early while they take too much space. They may then overtake
+    /// an older value, which is better than closing a client that reads.
+    fn release_excess(&mut self) {
+        let limits = self.mailbox.limits();
+        let messages_max = limits.messages_max / HELD_SHARE_DIVISOR;
+        let bytes_max = match self.broker.pressure.budget.is_tight() {
+            true => 0,
+            false => HELD_BYTES_MAX.min(limits.bytes_max / HELD_SHARE_DIVISOR),
+        };
+        while let Some(order) = &mut self.retained.order
+            && (order.backlog().messages > messages_max || order.backlog().bytes > bytes_max)
+            && let Some((delivery, is_outdated)) = order.release_early()
+        {
+            if is_outdated {
+                count::dropped(LossCause::Superseded);
+            } else {
+                self.send_at_most_once(&delivery);
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use openraft::raft::StreamAppendError;
@@ -21,11 +22,15 @@ use crate::raft::append_responses::{AppendReply, PendingAppends, hold_back};
 use crate::raft::shards::Shards;
 use crate::storage::entry::entry_memory_bytes;
 use crate::storage::history::Marks;
-use crate::transport::local_history::LocalHistory;
 
 /// Maximum bytes of received entries that are not in the log yet, over all shards: about what a
 /// fast network delivers during a slow fsync.
 const RECEIVE_BUDGET_BYTES: u32 = 64 << 20;
+/// On an almost full disk, appends from this size on are accepted at [`FULL_DISK_BYTES_PER_SECOND`].
+/// A node that catches up would otherwise fill the disk faster than it can free the space of its old
+/// state and log. Smaller appends, such as acknowledgements, are never delayed.
+const PACED_APPEND_BYTES_MIN: u32 = 256 << 10;
+const FULL_DISK_BYTES_PER_SECOND: u32 = 4 << 20;
 
 /// The memory budget for received entries that are not in the log yet, over all shards. While the
 /// disk is stalled, no more entries are read from any stream, however often they are resent.
@@ -44,11 +49,24 @@ impl ReceiveBudget {
         if append.entries.is_empty() {
             return None;
         }
-        let bytes = append.entries.iter().map(entry_memory_bytes).sum::<usize>();
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let bytes = bytes_of(append);
         let permit = Arc::clone(&self.0).acquire_many_owned(bytes.min(RECEIVE_BUDGET_BYTES));
         // The semaphore is never closed.
         permit.await.ok()
+    }
+}
+
+fn bytes_of(append: &Append) -> u32 {
+    let bytes = append.entries.iter().map(entry_memory_bytes).sum::<usize>();
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+/// Delays a large append while the disk is almost full.
+async fn pace(append: &Append, shards: &Shards) {
+    let bytes = bytes_of(append);
+    if bytes >= PACED_APPEND_BYTES_MIN && shards.is_disk_almost_full() {
+        let second = Duration::from_secs(1);
+        tokio::time::sleep((second * bytes / FULL_DISK_BYTES_PER_SECOND).min(second)).await;
     }
 }
 
@@ -98,12 +116,12 @@ fn later_appends(
     requests: Streaming<wire::AppendRequest>,
     pending: Arc<PendingAppends>,
     budget: ReceiveBudget,
-    history: Arc<LocalHistory>,
+    shards: Arc<Shards>,
 ) -> impl Stream<Item = Append> + Send + 'static {
     let shard = u32::from(id.0);
     stream::unfold(
-        (requests, pending, budget, history),
-        move |(mut requests, pending, budget, history)| async move {
+        (requests, pending, budget, shards),
+        move |(mut requests, pending, budget, shards)| async move {
             let request = match requests.message().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return None,
@@ -122,9 +140,10 @@ fn later_appends(
             }
             match append_from_wire(request) {
                 Ok(append) => {
-                    check_append(&history, id, &append, Marks::default()).ok()?;
+                    check_append(shards.history(), id, &append, Marks::default()).ok()?;
+                    pace(&append, &shards).await;
                     pending.add(budget.reserve(&append).await);
-                    Some((append, (requests, pending, budget, history)))
+                    Some((append, (requests, pending, budget, shards)))
                 }
                 Err(error) => {
                     tracing::error!(shard, %error, "refused an append");
@@ -160,14 +179,20 @@ pub(super) async fn serve_appends(
         Ok(first) => first,
         Err(error) => return fail(malformed(error)),
     };
-    let history = Arc::clone(shards.history());
-    if let Err(diverged) = check_append(&history, shard.id(), &first, marks) {
+    if let Err(diverged) = check_append(shards.history(), shard.id(), &first, marks) {
         return fail(diverged.into());
     }
     let heard = shard.heard_from_leader();
     let pending = Arc::new(PendingAppends::default());
+    pace(&first, &shards).await;
     pending.add(budget.reserve(&first).await);
-    let later = later_appends(shard.id(), requests, Arc::clone(&pending), budget, history);
+    let later = later_appends(
+        shard.id(),
+        requests,
+        Arc::clone(&pending),
+        budget,
+        Arc::clone(&shards),
+    );
     let appends = stream::once(std::future::ready(first)).chain(later);
     let responses = shard.raft().stream_append(appends).map(move |response| {
         let result = response.map_err(|error| stopped(&error))?;

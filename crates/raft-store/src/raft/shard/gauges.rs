@@ -31,7 +31,7 @@ impl Shard {
         }
         gauge(
             "holdfast_raft_has_leader",
-            u64::from(self.leader().is_some()),
+            u64::from(self.has_working_leader()),
         );
     }
 

@@ -1,8 +1,8 @@
 //! Suspends the heartbeats of a leader that gets no timely responses from a quorum.
 //!
-//! openraft discards a heartbeat response that takes longer than the heartbeat interval, and a
-//! leader without recent responses rejects all writes. If its heartbeats still arrive, its followers
-//! never start an election, and the shard is unavailable for as long as the links are slow.
+//! A leader without a response to a request of the last lease rejects all writes. If its heartbeats
+//! still arrive, its followers never start an election, and the shard is unavailable for as long as
+//! the links are slow.
 //!
 //! openraft's `quorum_loss_probe_interval` suspends heartbeats as soon as the lease expires, which
 //! would turn every short pause of a leader into an election.
@@ -24,6 +24,9 @@ const FAILURES_MAX: u32 = 3;
 /// Checks for which heartbeats stay suspended: two election timeouts. They then resume, because the
 /// followers may be unable to elect another leader.
 const SUSPENDED_CHECKS: u32 = 4;
+
+/// Samples per check once one has failed. Over a slow link, the lease is valid only part of the time.
+const SAMPLES: u32 = 20;
 
 impl Shard {
     /// Checks the quorum whenever this node leads, until the group or the node stops.
@@ -47,9 +50,14 @@ impl Shard {
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let mut failures = 0_u32;
         loop {
-            tokio::time::sleep(lease).await;
+            let samples = if failures == 0 { 1 } else { SAMPLES };
+            let mut was_confirmed = false;
+            for _ in 0..samples {
+                tokio::time::sleep(lease / samples).await;
+                was_confirmed |= self.has_leader_confirmed(lease);
+            }
             // Followers that are down elect nobody, and need heartbeats as soon as one returns.
-            let is_late = !self.has_leader_confirmed(lease) && self.connects_to_quorum(dialer);
+            let is_late = !was_confirmed && self.connects_to_quorum(dialer);
             failures = if is_late {
                 failures.saturating_add(1)
             } else {
@@ -58,7 +66,7 @@ impl Shard {
             if failures == FAILURES_MAX {
                 tracing::warn!(
                     shard = self.id.0,
-                    "no quorum responds within cluster.heartbeat; allowing another node to lead"
+                    "no quorum responds within half of cluster.election_timeout; allowing another node to lead"
                 );
             }
             let is_suspended = failures % (FAILURES_MAX + SUSPENDED_CHECKS) >= FAILURES_MAX;

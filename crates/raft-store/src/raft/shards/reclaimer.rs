@@ -64,6 +64,12 @@ impl Shards {
         (queues, all.saturating_sub(queues))
     }
 
+    /// Returns whether space is tight and the reserve for flushes and compactions is half spent.
+    pub(crate) fn is_disk_almost_full(&self) -> bool {
+        let is_tight = self.disk_space.lock().tight_free_bytes.is_some();
+        is_tight && (self.state.free_bytes()).is_some_and(|free| free < self.state.compaction_bytes)
+    }
+
     /// Returns the free disk space that a snapshot needs, if one was recently rejected for lack of it.
     #[must_use]
     pub fn space_needed(&self) -> Option<u64> {
@@ -138,6 +144,11 @@ impl Reclaimer {
             .map(|shard| shard.replica().log().length().bytes())
             .sum();
         let purged = self.shards.log.disk_bytes().saturating_sub(logs);
+        // A compaction copies the remaining entries before it frees anything.
+        let free = self.shards.state.free_bytes().unwrap_or(u64::MAX);
+        if logs > free / 2 {
+            return false;
+        }
         let has_paused = self.written.0.elapsed() >= PAUSE_DURATION;
         let is_urgent =
             space.tight_free_bytes.is_some() || purged >= space.usable_bytes / PURGED_DISK_DIVISOR;

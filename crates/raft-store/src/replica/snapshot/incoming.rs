@@ -16,7 +16,7 @@ use crate::proto::holdfast::raft::v1::snapshot_part::Part;
 use crate::replica::Replica;
 use crate::storage::db::StateDb;
 use crate::storage::entry::{
-    AppliedState, EntryError, Slot, check_format, log_id_from_wire, membership_from_wire,
+    AppliedState, EntryError, Slot, check_tables_format, log_id_from_wire, membership_from_wire,
     required_log_id, vote_from_wire,
 };
 use crate::storage::error::StoreError;
@@ -115,6 +115,8 @@ pub struct SnapshotHead {
     pub membership: StoredMembership,
     /// The leaders of the entries in it.
     pub lineage: Lineage,
+    /// The format of its tables.
+    pub format: u32,
     /// The approximate disk space of its rows; 0 if the sender does not report it.
     pub disk_bytes: u64,
 }
@@ -124,13 +126,14 @@ pub struct SnapshotHead {
 /// # Errors
 /// The header is malformed, or has the format of a newer version.
 pub fn head_from_wire(head: wire::SnapshotHead) -> Result<SnapshotHead, EntryError> {
-    check_format(head.format)?;
+    check_tables_format(head.format)?;
     let membership = membership_from_wire(head.membership.unwrap_or_default())?;
     let applied = required_log_id(head.applied, "applied")?;
     let leaders = head.leaders.into_iter().map(Into::into).collect();
     Ok(SnapshotHead {
         vote: vote_from_wire(head.vote)?,
         applied,
+        format: head.format,
         disk_bytes: head.disk_bytes,
         lineage: Lineage::new(leaders, Marks::from_wire(&head.marks), applied.into()),
         membership: StoredMembership::new(head.membership_log_id.map(log_id_from_wire), membership),
@@ -345,6 +348,7 @@ impl Reception {
     pub(crate) fn finish(self, end: &wire::SnapshotEnd) -> Result<ReceivedTables, ReceptionError> {
         self.arrived.finish(end)?;
         let state = AppliedState {
+            format: self.head.format,
             applied: self.head.applied,
             membership: self.head.membership,
             slot: self.slot.slot,

@@ -17,7 +17,7 @@ use crate::proto::holdfast::raft::v1::snapshot_part::Part;
 use crate::replica::Replica;
 use crate::storage::db::{Live, StateView};
 use crate::storage::entry::{
-    AppliedState, FORMAT, log_id_to_wire, membership_to_wire, vote_to_wire,
+    AppliedState, FORMAT, log_id_to_wire, membership_to_wire, tables_format, vote_to_wire,
 };
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{LogId, Vote};
@@ -63,8 +63,15 @@ pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
     let read = spawn_blocking(move || {
         let (db, shard) = (replica.db(), replica.shard());
         let disk_bytes = db.slot_bytes(shard, replica.live_slot());
-        read_parts(&db.view(), shard, &vote, |part| match part {
-            Part::Head(head) => send(Part::Head(wire::SnapshotHead { disk_bytes, ..head })),
+        let view = db.view();
+        // Only peers are told the format: earlier releases must still be able to save a backup.
+        let format = tables_format(replica.watches().overview().cluster_version);
+        read_parts(&view, shard, &vote, |part| match part {
+            Part::Head(head) => send(Part::Head(wire::SnapshotHead {
+                format,
+                disk_bytes,
+                ..head
+            })),
             Part::Chunk(_) | Part::End(_) => send(part),
         })
     });

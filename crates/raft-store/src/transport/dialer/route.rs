@@ -101,6 +101,11 @@ impl Route {
         self.inquiry.get_or_insert_with(new).clone()
     }
 
+    /// Returns a client that opens a new connection.
+    pub(super) fn new_inquiry(&self, dialer: &Dialer) -> IdentifyClient {
+        IdentifyClient::at(dialer, &self.address, self.pinned)
+    }
+
     /// Returns the other possible addresses of a peer that is listed by name; `None` stands for the
     /// current DNS result.
     pub(super) fn candidates(&self) -> Vec<Option<SocketAddr>> {

@@ -1,0 +1,125 @@
+//! What the reports of all nodes show that none of them shows alone: settings that differ, slow
+//! links, and conditions under which a ready cluster may not survive a failure or a restart.
+
+use std::collections::BTreeMap;
+
+use super::query::Nodes;
+use crate::api::cluster::DifferingSetting;
+use crate::api::nodes::Node;
+use crate::cluster::broker::Broker;
+use crate::cluster::health::RESPONSIVE;
+use crate::config::QueueStorage;
+
+/// A link is slow from this round trip on.
+const SLOW_LINK_MS: u64 = 100;
+
+/// Returns this node's values of the settings that should be the same on all nodes.
+pub(super) fn shared_settings(broker: &Broker) -> BTreeMap<String, String> {
+    let (config, limits) = (&broker.config, broker.limits());
+    let (cluster, mqtt) = (&config.cluster, &config.mqtt);
+    let queue = limits.of_session(QueueStorage::Disk, u16::MAX, false);
+    let (lower, upper) = cluster.election_timeout;
+    let settings = [
+        ("cluster.heartbeat", format!("{:?}", cluster.heartbeat)),
+        (
+            "cluster.election_timeout",
+            format!("{lower:?} to {upper:?}"),
+        ),
+        ("cluster.lease", format!("{:?}", cluster.lease)),
+        (
+            "cluster.quorum_lost_after",
+            format!("{:?}", cluster.quorum_lost_after),
+        ),
+        (
+            "cluster.node_down_after",
+            format!("{:?}", cluster.node_down_after),
+        ),
+        ("cluster.entry_work", cluster.entry_work.to_string()),
+        (
+            "storage.segment_messages",
+            config.storage.segment_messages.to_string(),
+        ),
+        ("mqtt.max_packet_size", mqtt.max_packet_size.to_string()),
+        ("mqtt.retain_available", mqtt.retain_available.to_string()),
+        ("mqtt.shared_strategy", mqtt.shared_strategies.to_string()),
+        (
+            "limits.queue_max_messages",
+            queue.queue_messages_max.to_string(),
+        ),
+        ("limits.queue_max_bytes", queue.queue_bytes_max.to_string()),
+        (
+            "limits.queue_overflow",
+            limits.queue_overflow.name().to_owned(),
+        ),
+        ("limits.retained_max", limits.retained_max.to_string()),
+        (
+            "limits.retained_max_bytes",
+            limits.retained_max_bytes.to_string(),
+        ),
+    ];
+    settings
+        .map(|(name, value)| (name.to_owned(), value))
+        .into()
+}
+
+fn reports(nodes: &Nodes) -> impl Iterator<Item = &Node> {
+    nodes.values().filter_map(|status| status.report())
+}
+
+/// Returns the settings for which the responding nodes report different values.
+pub(super) fn differing_settings(nodes: &Nodes) -> Vec<DifferingSetting> {
+    let mut all: BTreeMap<&String, BTreeMap<String, Vec<u16>>> = BTreeMap::new();
+    for report in reports(nodes) {
+        for (name, value) in &report.settings {
+            let values = all.entry(name).or_default();
+            values.entry(value.clone()).or_default().push(report.id);
+        }
+    }
+    let differing = all.into_iter().filter(|(_, values)| values.len() > 1);
+    differing
+        .map(|(name, values)| DifferingSetting {
+            name: name.clone(),
+            values,
+        })
+        .collect()
+}
+
+/// Returns each risk with the node that reports it, as a phrase that starts with "node".
+pub(super) fn risks(nodes: &Nodes) -> Vec<(u16, String)> {
+    let mut risks = Vec::new();
+    for report in reports(nodes) {
+        let id = report.id;
+        for link in &report.links {
+            risks.extend(link.connect_error.as_ref().map(|error| {
+                let detail = format!(
+                    "node {id} cannot open a new connection to node {} ({error}): check the cluster \
+                     secret or CA before any restart",
+                    link.node
+                );
+                (id, detail)
+            }));
+        }
+        // A node that is not ready reports its reasons itself.
+        let failing = report
+            .checks
+            .iter()
+            .filter(|check| report.ready && !check.ok);
+        let impaired = failing.filter(|check| check.name == RESPONSIVE);
+        risks
+            .extend(impaired.map(|check| (id, format!("node {id} is impaired: {}", check.reason))));
+    }
+    risks
+}
+
+/// Returns the round trip in milliseconds of each slow pair of nodes.
+pub(super) fn slow_links(nodes: &Nodes) -> BTreeMap<(u16, u16), u64> {
+    let mut slow = BTreeMap::new();
+    for report in reports(nodes) {
+        for link in &report.links {
+            let pair = (report.id.min(link.node), report.id.max(link.node));
+            let round_trip = link.round_trip_ms.filter(|ms| *ms >= SLOW_LINK_MS);
+            slow.extend(round_trip.map(|ms| (pair, ms)));
+        }
+    }
+    slow
+}
