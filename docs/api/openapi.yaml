@@ -2590,7 +2590,7 @@ components:
         address:
           type: [string, 'null']
         revision:
-          type: [string, 'null']
+          type: string
           description: The commit that the node was built from.
         answers:
           type: boolean

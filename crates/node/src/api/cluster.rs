@@ -27,12 +27,12 @@ pub(crate) struct Cluster {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failures_tolerated: Option<usize>,
     /// The available nodes that must not be stopped.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) critical_nodes: Vec<u16>,
     /// Conditions under which a ready cluster may not survive a failure or a restart.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) risks: Vec<String>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) differing_settings: Vec<DifferingSetting>,
     pub(crate) nodes: Vec<NodeSummary>,
     /// Earlier releases do not report the cluster version.
@@ -79,6 +79,7 @@ pub(crate) struct NodeSummary {
     pub(crate) replica: Option<String>,
     pub(crate) version: Option<String>,
     /// The commit that the node was built from, which tells releases apart.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<String>,
     pub(crate) uptime_s: Option<u64>,
     pub(crate) connections: Option<u64>,

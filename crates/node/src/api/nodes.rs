@@ -54,10 +54,10 @@ pub(crate) struct Node {
     pub(crate) disk: Option<Disk>,
     pub(crate) certificates: Vec<Certificate>,
     /// The settings that should be the same on all nodes. Absent in earlier releases.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) settings: BTreeMap<String, String>,
     /// The node's links to its peers. Absent in earlier releases.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) links: Vec<Link>,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,

@@ -35,7 +35,7 @@ fn unavailable_suffix(nodes: &[NodeId]) -> String {
 /// The nodes that count toward a majority, as this node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FaultTolerance {
-    /// Those that are reachable, caught up, not impaired and not draining.
+    /// The nodes that are reachable, caught up, not impaired and not draining.
     available: BTreeSet<NodeId>,
     unavailable: BTreeSet<NodeId>,
     required: usize,
