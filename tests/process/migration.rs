@@ -1,4 +1,6 @@
 //! Bridges and imports from other brokers.
 
+mod bridge_outages;
 mod bridges;
+mod differential;
 mod import;

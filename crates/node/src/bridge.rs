@@ -12,6 +12,7 @@ mod backoff;
 mod client;
 mod error;
 mod forwarder;
+mod local_session;
 
 use std::num::NonZeroU16;
 use std::path::Path;
@@ -24,7 +25,6 @@ use codec::{
     SubscriptionOptions, TopicFilter, Utf8,
 };
 use sha2::{Digest as _, Sha256};
-use tokio::net::UnixStream;
 use tokio::time::{interval, sleep};
 
 use self::backoff::Backoff;
@@ -34,13 +34,10 @@ use self::forwarder::{Forwarder, Mapping, Output};
 use crate::access::reserved;
 use crate::base::text_file;
 use crate::cluster::broker::Broker;
-use crate::cluster::session_purge;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
-use crate::connection;
 use crate::metrics::count::bridges;
 use crate::transport::dial::{Stream, dial};
 use crate::transport::trust::{self, CaSource, ClientIdentity};
-use crate::transport::{Origin, Transport};
 
 /// How often a node checks whether it should run a bridge.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -49,7 +46,9 @@ const KEEP_ALIVE_S: u16 = 60;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The maximum number of messages in flight, unless the target broker sets its own.
 const WINDOW: u16 = 1_000;
-/// The only packet identifier that the bridge chooses itself. Brokers count up from 1.
+/// The most Topic Filters that AWS IoT Core accepts in one SUBSCRIBE.
+const FILTERS_PER_SUBSCRIBE: usize = 8;
+/// The first packet identifier that the bridge chooses itself. It counts down; brokers count up.
 const SUBSCRIBE_ID: PacketId = match PacketId::new(u16::MAX) {
     Some(id) => id,
     None => unreachable!(),
@@ -118,7 +117,10 @@ impl BridgeTask {
             let reason = error.to_string();
             tracing::warn!(name, direction, reason, again_in = ?delay, "bridge disconnected");
             bridges::bridge_is_up(name, direction, false);
-            sleep(delay).await;
+            tokio::select! {
+                () = sleep(delay) => {}
+                never = self.keep_session() => match never {},
+            }
         }
     }
 
@@ -131,23 +133,42 @@ impl BridgeTask {
 
     /// Connects to both brokers, and forwards messages until an error occurs.
     async fn forward(&self) -> Result<(), BridgeError> {
-        // Dial first: it can be slow, and an open session should not wait for it.
-        let remote = self.dial().await?;
-        self.reclaim_session().await;
-        let local = self.open_local()?;
+        self.prepare_session().await?;
         let is_out = self.direction == Direction::Out;
-        let (source, target) = if is_out {
+        // The remote side is opened first: it can be slow, and an open session should not wait.
+        let remote = async {
+            let stream = self.dial().await?;
+            let is_new = is_out && self.has_new_session();
+            let remote = Link::open(stream, self.connect(false, is_new)?).await?;
+            Ok::<_, BridgeError>((remote, is_new))
+        };
+        let (remote, is_new) = tokio::select! {
+            opened = remote => opened?,
+            never = self.keep_session() => match never {},
+        };
+        let is_remote_empty = !remote.connack.session_present;
+        let connect = self.connect(true, !is_out && is_remote_empty)?;
+        let mut local = Link::open(self.open_local()?, connect).await?;
+        // A remote broker that has lost the session may have lost its retained messages too.
+        let (mappings, subscriptions) = self.subscriptions(if is_out && is_remote_empty {
+            RetainHandling::Send
+        } else {
+            RetainHandling::SendIfNew
+        })?;
+        let (mut source, target) = if is_out {
+            if !is_new && !local.connack.session_present {
+                return Err(BridgeError::SessionEnded);
+            }
+            self.unsubscribe_others(&mut local, &subscriptions).await?;
             (local, remote)
         } else {
             (remote, local)
         };
-        let mut source = Link::open(source, self.connect(is_out, false)?).await?;
-        let is_new = !source.connack.session_present;
-        let target = Link::open(target, self.connect(!is_out, is_new)?).await?;
-        let limits = target.limits();
-        let (mappings, subscribe) = self.subscriptions()?;
-        source.outgoing.enqueue(&Packet::Subscribe(subscribe))?;
-        let forwarder = Forwarder::new(mappings, self.mark(), limits);
+        let ids = (1..=SUBSCRIBE_ID.get()).rev().filter_map(PacketId::new);
+        for (id, chunk) in ids.zip(subscriptions.chunks(FILTERS_PER_SUBSCRIBE)) {
+            source.outgoing.enqueue(&subscribe(id, chunk.to_vec()))?;
+        }
+        let forwarder = Forwarder::new(mappings, self.mark(), target.limits());
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         bridges::bridge_is_up(name, direction, true);
         tracing::info!(name, direction, url = %self.bridge.url, "bridge connected");
@@ -155,35 +176,6 @@ impl BridgeTask {
             bridges::bridge_forwarded(name, direction, count);
         })
         .await
-    }
-
-    /// Ends a session that a client created under the bridge's client ID, which earlier releases
-    /// allow. It would lock the bridge out, or add its subscriptions to those of the bridge.
-    async fn reclaim_session(&self) {
-        let broker = &self.broker;
-        let shard = broker.shards.shard(broker.shard_of(&self.client_id));
-        let view = shard
-            .and_then(|shard| shard.with_machine(|machine| machine.session_view(&self.client_id)));
-        let (Some(view), Some(local)) = (view, broker.serving()) else {
-            return;
-        };
-        let user = view.owner.as_ref().map(Utf8::as_str);
-        if user
-            == Origin::of_bridge(&self.bridge.name)
-                .certificate_identity
-                .as_deref()
-        {
-            return;
-        }
-        let client_id = self.client_id.as_str();
-        tracing::warn!(
-            client_id,
-            user,
-            "ending a session that uses the client ID of a bridge"
-        );
-        if let Err(error) = session_purge::purge(broker, &local, &view).await {
-            tracing::warn!(client_id, %error, "failed to end session");
-        }
     }
 
     /// Opens a byte stream to the remote broker.
@@ -197,22 +189,6 @@ impl BridgeTask {
         let identity = identity.map(|(cert, key)| ClientIdentity { cert, key });
         let tls = || trust::client_config(ca, identity);
         Ok(dial(&bridge.url, tls).await?)
-    }
-
-    /// Opens a byte stream to this node over a socket pair.
-    fn open_local(&self) -> Result<Box<dyn Stream>, BridgeError> {
-        let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
-        let origin = Origin::of_bridge(&self.bridge.name);
-        let broker = Arc::clone(&self.broker);
-        let deadline = tokio::time::Instant::now() + broker.config.mqtt.connect_timeout;
-        self.broker.drain.spawn(async move {
-            let transport = Transport::Unix(theirs);
-            let accepted = Box::pin(connection::accept(broker, transport, origin, deadline)).await;
-            if let Some(connection) = accepted.map(Box::new) {
-                connection.serve().await;
-            }
-        });
-        Ok(Box::new(ours))
     }
 
     /// Builds the CONNECT packet for the local or the remote broker.
@@ -255,8 +231,11 @@ impl BridgeTask {
         })
     }
 
-    /// Returns the topic mappings, and the SUBSCRIBE packet for the source.
-    fn subscriptions(&self) -> Result<(Vec<Mapping>, Subscribe), BridgeError> {
+    /// Returns the topic mappings, and the subscriptions at the source.
+    fn subscriptions(
+        &self,
+        retain_handling: RetainHandling,
+    ) -> Result<(Vec<Mapping>, Vec<Subscription>), BridgeError> {
         let mut topics = self.bridge.topics.iter();
         let mut mappings = Vec::new();
         let mut subscriptions = Vec::new();
@@ -276,18 +255,12 @@ impl BridgeTask {
                     qos: topic.qos,
                     no_local: false,
                     retain_as_published: true,
-                    retain_handling: RetainHandling::SendIfNew,
+                    retain_handling,
                 },
             });
             mappings.push(mapping);
         }
-        let subscribe = Subscribe {
-            packet_id: SUBSCRIBE_ID,
-            subscription_identifier: None,
-            user_properties: Vec::new(),
-            subscriptions,
-        };
-        Ok((mappings, subscribe))
+        Ok((mappings, subscriptions))
     }
 
     /// Returns the mark that identifies this bridge in messages. It is the same on all nodes, and
@@ -299,6 +272,15 @@ impl BridgeTask {
         let mark = format!("{name}-{first:02x}{second:02x}");
         Utf8::try_from(mark.as_str()).unwrap_or_default()
     }
+}
+
+fn subscribe(packet_id: PacketId, subscriptions: Vec<Subscription>) -> Packet {
+    Packet::Subscribe(Subscribe {
+        packet_id,
+        subscription_identifier: None,
+        user_properties: Vec::new(),
+        subscriptions,
+    })
 }
 
 fn mapping(topic: &BridgeTopic, direction: Direction) -> Mapping {

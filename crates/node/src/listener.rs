@@ -89,6 +89,7 @@ impl Listener {
                 since: std::time::Instant::now(),
                 listener: Arc::clone(&name),
                 is_local,
+                may_be_anonymous: self.config.anonymous,
                 certificate_identity: None,
                 certificate: None,
                 is_bridge: false,

@@ -40,7 +40,7 @@ async fn node_of(cluster: &Cluster, direction: &str) -> Option<NodeId> {
 }
 
 /// Waits until node 1 routes a topic to the bridge, which is reported as up before its SUBACK.
-async fn wait_subscribed(cluster: &Cluster, topic: &str) {
+pub(super) async fn wait_subscribed(cluster: &Cluster, topic: &str) {
     wait_until("the bridge has subscribed", IN_TIME, async || {
         let matching = ask(cluster.admin(1), &["topics", "match", topic]).await;
         matching.contains("$bridge/m/out")

@@ -14,7 +14,7 @@ use crate::harness::mosquitto::Mosquitto;
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 
 /// From mosquitto_passwd 2.0, of the password `pencil`.
-const MALLORY: &str = "mallory:$6$3N299DruGz1WC+UW$KpAGep2e9vD9Wpzz7xfh6VjuWo8bze62pQu2Gu0j8oNwtZzAwCSAUd+YDXV8GphEzNzR5ND8gSVg/5dpF3qemg==\n";
+pub(super) const MALLORY: &str = "mallory:$6$3N299DruGz1WC+UW$KpAGep2e9vD9Wpzz7xfh6VjuWo8bze62pQu2Gu0j8oNwtZzAwCSAUd+YDXV8GphEzNzR5ND8gSVg/5dpF3qemg==\n";
 
 #[tokio::test]
 async fn a_mosquitto_installation_goes_on_as_holdfast() {
@@ -39,7 +39,7 @@ async fn a_mosquitto_installation_goes_on_as_holdfast() {
     let ran = run(&["import", "mosquitto", &path("mosquitto.conf"), "--to", &to]).await;
     assert_eq!(ran.code, 0, "{}{}", ran.out, ran.error);
     for expected in [
-        "mosquitto.conf:2: per_listener_settings false: users and ACL rules apply to all listeners",
+        "mosquitto.conf:1: no max_packet_size: packets are limited to 1 MiB",
         "mosquitto.conf:7: persistence true: not needed: persistence is always enabled",
     ] {
         assert!(ran.out.contains(expected), "{expected}: {}", ran.out);
@@ -100,8 +100,8 @@ async fn has_the_old_messages(port: &Port) {
 }
 
 /// The node, without its bridge: nobody is there.
-fn started(files: &Files, toml: &str, admin: &Port) -> Process {
-    let (own, _) = toml.split_once("[[bridge]]").unwrap();
+pub(super) fn started(files: &Files, toml: &str, admin: &Port) -> Process {
+    let (own, _) = toml.split_once("[[bridge]]").unwrap_or((toml, ""));
     let data = files.path("data").display().to_string();
     let sections = format!(
         "{own}\n[node]\ndata_dir = \"{data}\"\n[admin]\nbind = \"{}\"\n[storage]\nmin_free_disk = \"0\"\n",

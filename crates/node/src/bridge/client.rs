@@ -1,5 +1,6 @@
 //! The MQTT client connection of a bridge to either of its brokers.
 
+use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub(super) struct Incoming {
     reader: ReadHalf<Box<dyn Stream>>,
     input: BytesMut,
     decoder: Decoder,
+    /// Packets that arrived while [`Link::request`] waited for its response.
+    postponed: VecDeque<Packet>,
 }
 
 /// The write half of a connection.
@@ -63,6 +66,7 @@ impl Link {
             reader,
             input: BytesMut::new(),
             decoder: Decoder::from_server(version, limits),
+            postponed: VecDeque::new(),
         };
         let mut outgoing = Outgoing {
             writer,
@@ -89,6 +93,22 @@ impl Link {
         })
     }
 
+    /// Sends a SUBSCRIBE or an UNSUBSCRIBE to this cluster, and waits for the response.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub(super) async fn request(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+        self.outgoing.enqueue(packet)?;
+        self.outgoing.flush().await?;
+        loop {
+            let packet = self.incoming.read().await?;
+            if matches!(packet, Packet::Suback(_) | Packet::Unsuback(_)) {
+                return Ok(());
+            }
+            self.incoming.postponed.push_back(packet);
+        }
+    }
+
     /// Returns the limits for publishers that the broker set in CONNACK.
     pub(super) fn limits(&self) -> TargetLimits {
         let connack = &self.connack;
@@ -109,6 +129,13 @@ impl Link {
 impl Incoming {
     /// Reads the next packet. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Packet, BridgeError> {
+        match self.postponed.pop_front() {
+            Some(packet) => Ok(packet),
+            None => self.read().await,
+        }
+    }
+
+    async fn read(&mut self) -> Result<Packet, BridgeError> {
         loop {
             if let Some(packet) = self.decoder.decode(&mut self.input)? {
                 return Ok(packet);

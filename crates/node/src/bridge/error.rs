@@ -36,6 +36,8 @@ pub(super) enum BridgeError {
     ExpectedConnack(PacketType),
     #[error("the broker rejected the connection: {}", reason_code::describe(*.0))]
     ConnectRefused(ReasonCode),
+    #[error("the session of the bridge in this cluster has ended")]
+    SessionEnded,
     #[error("the source broker rejected all subscriptions")]
     SubscriptionsRejected,
     #[error("the target broker rejected a message: quota exceeded")]

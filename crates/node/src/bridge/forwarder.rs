@@ -14,7 +14,7 @@
     reason = "any other packet closes the connection"
 )]
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use codec::{
     Ack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, Suback, TopicName, Utf8,
@@ -68,8 +68,10 @@ pub(super) struct Forwarder {
     /// Distinguishes this bridge from others.
     mark: Utf8,
     target: TargetLimits,
-    /// Messages that the target has not acknowledged.
-    in_flight: BTreeSet<PacketId>,
+    /// Messages that the target has not acknowledged, with their topics if they are known.
+    in_flight: BTreeMap<PacketId, Option<TopicName>>,
+    /// The source's response to each subscription so far.
+    subscribed: Vec<ReasonCode>,
     /// Messages that wait for space in the target's window.
     waiting: VecDeque<Publish>,
     /// QoS 2 messages that the target does not hold. The bridge completes their handshake itself.
@@ -86,7 +88,8 @@ impl Forwarder {
             mappings,
             mark,
             target,
-            in_flight: BTreeSet::new(),
+            in_flight: BTreeMap::new(),
+            subscribed: Vec::new(),
             waiting: VecDeque::new(),
             terminated: BTreeSet::new(),
             downgraded: BTreeSet::new(),
@@ -111,7 +114,7 @@ impl Forwarder {
             }
             Packet::Pubrel(ack) => {
                 // The PUBLISH may have been forwarded on an earlier connection.
-                self.in_flight.insert(ack.packet_id);
+                self.in_flight.insert(ack.packet_id, None);
                 Ok(vec![Output::ToTarget(Packet::Pubrel(Ack::success(
                     ack.packet_id,
                 )))])
@@ -221,12 +224,17 @@ impl Forwarder {
     }
 
     /// Logs each subscription that the source rejected, and fails if it rejected all of them.
-    fn check_suback(&self, suback: &Suback) -> Result<(), BridgeError> {
-        let results = self.mappings.iter().zip(&suback.reason_codes);
+    fn check_suback(&mut self, suback: &Suback) -> Result<(), BridgeError> {
+        let mappings = self.mappings.iter().skip(self.subscribed.len());
+        let results = mappings.zip(&suback.reason_codes);
         for (Mapping { filter, .. }, reason) in results.filter(|(_, reason)| reason.is_error()) {
             tracing::error!(filter, ?reason, "bridge subscription rejected");
         }
-        if suback.reason_codes.iter().all(|reason| reason.is_error()) {
+        let missing = self.mappings.len().saturating_sub(self.subscribed.len());
+        self.subscribed
+            .extend(suback.reason_codes.iter().take(missing));
+        let is_complete = self.subscribed.len() == self.mappings.len();
+        if is_complete && self.subscribed.iter().all(|reason| reason.is_error()) {
             return Err(BridgeError::SubscriptionsRejected);
         }
         Ok(())
@@ -235,7 +243,7 @@ impl Forwarder {
     fn forward(&mut self, publish: Publish) -> Output {
         match publish.packet_id {
             Some(packet_id) => {
-                self.in_flight.insert(packet_id);
+                self.in_flight.insert(packet_id, publish.topic.clone());
             }
             None => self.forwarded = self.forwarded.saturating_add(1),
         }
@@ -258,7 +266,7 @@ impl Forwarder {
 
     /// Records that the target accepted a message or rejected it permanently.
     fn settle(&mut self, ack: &Ack) -> Result<(), BridgeError> {
-        self.in_flight.remove(&ack.packet_id);
+        let topic = self.in_flight.remove(&ack.packet_id).flatten();
         if ack.reason_code == ReasonCode::QuotaExceeded {
             // The message is not lost: the source resends it after the bridge reconnects.
             return Err(BridgeError::QuotaExceeded);
@@ -266,9 +274,11 @@ impl Forwarder {
         if ack.reason_code.is_error() {
             let reason = ack.reason_code;
             tracing::warn!(
+                topic = topic.as_ref().map(TopicName::as_str),
                 ?reason,
                 "bridge dropped a message that the target broker rejected"
             );
+            count::dropped(LossCause::BridgeRejected);
         } else {
             self.forwarded = self.forwarded.saturating_add(1);
         }

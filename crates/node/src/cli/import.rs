@@ -4,6 +4,8 @@ mod mosquitto;
 mod mosquitto_acl;
 mod mosquitto_bridge;
 mod mosquitto_db;
+mod mosquitto_lines;
+mod mosquitto_listener;
 mod mosquitto_notes;
 mod sessions;
 

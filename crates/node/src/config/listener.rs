@@ -31,6 +31,9 @@ pub(crate) struct ListenerConfig {
     pub(crate) tls: Option<ListenerTls>,
     /// `identity_from`: the source of the client's username. Default: the User Name in CONNECT.
     pub(crate) identity_from: IdentityFrom,
+    /// `anonymous`: with `false`, this listener rejects anonymous clients. Default `true`, which
+    /// leaves the decision to `auth.anonymous`.
+    pub(crate) anonymous: bool,
 }
 
 /// The transport of a listener.
@@ -198,6 +201,7 @@ fn listener(
     let switch = [("off", false), ("v1v2", true)];
     let proxy_protocol = section.choice("proxy_protocol", "off", &switch, false);
     let tls = RawTlsConfig::read(&mut section);
+    let anonymous = section.boolean("anonymous", true);
     section.finish();
     let identity_from = tls.identity_from;
     let tls = tls.check(reader, index, kind, proxy_protocol);
@@ -220,6 +224,7 @@ fn listener(
         proxy_protocol,
         tls,
         identity_from,
+        anonymous,
     })
 }
 

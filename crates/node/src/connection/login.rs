@@ -5,7 +5,7 @@
 //! | an Authentication Method | SCRAM (`exchange`) |
 //! | otherwise, a TLS client certificate with an identity, or a bridge as its origin | the certificate |
 //! | a username or password, and users or JWT keys are configured | the JWT, if the password looks like one; otherwise the password file, the cluster's users, then `auth.http` |
-//! | anything else | `auth.anonymous` |
+//! | anything else | `auth.anonymous`, unless the listener has `anonymous = false` |
 //!
 //! Invalid credentials are rejected even if anonymous clients are allowed.
 
@@ -73,7 +73,7 @@ pub(super) fn method(
             LoginMethod::Password
         });
     }
-    if policy.admits_anonymous(origin.is_local) {
+    if origin.may_be_anonymous && policy.admits_anonymous(origin.is_local) {
         return Ok(LoginMethod::Anonymous);
     }
     Err(Refused::of(RejectCause::Anonymous))

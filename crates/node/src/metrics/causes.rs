@@ -347,6 +347,8 @@ impl CloseCause {
 pub(crate) enum LossCause {
     /// The ACL rules deny access to the publisher or the subscriber.
     Acl,
+    /// The broker to which a bridge forwards has rejected the message.
+    BridgeRejected,
     /// `limits.buffers_max_bytes` has been reached.
     BuffersFull,
     Disk,
@@ -387,6 +389,7 @@ impl LossCause {
                 ReasonCode::QuotaExceeded,
                 "this node is low on disk space",
             ),
+            Self::BridgeRejected => row("bridge_rejected", ReasonCode::Success, ""),
             Self::Expired => row("expired", ReasonCode::Success, ""),
             Self::MemoryHigh => row(
                 "memory_high",

@@ -19,6 +19,8 @@ pub(crate) struct Origin {
     /// Whether the client is on this host: the listener is bound to a loopback address or a Unix
     /// socket, and neither a PROXY header nor a WebSocket `Origin` header indicates otherwise.
     pub(crate) is_local: bool,
+    /// Whether the listener leaves anonymous access to `auth.anonymous`, instead of denying it.
+    pub(crate) may_be_anonymous: bool,
     /// The identity in the client certificate, if the listener's `identity_from` selects one. The
     /// broker or the proxy has verified the certificate.
     pub(crate) certificate_identity: Option<Arc<str>>,
@@ -36,6 +38,7 @@ impl Origin {
             listener: "bridge".into(),
             since: Instant::now(),
             is_local: true,
+            may_be_anonymous: false,
             certificate_identity: Some(format!("bridge:{name}").into()),
             certificate: None,
             is_bridge: true,

@@ -1,16 +1,22 @@
 //! Converts mosquitto.conf to holdfast.toml, line by line.
+//!
+//! The result behaves as Mosquitto did, or is more restrictive and has a note that says how.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::mosquitto_bridge::Bridge;
-use super::mosquitto_notes::{Note, Warning};
+use super::mosquitto_lines::{Line, boolean, lines};
+use super::mosquitto_listener::{Access, Listener, common_file};
+use super::mosquitto_notes::{Note, Protection, Warning};
 use super::{ImportError, mosquitto_acl};
 use crate::base::text_file;
 
-/// Maximum nesting depth of `include_dir`; deeper files are skipped.
-const INCLUDE_DEPTH_MAX: usize = 8;
+/// The range and the default of `mqtt.max_packet_size`.
+const PACKET_BYTES_MIN: u64 = 1 << 10;
+const PACKET_BYTES_MAX: u64 = 256 << 20;
+const PACKET_BYTES_DEFAULT: u64 = 1 << 20;
 
 /// The result of a conversion.
 #[derive(Debug, Default)]
@@ -24,58 +30,22 @@ pub(super) struct Converted {
 /// The keys of one TOML table, with their values in TOML syntax.
 pub(super) type Keys = BTreeMap<&'static str, String>;
 
-/// A configuration line and its location.
-#[derive(Clone, Debug)]
-struct Line {
-    file: String,
-    number: usize,
-    text: String,
-}
-
 /// The settings collected so far.
 #[derive(Debug, Default)]
 struct Converter {
     notes: Vec<Note>,
     sections: BTreeMap<&'static str, Keys>,
-    /// Listener options that precede the first `listener` line.
-    default_listener: Keys,
-    listeners: Vec<Keys>,
+    /// Has the listener options that precede the first `listener` line.
+    default_listener: Listener,
+    listeners: Vec<Listener>,
     bridges: Vec<Bridge>,
-    acl_file: Option<(PathBuf, Line)>,
-    anonymous: Option<bool>,
-}
-
-/// Reads the lines of a configuration file, expanding `include_dir`.
-fn lines(path: &Path, depth: usize) -> Result<Vec<Line>, ImportError> {
-    let unreadable = |path: &Path, source| ImportError::Read {
-        path: path.to_owned(),
-        source,
-    };
-    let text = text_file::read(path).map_err(|error| unreadable(path, error))?;
-    let mut lines = Vec::new();
-    for (number, text) in text_file::lines(&text) {
-        let words = text.split_once(char::is_whitespace);
-        let Some(("include_dir", directory)) = words else {
-            let file = path.display().to_string();
-            let text = text.to_owned();
-            lines.push(Line { file, number, text });
-            continue;
-        };
-        let directory = Path::new(directory.trim());
-        let entries = std::fs::read_dir(directory).map_err(|error| unreadable(directory, error))?;
-        let files = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        let mut files: Vec<PathBuf> = files
-            .filter(|file| {
-                file.extension()
-                    .is_some_and(|extension| extension == "conf")
-            })
-            .collect();
-        files.sort();
-        for file in files.iter().filter(|_| depth < INCLUDE_DEPTH_MAX) {
-            lines.extend(self::lines(file, depth.saturating_add(1))?);
-        }
-    }
-    Ok(lines)
+    /// The access settings of all listeners.
+    access: Access,
+    has_access_per_listener: bool,
+    /// The lowest of the limits that were given.
+    packet_bytes: Option<u64>,
+    max_qos: Option<u64>,
+    queue_bytes: Option<u64>,
 }
 
 /// Converts a Mosquitto configuration. `to` is the directory for the password files.
@@ -85,38 +55,25 @@ fn lines(path: &Path, depth: usize) -> Result<Vec<Line>, ImportError> {
 pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> {
     let mut converter = Converter::default();
     for line in lines(path, 0)? {
-        let (name, value) = line
-            .text
-            .split_once(char::is_whitespace)
-            .unwrap_or((&line.text, ""));
-        let value = value.trim();
-        if let Err(warning) = converter.convert_line(name, value, &line) {
-            let is_secret = name.contains("password") && name != "password_file";
-            converter.notes.push(Note {
-                text: if is_secret {
-                    name.to_owned()
-                } else {
-                    line.text.clone()
-                },
-                file: line.file.clone(),
-                line: line.number,
-                warning,
-            });
+        if let Err(warning) = converter.convert_line(&line) {
+            converter.notes.push(line.note(warning));
         }
     }
-    let rules = match converter.acl_file.take() {
+    converter.convert_sizes(path);
+    let rules = match converter.convert_access() {
         None => String::new(),
-        Some((path, line)) => {
-            let text = text_file::read(&path).map_err(|source| ImportError::ReadAcl {
-                file: line.file,
+        Some(line) => {
+            let path = Path::new(line.option().1);
+            let text = text_file::read(path).map_err(|source| ImportError::ReadAcl {
+                file: line.file.clone(),
                 line: line.number,
-                path: path.clone(),
+                path: path.to_owned(),
                 source,
             })?;
             // With an ACL file, Mosquitto denies everything, even if the file has no rules.
             converter.set("auth", "acl_default", quoted("deny"));
             converter.set("auth", "acl_wide_subscriptions", quoted("filter"));
-            mosquitto_acl::convert(&path, &text, &mut converter.notes)
+            mosquitto_acl::convert(path, &text, &mut converter.notes)
         }
     };
     Ok(converter.finish(&rules, to))
@@ -132,73 +89,68 @@ impl Converter {
         self.sections.entry(section).or_default().insert(key, value);
     }
 
-    /// Sets a key of `[auth]`. It applies to all listeners, so the first value wins.
-    fn set_once(&mut self, key: &'static str, value: &str) -> Result<(), Warning> {
-        let auth = self.sections.entry("auth").or_default();
-        match auth.get(key) {
-            Some(known) if *known != quoted(value) => Err(Warning::ConflictingFile),
-            Some(_) => Ok(()),
-            None => {
-                auth.insert(key, quoted(value));
-                Ok(())
-            }
-        }
-    }
-
-    /// Returns the listener that the current line configures.
-    fn listener(&mut self) -> &mut Keys {
-        self.listeners
-            .last_mut()
-            .unwrap_or(&mut self.default_listener)
-    }
-
     /// Converts one line of the configuration.
     ///
     /// # Errors
     /// The line has no exact equivalent.
-    fn convert_line(&mut self, name: &str, value: &str, line: &Line) -> Result<(), Warning> {
-        if name == "connection" {
-            self.bridges.push(Bridge::new(value));
-            return Ok(());
-        }
-        if let Some(bridge) = self.bridges.last_mut()
-            && let Some(result) = bridge.convert_line(name, value)
-        {
+    fn convert_line(&mut self, line: &Line) -> Result<(), Warning> {
+        let listener = (self.listeners.last_mut()).unwrap_or(&mut self.default_listener);
+        let access = if self.has_access_per_listener {
+            &mut listener.access
+        } else {
+            &mut self.access
+        };
+        let converted = (access.convert_line(line))
+            .or_else(|| listener.convert_line(line))
+            .or_else(|| self.bridges.last_mut()?.convert_line(line));
+        if let Some(result) = converted {
             return result;
         }
-        if let Some(result) = self.convert_listener_line(name, value) {
-            return result;
+        match line.option() {
+            ("connection", _) => self.bridges.push(Bridge::new(line)),
+            ("listener", _) => self.listeners.push(Listener::new(line)),
+            ("port" | "bind_address", _) => self.default_listener.set_address(line),
+            ("per_listener_settings", value) => self.has_access_per_listener = boolean(value)?,
+            ("clientid_prefixes", _) => self.access.lose(line, Protection::Prefix),
+            ("global_plugin", _) => self.access.lose(line, Protection::Plugin),
+            (name, value) => return self.convert_setting(name, value),
         }
+        Ok(())
+    }
+
+    /// Converts an option that applies to the whole broker in Holdfast.
+    fn convert_setting(&mut self, name: &str, value: &str) -> Result<(), Warning> {
+        let lowest = |before: Option<u64>, now: u64| Some(before.map_or(now, |it| it.min(now)));
         match name {
-            "allow_anonymous" => {
-                let (before, now) = (self.anonymous, value == "true");
-                // Anonymous access is enabled only if no listener disables it.
-                self.anonymous = Some(now && before != Some(false));
-                if before.is_some_and(|before| before != now) {
-                    return Err(Warning::ConflictingAnonymous);
+            "max_inflight_messages" => {
+                self.set("limits", "inflight_max", limit(value, 65_535)?.to_string());
+            }
+            "max_queued_messages" => {
+                let messages = limit(value, 1_000_000_000)?;
+                self.set("limits", "queue_max_messages", messages.to_string());
+            }
+            "max_queued_bytes" => self.queue_bytes = Some(limit(value, 1 << 40)?),
+            "max_packet_size" | "message_size_limit" => match number(value)? {
+                0 => {}
+                bytes => {
+                    let allowed = bytes.clamp(PACKET_BYTES_MIN, PACKET_BYTES_MAX);
+                    self.packet_bytes = lowest(self.packet_bytes, allowed);
+                    if bytes < allowed {
+                        return Err(Warning::PacketSizeRaised);
+                    }
+                }
+            },
+            "max_topic_alias" => {
+                let aliases = number(value)?.min(65_535);
+                self.set("mqtt", "topic_alias_maximum", aliases.to_string());
+            }
+            "max_qos" => {
+                self.max_qos = lowest(self.max_qos, number(value)?);
+                if self.listeners.len() > 1 {
+                    return Err(Warning::LowestQos);
                 }
             }
-            "password_file" => self.set_once("password_file", value)?,
-            "acl_file"
-                if self
-                    .acl_file
-                    .as_ref()
-                    .is_some_and(|(path, _)| path != Path::new(value)) =>
-            {
-                return Err(Warning::ConflictingFile);
-            }
-            "acl_file" => self.acl_file = Some((PathBuf::from(value), line.clone())),
-            "max_inflight_messages" => self.set_limit("limits", "inflight_max", value, 65_535)?,
-            "max_queued_messages" => {
-                self.set_limit("limits", "queue_max_messages", value, 1_000_000_000)?
-            }
-            "max_queued_bytes" => self.set_limit("limits", "queue_max_bytes", value, 1 << 40)?,
-            "max_packet_size" | "message_size_limit" => {
-                self.set_limit("mqtt", "max_packet_size", value, 268_435_460)?;
-            }
-            "max_topic_alias" => self.set_limit("mqtt", "topic_alias_maximum", value, 65_535)?,
-            "max_qos" => self.set("mqtt", "max_qos", value.to_owned()),
-            "retain_available" => self.set("mqtt", "retain_available", value.to_owned()),
+            "retain_available" => self.set("mqtt", "retain_available", boolean(value)?.to_string()),
             "max_keepalive" => self.set("mqtt", "keep_alive_max", quoted(&format!("{value}s"))),
             "persistent_client_expiration" => {
                 self.set("mqtt", "session_expiry_max", quoted(&expiration(value)?));
@@ -210,78 +162,65 @@ impl Converter {
         Ok(())
     }
 
-    /// Converts a listener option. Returns `None` if `name` is not one.
-    fn convert_listener_line(&mut self, name: &str, value: &str) -> Option<Result<(), Warning>> {
-        match name {
-            "listener" => {
-                let mut words = value.split_whitespace();
-                let port = words.next().unwrap_or_default();
-                let host = words.next();
-                let bind = match (port, host) {
-                    ("0", Some(path)) => format!("unix:{path}"),
-                    (port, None) => format!("0.0.0.0:{port}"),
-                    (port, Some(host)) if host.contains(':') => format!("[{host}]:{port}"),
-                    (port, Some(host)) => format!("{host}:{port}"),
-                };
-                let mut keys = Keys::new();
-                if let Some(path) = bind.strip_prefix("unix:") {
-                    keys.insert("kind", quoted("unix"));
-                    keys.insert("bind", quoted(path));
-                } else {
-                    keys.insert("bind", quoted(&bind));
-                }
-                self.listeners.push(keys);
-            }
-            "port" => {
-                let bind = quoted(&format!("0.0.0.0:{value}"));
-                self.listener().insert("bind", bind);
-            }
-            "protocol" if value == "websockets" => {
-                self.listener().insert("kind", quoted("ws"));
-            }
-            "protocol" => {}
-            "certfile" => drop(self.listener().insert("cert", quoted(value))),
-            "keyfile" => drop(self.listener().insert("key", quoted(value))),
-            "cafile" => drop(self.listener().insert("client_ca", quoted(value))),
-            "crlfile" => drop(self.listener().insert("crl", quoted(value))),
-            "require_certificate" if value == "true" => {
-                self.listener().insert("client_cert", quoted("required"));
-            }
-            "require_certificate" => {}
-            "use_identity_as_username" if value == "true" => {
-                self.listener().insert("identity_from", quoted("cert_cn"));
-            }
-            "use_identity_as_username" => {}
-            "max_connections" if value == "-1" => {}
-            "max_connections" => drop(self.listener().insert("max_connections", value.to_owned())),
-            _ => return None,
+    /// Sets the limits that several lines may contribute to.
+    fn convert_sizes(&mut self, path: &Path) {
+        match self.packet_bytes {
+            Some(bytes) => self.set("mqtt", "max_packet_size", bytes.to_string()),
+            None => self.notes.push(Note {
+                file: path.display().to_string(),
+                line: 1,
+                text: "no max_packet_size".to_owned(),
+                warning: Warning::PacketSizeDefault,
+            }),
         }
-        Some(Ok(()))
+        if let Some(bytes) = self.queue_bytes {
+            // A queue must hold the largest message.
+            let bytes = bytes.max(self.packet_bytes.unwrap_or(PACKET_BYTES_DEFAULT));
+            self.set("limits", "queue_max_bytes", bytes.to_string());
+        }
+        if let Some(qos) = self.max_qos {
+            self.set("mqtt", "max_qos", qos.to_string());
+        }
     }
 
-    /// Sets a limit, capped at `max`. In Mosquitto, 0 means unlimited.
-    fn set_limit(
-        &mut self,
-        section: &'static str,
-        key: &'static str,
-        value: &str,
-        max: u64,
-    ) -> Result<(), Warning> {
-        let number: u64 = value.parse().map_err(|_error| Warning::InvalidNumber)?;
-        let number = if number == 0 { max } else { number.min(max) };
-        self.set(section, key, number.to_string());
-        Ok(())
+    /// Merges the access settings of the listeners. Returns the line that names the ACL file.
+    fn convert_access(&mut self) -> Option<Line> {
+        let default = std::mem::take(&mut self.default_listener);
+        if default.line.is_some() || self.listeners.is_empty() {
+            self.listeners.insert(0, default);
+        }
+        for listener in &mut self.listeners {
+            listener.complete(&self.access);
+        }
+        let acl_file = common_file(&mut self.listeners, |access| access.acl_file.as_ref());
+        let passwords = common_file(&mut self.listeners, |access| access.password_file.as_ref());
+        for listener in self.listeners.iter_mut().filter(|it| it.is_enabled()) {
+            let Some(line) = listener.line.clone() else {
+                continue;
+            };
+            let lacks_passwords = passwords.is_some() && listener.access.password_file.is_none();
+            if lacks_passwords && listener.needs_password() {
+                listener.access.lose(&line, Protection::NoUsers);
+            } else if lacks_passwords || (acl_file.is_some() && listener.access.acl_file.is_none())
+            {
+                self.notes.push(line.note(Warning::SharedAccess));
+            }
+        }
+        match (&passwords, &acl_file) {
+            (Some(line), _) => self.set("auth", "password_file", quoted(line.option().1)),
+            (None, Some(line)) => self.notes.push(line.note(Warning::UnverifiedUsers)),
+            (None, None) => {}
+        }
+        acl_file
     }
 
     fn finish(mut self, rules: &str, to: &Path) -> Converted {
-        if self.default_listener.contains_key("bind") {
-            self.listeners.insert(0, self.default_listener.clone());
-        }
-        let anonymous = match self.anonymous {
-            Some(anonymous) => anonymous.to_string(),
-            // The default of Mosquitto 2.
-            None if !self.listeners.is_empty() => "false".to_owned(),
-            None => quoted("loopback"),
+        let mut enabled = self.listeners.iter().filter(|it| it.is_enabled());
+        let open = enabled.find(|listener| listener.allows_anonymous());
+        let is_open = open.is_some();
+        let anonymous = match open {
+            Some(listener) if listener.line.is_none() => quoted("loopback"),
+            Some(_) | None => is_open.to_string(),
         };
         self.set("auth", "anonymous", anonymous);
         let mut toml = String::from(
@@ -290,38 +229,63 @@ impl Converter {
         for (section, keys) in &self.sections {
             table(&mut toml, &format!("[{section}]"), keys);
         }
-        for (number, mut keys) in (1..).zip(self.listeners) {
-            let kind = keys.get("kind").map(String::as_str);
-            let has_tls = keys.contains_key("cert");
-            let kind = match (kind, has_tls) {
-                (Some("\"ws\""), true) => "wss",
-                (Some("\"ws\""), false) => "ws",
-                (Some(_), _) => "unix",
-                (None, true) => "mqtts",
-                (None, false) => "mqtt",
-            };
-            // Mosquitto requests a client certificate only if it is required.
-            if !has_tls || !keys.contains_key("client_cert") {
-                for key in ["client_ca", "crl", "client_cert", "identity_from"] {
-                    keys.remove(key);
+        let mut lost: Vec<Note> = Vec::new();
+        let mut add = |toml: &mut String, heading: &str, keys: &Keys, reasons: Vec<Note>| {
+            table_unless(toml, heading, keys, &reasons);
+            for reason in reasons {
+                if !lost.contains(&reason) {
+                    lost.push(reason);
                 }
             }
-            keys.insert("kind", quoted(kind));
-            keys.insert("name", quoted(&format!("{kind}-{number}")));
-            table(&mut toml, "[[listener]]", &keys);
+        };
+        for (number, listener) in (1..).zip(self.listeners) {
+            let reasons = listener.access.lost.clone();
+            let keys = listener.finish(number, is_open);
+            add(&mut toml, "[[listener]]", &keys, reasons);
         }
         toml.push_str(rules);
         let mut secrets = Vec::new();
         for bridge in self.bridges {
+            self.notes.extend(bridge.version_note());
+            let reasons = bridge.lost.clone();
             let (keys, secret) = bridge.finish(to);
             secrets.extend(secret);
-            table(&mut toml, "[[bridge]]", &keys);
+            add(&mut toml, "[[bridge]]", &keys, reasons);
         }
+        lost.append(&mut self.notes);
         Converted {
             toml,
-            notes: self.notes,
+            notes: lost,
             secrets,
         }
+    }
+}
+
+fn number(value: &str) -> Result<u64, Warning> {
+    value.parse().map_err(|_error| Warning::InvalidNumber)
+}
+
+/// Parses a limit, capped at `max`. In Mosquitto, 0 means unlimited.
+fn limit(value: &str, max: u64) -> Result<u64, Warning> {
+    Ok(match number(value)? {
+        0 => max,
+        number => number.min(max),
+    })
+}
+
+/// Appends a table, as a comment if there are reasons to disable it.
+fn table_unless(toml: &mut String, heading: &str, keys: &Keys, reasons: &[Note]) {
+    if reasons.is_empty() {
+        return table(toml, heading, keys);
+    }
+    let mut text = String::new();
+    for reason in reasons {
+        write!(text, "\n{}", reason.warning).ok();
+    }
+    table(&mut text, heading, keys);
+    for line in text.lines() {
+        let prefix = if line.is_empty() { "" } else { "# " };
+        writeln!(toml, "{prefix}{line}").ok();
     }
 }
 
@@ -353,111 +317,4 @@ fn expiration(value: &str) -> Result<String, Warning> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::{Bind, Loaded, Sources};
-
-    /// Converts `text` and loads the result. Returns it with its TOML and the warnings by line.
-    fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("mosquitto.conf");
-        std::fs::write(&path, text).unwrap();
-        let converted = convert(&path, Path::new("")).unwrap();
-        let file = directory.path().join("holdfast.toml");
-        std::fs::write(&file, &converted.toml).unwrap();
-        let sources = Sources {
-            file: Some(file),
-            ..Sources::default()
-        };
-        let loaded = Loaded::load(&sources);
-        let loaded = loaded.unwrap_or_else(|error| panic!("{error}\n{}", converted.toml));
-        let notes = converted.notes.into_iter();
-        (
-            loaded,
-            converted.toml,
-            notes.map(|note| (note.line, note.warning)).collect(),
-        )
-    }
-
-    #[test]
-    fn a_simple_configuration_converts_with_one_note() {
-        let (loaded, _, notes) = converted(
-            "persistence_location /mosquitto/data/\nlistener 1883\nlistener 9001\nprotocol websockets\nallow_anonymous true\n",
-        );
-        assert_eq!(notes.len(), 1, "{notes:?}");
-        let kinds: Vec<String> = loaded
-            .config
-            .listeners
-            .iter()
-            .map(|one| one.name.clone())
-            .collect();
-        assert_eq!(kinds, ["mqtt-1", "ws-2"]);
-        assert!(
-            loaded
-                .config
-                .listeners
-                .iter()
-                .all(|one| !one.bind.is_loopback())
-        );
-    }
-
-    #[test]
-    fn per_listener_settings_are_merged_without_widening_access() {
-        let (loaded, toml, notes) = converted(
-            "per_listener_settings true\nlistener 1883 127.0.0.1\nallow_anonymous true\nlistener 8883\nallow_anonymous false\npassword_file /a\ncertfile /c\nkeyfile /k\ncafile /ca\nrequire_certificate false\nlistener 0 /run/m.sock\npassword_file /b\n",
-        );
-        let lines: Vec<usize> = notes.iter().map(|(line, _)| *line).collect();
-        assert_eq!(lines, [1, 5, 12], "{notes:?}");
-        assert_eq!(
-            loaded.config.auth.anonymous,
-            crate::config::AnonymousAccess::Never
-        );
-        assert!(
-            toml.contains("password_file = \"/a\"") && !toml.contains("client_ca"),
-            "{toml}"
-        );
-        assert!(matches!(loaded.config.listeners[2].bind, Bind::Path(_)));
-    }
-
-    #[test]
-    fn an_acl_file_is_converted_without_widening_access() {
-        let converted_acl = |text: &str| {
-            let file = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(file.path(), text).unwrap();
-            converted(&format!("acl_file {}\n", file.path().display())).1
-        };
-        assert!(converted_acl("# no rules\n").contains("acl_default = \"deny\""));
-        let toml = converted_acl("user a\ntopic all/#\nuser b\nuser a\ntopic deny all/secret\n");
-        assert!(toml.find("all/secret").unwrap() < toml.find("all/#").unwrap());
-        assert!(converted_acl("pattern #\npattern deny of-%u/#\n").contains("of-%u/#"));
-    }
-
-    #[test]
-    fn a_crl_is_converted_where_client_certificates_are_required() {
-        let tls = "certfile /c\nkeyfile /k\ncafile /ca\ncrlfile /crl\n";
-        let (loaded, _, notes) = converted(&format!(
-            "listener 8883\n{tls}require_certificate true\nlistener 8884\n{tls}"
-        ));
-        assert!(notes.is_empty(), "{notes:?}");
-        let crl = |index: usize| loaded.config.listeners[index].tls.clone().unwrap().crl;
-        assert_eq!((crl(0), crl(1)), (Some(PathBuf::from("/crl")), None));
-    }
-
-    #[test]
-    fn a_tls_bridge_is_converted() {
-        let (loaded, _, notes) = converted(
-            "connection cloud up\naddress example.com:8883\nbridge_protocol_version mqttv311\nbridge_insecure false\nbridge_cafile /ca.pem\nbridge_certfile /c.pem\nbridge_keyfile /k.pem\nclientid plant\nnotifications false\ntopic \"\" out 1 devices/a/telemetry iot/v1/telemetry\ntopic cmd/# in\n",
-        );
-        assert_eq!(notes.len(), 1, "{notes:?}");
-        let bridge = &loaded.config.bridges[0];
-        assert_eq!(
-            (bridge.name.as_str(), bridge.url.expose()),
-            ("cloud-up", "mqtts://example.com:8883")
-        );
-        assert_eq!(
-            (bridge.topics.len(), bridge.client_id.as_str()),
-            (2, "plant")
-        );
-        assert_eq!(bridge.topics[1].qos, codec::Qos::AtMostOnce);
-    }
-}
+mod tests;

@@ -19,6 +19,7 @@ struct Group {
 /// `pattern` rules, which apply to all clients.
 pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String {
     let mut who = "anonymous".to_owned();
+    let mut is_wildcard = false;
     let mut users = Group::default();
     let mut patterns = Group::default();
     for (line, text) in text_file::lines(text) {
@@ -34,35 +35,31 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
         let rest = rest.trim();
         match word {
             "user" => {
-                who = format!("user:{}", rest.replace('*', "?"));
-                if rest.contains('*') {
+                who = format!("user:{rest}");
+                is_wildcard = rest.contains('*');
+                if is_wildcard {
                     note(Warning::AclWildcardUser);
-                    who.clear();
                 }
             }
             "topic" | "pattern" => {
-                let is_pattern = word == "pattern";
-                if let Some(warning) = placeholder_mismatch(is_pattern, rest) {
-                    note(warning);
-                    continue;
-                }
-                let who = if is_pattern { "all" } else { &who };
-                let Some(rule) = rule(who, rest) else {
+                let (who, group) = match word {
+                    "pattern" => ("all", &mut patterns),
+                    _ => (who.as_str(), &mut users),
+                };
+                let Some(mut rule) = rule(who, rest) else {
                     note(Warning::AclRule);
                     continue;
                 };
-                let group = if is_pattern {
-                    &mut patterns
-                } else {
-                    &mut users
-                };
-                if !who.is_empty() {
-                    let rules = if rule.deny.is_empty() {
-                        &mut group.allowed
-                    } else {
-                        &mut group.denied
-                    };
-                    rules.push(rule);
+                let is_literal = word == "topic" && has_placeholder(rest);
+                if is_literal {
+                    note(Warning::AclLiteralPlaceholder);
+                    rule.topics = rule.topics.iter().map(|topic| widened(topic)).collect();
+                }
+                // Skipping a deny rule would widen access.
+                if !rule.deny.is_empty() {
+                    group.denied.push(rule);
+                } else if word == "pattern" || !(is_literal || is_wildcard) {
+                    group.allowed.push(rule);
                 }
             }
             _ => note(Warning::AclKeyword),
@@ -77,22 +74,15 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
     toml
 }
 
-/// Returns a warning if `%c` or `%u` would have a different meaning in Holdfast.
-fn placeholder_mismatch(is_pattern: bool, text: &str) -> Option<Warning> {
-    let names = ["%c", "%u"];
-    let is_within = |level: &str| {
-        names
-            .iter()
-            .any(|name| level.contains(name) && level != *name)
-    };
-    if !is_pattern && names.iter().any(|name| text.contains(name)) {
-        return Some(Warning::AclLiteralPlaceholder);
-    }
-    let topic = text.rsplit(char::is_whitespace).next().unwrap_or_default();
-    // Mosquitto 2.0 expands them within a level, so skipping a deny rule would widen access.
-    let is_deny = text.split_whitespace().next() == Some("deny");
-    let is_partial = is_pattern && !is_deny && topic.split('/').any(is_within);
-    is_partial.then_some(Warning::AclPartialPlaceholder)
+fn has_placeholder(text: &str) -> bool {
+    text.contains("%c") || text.contains("%u")
+}
+
+/// Replaces each level that contains a placeholder with `+`.
+fn widened(topic: &str) -> String {
+    let levels = topic.split('/');
+    let levels = levels.map(|level| if has_placeholder(level) { "+" } else { level });
+    levels.collect::<Vec<_>>().join("/")
 }
 
 fn rule(who: &str, text: &str) -> Option<RuleText> {
@@ -111,8 +101,7 @@ fn rule(who: &str, text: &str) -> Option<RuleText> {
         deny: words(deny),
         topics: vec![topic.trim().to_owned()],
     };
-    let is_valid = who.is_empty() || AclRule::parse(&rule).is_ok();
-    is_valid.then_some(rule)
+    AclRule::parse(&rule).is_ok().then_some(rule)
 }
 
 fn keys(rule: &RuleText) -> Keys {

@@ -1,7 +1,8 @@
 //! Converts a Mosquitto bridge to a `[[bridge]]` table.
 
 use super::mosquitto::{Keys, quoted};
-use super::mosquitto_notes::Warning;
+use super::mosquitto_lines::{Line, boolean};
+use super::mosquitto_notes::{Note, Protection, Warning};
 
 /// The settings of one bridge collected so far.
 #[derive(Debug, Default)]
@@ -10,11 +11,17 @@ pub(super) struct Bridge {
     address: String,
     topics: Vec<String>,
     password: Option<String>,
+    has_tls: bool,
+    /// The `connection` line, until a protocol version is given.
+    unversioned: Option<Line>,
+    /// The protections that Holdfast cannot provide.
+    pub(super) lost: Vec<Note>,
     keys: Keys,
 }
 
 impl Bridge {
-    pub(super) fn new(name: &str) -> Self {
+    pub(super) fn new(line: &Line) -> Self {
+        let (_, name) = line.option();
         let sanitize = |letter: char| {
             if letter.is_ascii_alphanumeric() {
                 letter
@@ -24,12 +31,18 @@ impl Bridge {
         };
         Self {
             name: name.chars().take(64).map(sanitize).collect(),
+            unversioned: Some(line.clone()),
             ..Self::default()
         }
     }
 
-    /// Converts a bridge option. Returns `None` if `name` is not one.
-    pub(super) fn convert_line(&mut self, name: &str, value: &str) -> Option<Result<(), Warning>> {
+    /// Converts a bridge option. Returns `None` if the line is not one.
+    pub(super) fn convert_line(&mut self, line: &Line) -> Option<Result<(), Warning>> {
+        let (name, value) = line.option();
+        self.has_tls |= ["bridge_cafile", "bridge_capath", "bridge_certfile"].contains(&name);
+        self.unversioned
+            .take_if(|_| name == "bridge_protocol_version");
+        let mut lose = |protection| self.lost.push(line.note(Warning::Disabled(protection)));
         match name {
             "address" | "addresses" => {
                 let mut addresses = value.split_whitespace();
@@ -58,6 +71,9 @@ impl Bridge {
                 return Some(Err(Warning::BridgeVersion));
             }
             "bridge_protocol_version" => {}
+            "bridge_psk" => lose(Protection::PreSharedKey),
+            "bridge_require_ocsp" if boolean(value) != Ok(false) => lose(Protection::Ocsp),
+            "bridge_tls_version" if value == "tlsv1.3" => lose(Protection::TlsVersion),
             "cleansession"
             | "try_private"
             | "start_type"
@@ -72,12 +88,12 @@ impl Bridge {
             | "bridge_tls_version" => {
                 return Some(Err(Warning::BridgeAlwaysActive));
             }
-            "bridge_insecure" if value == "true" => {
+            "bridge_insecure" if boolean(value) == Ok(true) => {
                 return Some(Err(Warning::BridgeInsecure));
             }
             // Without a CA file, the bridge uses the system trust store.
             "bridge_capath" | "bridge_insecure" => {}
-            "notifications" if value == "false" => {}
+            "notifications" if boolean(value) == Ok(false) => {}
             "notifications" | "notifications_local_only" | "notification_topic" => {
                 return Some(Err(Warning::BridgeNotifications));
             }
@@ -89,20 +105,22 @@ impl Bridge {
         Some(Ok(()))
     }
 
+    /// Returns a note if the bridge relied on Mosquitto's default protocol version, 3.1.1.
+    pub(super) fn version_note(&self) -> Option<Note> {
+        Some(self.unversioned.as_ref()?.note(Warning::BridgeVersion))
+    }
+
     /// Returns the keys of the table, and the name and content of the password file, if any.
     pub(super) fn finish(
         mut self,
         directory: &std::path::Path,
     ) -> (Keys, Option<(String, String)>) {
-        let (scheme, port) = if self.keys.contains_key("ca") || self.address.ends_with(":8883") {
-            ("mqtts", 8883)
-        } else {
-            ("mqtt", 1883)
-        };
+        let has_tls = self.has_tls || self.address.ends_with(":8883");
+        let scheme = if has_tls { "mqtts" } else { "mqtt" };
         let address = if self.address.contains(':') {
             self.address
         } else {
-            format!("{}:{port}", self.address)
+            format!("{}:1883", self.address)
         };
         self.keys.insert("name", quoted(&self.name));
         self.keys

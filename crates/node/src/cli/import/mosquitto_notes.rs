@@ -35,26 +35,31 @@ pub(super) enum Warning {
     PersistenceLocation,
     #[error("logs are written to standard error: see log.level and log.format")]
     Logging,
-    #[error("users and ACL rules apply to all listeners")]
-    PerListenerSettings,
+    #[error("invalid value: expected true or false")]
+    InvalidBoolean,
+    #[error("disabled: {0}")]
+    Disabled(Protection),
+    #[error("the password file and the ACL rules of the other listeners now apply to this one too")]
+    SharedAccess,
     #[error(
-        "skipped: another listener uses a different file, and users and ACL rules apply to all listeners"
+        "without a password file, usernames are ignored: only the rules for anonymous clients and \
+         for certificate identities apply"
     )]
-    ConflictingFile,
-    #[error("conflicts with another listener: anonymous access is disabled on all listeners")]
-    ConflictingAnonymous,
-    #[error("set the address in the listener's bind key instead")]
-    BindAddress,
-    #[error("plugins are not supported: see auth.http, auth.jwt and `holdfast users`")]
-    Plugin,
+    UnverifiedUsers,
+    #[error(
+        "packets are limited to 1 MiB instead of 256 MiB: raise mqtt.max_packet_size if needed"
+    )]
+    PacketSizeDefault,
+    #[error("raised to 1 KiB, the minimum of mqtt.max_packet_size")]
+    PacketSizeRaised,
+    #[error("the lowest value applies to all listeners")]
+    LowestQos,
     #[error("skipped: plugins are not supported")]
     PluginOption,
     #[error("pre-shared keys are not supported: use certificates")]
     PreSharedKey,
     #[error("not configurable: TLS 1.2 and 1.3 are always used, with secure cipher suites")]
     TlsParameters,
-    #[error("use ACL rules with %u and %c instead")]
-    Prefix,
     #[error("QoS 0 messages are not queued for offline clients")]
     QueueQos0,
     #[error("see limits.buffers_max_bytes and limits.memory_high")]
@@ -80,17 +85,40 @@ pub(super) enum Warning {
     AclKeyword,
     #[error("invalid ACL rule: expected [read|write|readwrite|deny] TOPIC")]
     AclRule,
-    #[error("the ACL rules of this user are skipped: * in the name would match other users")]
+    #[error(
+        "* in a username is a wildcard in Holdfast, so only the deny rules of this user are kept"
+    )]
     AclWildcardUser,
     #[error(
-        "skipped: Mosquitto treats %c and %u in a topic line as plain text, but Holdfast expands them"
+        "Mosquitto treats %c and %u in a topic line as plain text, but Holdfast expands them: an \
+         allow rule is skipped, and a deny rule has + for that level"
     )]
     AclLiteralPlaceholder,
-    #[error(
-        "skipped: Mosquitto expands %c and %u only as a whole topic level, but Holdfast also \
-         expands them within a level"
-    )]
-    AclPartialPlaceholder,
+}
+
+/// What protects a listener or a bridge in Mosquitto, and has no equivalent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Protection {
+    #[error("plugins are not supported: see auth.http, auth.jwt and `holdfast users`")]
+    Plugin,
+    #[error("pre-shared keys are not supported: use certificates")]
+    PreSharedKey,
+    #[error("client IDs and topics are not restricted this way: use ACL rules with %u and %c")]
+    Prefix,
+    #[error("the subject cannot be the username: use identity_from = \"cert_cn\" or \"cert_san\"")]
+    Subject,
+    #[error("client certificates need require_certificate, certfile and a cafile with all CAs")]
+    ClientCertificate,
+    #[error("set an IP address in the listener's bind key")]
+    Address,
+    #[error("TLS 1.2 cannot be turned off")]
+    TlsVersion,
+    #[error("OCSP is not supported")]
+    Ocsp,
+    #[error("another listener uses a different file, and one file applies to all: merge them")]
+    OwnFile,
+    #[error("the users of the other listeners could log in here, where none could before")]
+    NoUsers,
 }
 
 impl Warning {
@@ -107,19 +135,18 @@ impl Warning {
             | "websockets_log_level"
             | "websockets_headers_size"
             | "allow_duplicate_messages"
-            | "upgrade_outgoing_qos"
-            | "socket_domain" => Self::NotNeeded,
+            | "upgrade_outgoing_qos" => Self::NotNeeded,
             "log_dest"
             | "log_type"
             | "log_timestamp"
             | "log_timestamp_format"
             | "log_facility"
             | "connection_messages" => Self::Logging,
-            "per_listener_settings" => Self::PerListenerSettings,
-            "bind_address" | "bind_interface" => Self::BindAddress,
-            "plugin" | "auth_plugin" | "global_plugin" => Self::Plugin,
-            "psk_file" | "psk_hint" | "use_psk" => Self::PreSharedKey,
-            "capath" | "use_subject_as_username" | "use_username_as_clientid" => Self::Unsupported,
+            "psk_file" | "use_psk" => Self::PreSharedKey,
+            "capath"
+            | "auto_id_prefix"
+            | "check_retain_source"
+            | "auth_plugin_deny_special_chars" => Self::Unsupported,
             "tls_version"
             | "ciphers"
             | "ciphers_tls1.3"
@@ -127,7 +154,6 @@ impl Warning {
             | "tls_engine"
             | "tls_keyform"
             | "tls_engine_kpass_sha1" => Self::TlsParameters,
-            "mount_point" | "clientid_prefixes" | "auto_id_prefix" => Self::Prefix,
             "queue_qos0_messages" => Self::QueueQos0,
             "max_inflight_bytes" | "memory_limit" => Self::MemoryLimit,
             "allow_zero_length_clientid" => Self::EmptyClientId,

@@ -1,0 +1,207 @@
+//! Tests of the conversion of mosquitto.conf.
+
+use std::path::PathBuf;
+
+use super::*;
+use crate::config::{AnonymousAccess, Bind, Loaded, Sources};
+
+/// Converts `text` and loads the result. Returns it with its TOML and the warnings by line.
+fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("mosquitto.conf");
+    std::fs::write(&path, text).unwrap();
+    let converted = convert(&path, Path::new("")).unwrap();
+    let file = directory.path().join("holdfast.toml");
+    std::fs::write(&file, &converted.toml).unwrap();
+    let sources = Sources {
+        file: Some(file),
+        ..Sources::default()
+    };
+    let loaded = Loaded::load(&sources);
+    let loaded = loaded.unwrap_or_else(|error| panic!("{error}\n{}", converted.toml));
+    let notes = converted.notes.into_iter();
+    (
+        loaded,
+        converted.toml,
+        notes.map(|note| (note.line, note.warning)).collect(),
+    )
+}
+
+#[test]
+fn a_simple_configuration_converts_with_one_note() {
+    let (loaded, _, notes) = converted(
+        "max_packet_size 4096\npersistence_location /mosquitto/data/\nlistener 1883\nlistener 9001\nprotocol websockets\nallow_anonymous true\n",
+    );
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    let kinds: Vec<String> = loaded
+        .config
+        .listeners
+        .iter()
+        .map(|one| one.name.clone())
+        .collect();
+    assert_eq!(kinds, ["mqtt-1", "ws-2"]);
+    assert!(
+        loaded
+            .config
+            .listeners
+            .iter()
+            .all(|one| !one.bind.is_loopback())
+    );
+}
+
+#[test]
+fn per_listener_settings_are_merged_without_widening_access() {
+    let (loaded, toml, notes) = converted(
+        "per_listener_settings true\nlistener 1883 127.0.0.1\nallow_anonymous true\nlistener 8883\nallow_anonymous false\npassword_file /a\ncertfile /c\nkeyfile /k\ncafile /ca\nrequire_certificate false\nlistener 0 /run/m.sock\npassword_file /a\nlistener 1\npassword_file /b\nlistener 2\n",
+    );
+    let lines: Vec<usize> = notes.iter().map(|(line, _)| *line).collect();
+    assert_eq!(lines, [14, 15, 1, 2], "{notes:?}");
+    let listeners = loaded.config.listeners.iter();
+    let anonymous: Vec<bool> = listeners.map(|listener| listener.anonymous).collect();
+    assert_eq!(anonymous, [true, false, false]);
+    assert!(
+        toml.contains("password_file = \"/a\"") && !toml.contains("client_ca"),
+        "{toml}"
+    );
+    assert!(matches!(loaded.config.listeners[2].bind, Bind::Path(_)));
+}
+
+#[test]
+fn an_acl_file_is_converted_without_widening_access() {
+    let converted_acl = |text: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        converted(&format!("acl_file {}\n", file.path().display())).1
+    };
+    assert!(converted_acl("# no rules\n").contains("acl_default = \"deny\""));
+    let toml = converted_acl("user a\ntopic all/#\nuser b\nuser a\ntopic deny all/secret\n");
+    assert!(toml.find("all/secret").unwrap() < toml.find("all/#").unwrap());
+    assert!(converted_acl("pattern #\npattern deny of-%u/#\n").contains("of-%u/#"));
+    assert!(converted_acl("pattern readwrite home-%u/#\n").contains("home-%u/#"));
+    assert!(converted_acl("topic a/#\ntopic deny a/x%u\n").contains("\"a/+\""));
+    assert!(converted_acl("user a*\ntopic deny x\npattern #\n").contains("user:a*"));
+}
+
+#[test]
+fn a_crl_is_converted_where_client_certificates_are_required() {
+    let tls = "certfile /c\nkeyfile /k\ncafile /ca\ncrlfile /crl\n";
+    let (loaded, _, notes) = converted(&format!(
+        "max_packet_size 4096\nlistener 8883\n{tls}require_certificate true\nlistener 8884\n{tls}"
+    ));
+    assert!(notes.is_empty(), "{notes:?}");
+    let crl = |index: usize| loaded.config.listeners[index].tls.clone().unwrap().crl;
+    assert_eq!((crl(0), crl(1)), (Some(PathBuf::from("/crl")), None));
+}
+
+#[test]
+fn a_tls_bridge_is_converted() {
+    let (loaded, _, notes) = converted(
+        "max_packet_size 4096\nconnection cloud up\naddress example.com:8883\nbridge_protocol_version mqttv311\nbridge_insecure false\nbridge_cafile /ca.pem\nbridge_certfile /c.pem\nbridge_keyfile /k.pem\nclientid plant\nnotifications false\ntopic \"\" out 1 devices/a/telemetry iot/v1/telemetry\ntopic cmd/# in\n",
+    );
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    let bridge = &loaded.config.bridges[0];
+    assert_eq!(
+        (bridge.name.as_str(), bridge.url.expose()),
+        ("cloud-up", "mqtts://example.com:8883")
+    );
+    assert_eq!(
+        (bridge.topics.len(), bridge.client_id.as_str()),
+        (2, "plant")
+    );
+    assert_eq!(bridge.topics[1].qos, codec::Qos::AtMostOnce);
+}
+
+#[test]
+fn values_are_read_as_mosquitto_reads_them() {
+    let tls = "certfile /c\nkeyfile /k\ncafile /ca\n";
+    for (text, expected) in [
+        (
+            &*format!("listener 8883 # devices\n{tls}require_certificate true # devices"),
+            "client_cert = \"required\"",
+        ),
+        (
+            &*format!("listener 8883\n{tls}require_certificate 1"),
+            "client_cert = \"required\"",
+        ),
+        (
+            "listener 1\nprotocol websockets # browsers",
+            "kind = \"ws\"",
+        ),
+        (
+            "bind_address 127.0.0.1\nport 1884",
+            "bind = \"127.0.0.1:1884\"",
+        ),
+        (
+            "listener 2\nport 1884\nbind_address ::1",
+            "bind = \"[::1]:1884\"",
+        ),
+        ("listener 1883 localhost", "bind = \"127.0.0.1:1883\""),
+        (
+            "max_topic_alias 0\nmessage_size_limit 0\nmax_connections 0",
+            "topic_alias_maximum = 0",
+        ),
+        (
+            "max_packet_size 2000\nmessage_size_limit 9000",
+            "max_packet_size = 2000",
+        ),
+        ("max_queued_bytes 10", "queue_max_bytes = 1048576"),
+        (
+            "connection c\naddress h:1 # hub\nbridge_capath /etc/ssl\ntopic # out 1 # all",
+            "mqtts://h:1",
+        ),
+    ] {
+        let (_, toml, _) = converted(text);
+        assert!(toml.contains(expected), "{text}\n{toml}");
+    }
+}
+
+#[test]
+fn a_listener_that_would_lose_a_protection_is_disabled_and_reported_first() {
+    for (lines, protection) in [
+        ("psk_hint h", Protection::PreSharedKey),
+        ("plugin /dynamic_security.so", Protection::Plugin),
+        ("mount_point tenant/", Protection::Prefix),
+        ("clientid_prefixes secure-", Protection::Prefix),
+        ("use_username_as_clientid true", Protection::Prefix),
+        ("use_subject_as_username true", Protection::Subject),
+        (
+            "use_identity_as_username true",
+            Protection::ClientCertificate,
+        ),
+        (
+            "certfile /c\nkeyfile /k\ncapath /d\nrequire_certificate true",
+            Protection::ClientCertificate,
+        ),
+        ("bind_interface eth1", Protection::Address),
+        ("tls_version tlsv1.3", Protection::TlsVersion),
+    ] {
+        let text = format!("persistence true\nlistener 1884\nallow_anonymous true\n{lines}");
+        let (loaded, toml, notes) = converted(&text);
+        assert_eq!(notes[0].1, Warning::Disabled(protection), "{lines}");
+        assert!(toml.contains("# bind = \"0.0.0.0:1884\""), "{toml}");
+        assert_eq!(loaded.config.auth.anonymous, AnonymousAccess::Never);
+        assert!(
+            loaded
+                .config
+                .listeners
+                .iter()
+                .all(|it| it.bind.is_loopback())
+        );
+    }
+}
+
+#[test]
+fn a_bridge_with_a_pre_shared_key_is_disabled() {
+    let (loaded, _, notes) = converted("connection c\naddress h\ntopic a\nbridge_psk 00ff");
+    assert!(loaded.config.bridges.is_empty());
+    assert_eq!(notes[0].1, Warning::Disabled(Protection::PreSharedKey));
+}
+
+#[test]
+fn defaults_that_differ_from_mosquitto_are_reported() {
+    let (_, _, notes) = converted("\nconnection c\naddress h\ntopic a");
+    assert_eq!(
+        notes,
+        [(1, Warning::PacketSizeDefault), (2, Warning::BridgeVersion)]
+    );
+}

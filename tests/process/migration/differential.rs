@@ -1,0 +1,202 @@
+//! Runs Mosquitto on generated configurations and Holdfast on their imports, and compares who can
+//! connect, publish and receive.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
+use rustix::process::Signal;
+use testkit::cluster::READY_WITHIN;
+use testkit::ports::Port;
+use testkit::process::{Process, ProcessOptions};
+use testkit::{Client, ConnectOptions, History, Random, skip, wait_until};
+
+use super::import::{MALLORY, started};
+use crate::cli::commands::run;
+use crate::harness::access::Files;
+use crate::harness::exchange::Sent;
+
+const MOSQUITTO: &str = "/usr/sbin/mosquitto";
+const CONFIGURATIONS: usize = 8;
+const TOPICS: [&str; 6] = [
+    "door",
+    "a/b",
+    "a/secret",
+    "home-ann/x",
+    "home-bob/x",
+    "id/probe-ann",
+];
+/// May use every topic, and publishes the retained messages that the others try to receive.
+const SEEDER: &str = "seeder";
+
+fn pick<'a>(random: &mut Random, choices: &[&'a str]) -> &'a str {
+    choices[usize::try_from(random.below(choices.len() as u64)).unwrap()]
+}
+
+fn acl(random: &mut Random) -> String {
+    let mut text = String::from("# access\n");
+    for _ in 0..random.below(12) {
+        let access = pick(random, &["", "read ", "write ", "readwrite ", "deny "]);
+        let line = match random.below(4) {
+            0 => format!("user {}", pick(random, &["ann", "bob"])),
+            1 => format!(
+                "pattern {access}{}",
+                pick(random, &["home-%u/#", "id/%c", "a/#"])
+            ),
+            _ => format!(
+                "topic {access}{}",
+                pick(random, &["#", "door", "a/+", "a/secret"])
+            ),
+        };
+        text += &(line + pick(random, &["\n", "\r\n", " \n\n"]));
+    }
+    text + &format!("user {SEEDER}\ntopic #\n")
+}
+
+/// The first listener always has the password file and the ACL file.
+fn configuration(random: &mut Random, files: &Files, ports: &[Port]) -> String {
+    let path = |name: &str| files.path(name).display().to_string();
+    let is_separate = random.below(2) == 0;
+    let mut text = format!("user root\nper_listener_settings {is_separate}\n");
+    for (index, port) in ports.iter().enumerate() {
+        let comment = pick(random, &["", " # as agreed"]);
+        let host = pick(random, &["127.0.0.1", "localhost"]);
+        text += &format!("listener {} {host}\n", port.address().port());
+        let anonymous = pick(random, &["true", "false", "1", "0", ""]);
+        if !anonymous.is_empty() {
+            text += &format!("allow_anonymous {anonymous}{comment}\n");
+        }
+        for (option, choices) in [
+            ("password_file", ["users", "few"]),
+            ("acl_file", ["acl", "other"]),
+        ] {
+            let file = match index {
+                0 => choices[0],
+                _ if is_separate => pick(random, &[choices[0], choices[0], choices[1], ""]),
+                _ => "",
+            };
+            if !file.is_empty() {
+                text += &format!("{option} {}\n", path(file));
+            }
+        }
+    }
+    text
+}
+
+async fn login(address: SocketAddr, user: &str) -> Option<Client> {
+    let mut options = ConnectOptions::transient(&format!("probe-{user}"), ProtocolVersion::V5);
+    if !user.is_empty() {
+        options = options.credentials(user, "pencil");
+    }
+    Client::connect(address, &options, &History::new())
+        .await
+        .ok()
+}
+
+/// Returns what each client may do on each listener.
+async fn permissions(ports: &[Port]) -> BTreeSet<(usize, &'static str, String)> {
+    let mut seeder = login(ports[0].address(), SEEDER)
+        .await
+        .expect("it may connect");
+    for topic in TOPICS {
+        let retained = Sent::new(topic, "x", Qos::AtLeastOnce).retained();
+        retained.publish(&mut seeder, 1).await;
+    }
+    seeder.disconnect().await;
+    let mut permitted = BTreeSet::new();
+    for (listener, port) in ports.iter().enumerate() {
+        for user in ["", "ann", "bob"] {
+            let Some(mut client) = login(port.address(), user).await else {
+                continue;
+            };
+            permitted.insert((listener, user, "connect".to_owned()));
+            for topic in TOPICS {
+                if client.publish_qos1(1, topic, "y").await != ReasonCode::NotAuthorized {
+                    permitted.insert((listener, user, format!("publish {topic}")));
+                }
+            }
+            for topic in TOPICS {
+                client.send_subscribe(topic, Qos::AtMostOnce).await;
+                let is_suback = |packet: &Packet| matches!(packet, Packet::Suback(_));
+                let mut packets = client.recv_until("SUBACK", is_suback).await;
+                packets.extend(client.ping_barrier().await);
+                if packets
+                    .iter()
+                    .any(|packet| matches!(packet, Packet::Publish(_)))
+                {
+                    permitted.insert((listener, user, format!("receive {topic}")));
+                }
+            }
+            client.disconnect().await;
+        }
+    }
+    permitted
+}
+
+async fn original(files: &Files, ports: &[Port]) -> BTreeSet<(usize, &'static str, String)> {
+    let mut mosquitto = Process::start(&ProcessOptions {
+        binary: MOSQUITTO.into(),
+        arguments: vec!["-c".into(), files.path("mosquitto.conf").into()],
+        environment: Vec::new(),
+        log: files.path("mosquitto.log"),
+    });
+    wait_until("Mosquitto listens", READY_WITHIN, async || {
+        login(ports[0].address(), SEEDER).await.is_some()
+    })
+    .await;
+    let permitted = permissions(ports).await;
+    mosquitto.signal(Signal::TERM);
+    mosquitto.wait_exit(READY_WITHIN).await.expect("it ends");
+    permitted
+}
+
+#[tokio::test]
+async fn an_import_permits_no_more_than_mosquitto_did() {
+    if !Path::new(MOSQUITTO).exists() {
+        let name = "an_import_permits_no_more_than_mosquitto_did";
+        return skip(name, "the broker mosquitto is not installed");
+    }
+    let mut random = Random::from_environment();
+    for _ in 0..CONFIGURATIONS {
+        let (files, admin) = (Files::new(), Port::reserve());
+        let ports = [Port::reserve(), Port::reserve(), Port::reserve()];
+        let users = ["ann", "bob", SEEDER].map(|user| MALLORY.replace("mallory", user));
+        let (rules, text) = (acl(&mut random), configuration(&mut random, &files, &ports));
+        files.write("users", &users.concat());
+        files.write("few", &users[0]);
+        files.write("acl", &rules);
+        files.write("other", "# nothing is allowed\n");
+        files.write("mosquitto.conf", &text);
+        let before = original(&files, &ports).await;
+
+        let [from, to] = ["mosquitto.conf", ""].map(|name| files.path(name).display().to_string());
+        let report = run(&["import", "mosquitto", &from, "--to", &to]).await;
+        let context = format!(
+            "seed {}\n{text}\n{rules}\n{}{}",
+            random.seed(),
+            report.out,
+            report.error
+        );
+        assert_eq!(report.code, 0, "{context}");
+        let toml = std::fs::read_to_string(files.path("holdfast.toml")).unwrap();
+        let _node = started(&files, &toml, &admin);
+        wait_until("the node is ready", READY_WITHIN, async || {
+            login(ports[0].address(), SEEDER).await.is_some()
+        })
+        .await;
+        let after = permissions(&ports).await;
+
+        let gained: Vec<_> = after.difference(&before).collect();
+        assert!(gained.is_empty(), "{gained:?}\n{context}");
+        let is_reported = ["disabled:", "now apply to this one"]
+            .iter()
+            .any(|note| report.out.contains(note));
+        // A retained message may follow the PINGRESP, so only its presence is conclusive.
+        let lost = before.difference(&after).filter(|(listener, _, action)| {
+            !action.starts_with("receive") && (*listener == 0 || !is_reported)
+        });
+        let lost: Vec<_> = lost.collect();
+        assert!(lost.is_empty(), "{lost:?}\n{context}");
+    }
+}
