@@ -208,6 +208,15 @@ groups:
           summary: 'The round trip from {{ $labels.instance }} to node {{ $labels.peer }} exceeds 100 ms'
           description: 'If another node fails, every write waits for this link.'
           runbook: docs/operations/alerts.md#holdfastlinkslow
+      - alert: HoldfastBridgeDown
+        expr: 'max by (job, cluster, bridge, direction) (holdfast_bridge_up{job="holdfast"}) == 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Bridge {{ $labels.bridge }} ({{ $labels.direction }}) is not connected'
+          description: 'Its messages are queued until the queue is full.'
+          runbook: docs/operations/alerts.md#holdfastbridgedown
       - alert: HoldfastCrlExpiresSoon
         expr: 'holdfast_tls_crl_expiry_timestamp_seconds{job="holdfast"} - time() < 6 * 3600'
         for: 5m

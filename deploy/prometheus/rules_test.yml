@@ -658,6 +658,33 @@ tests:
       - eval_time: 20m
         alertname: HoldfastLinkSlow
         exp_alerts: []
+  - name: HoldfastBridgeDown (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_bridge_up{job="holdfast",instance="n1:8080",bridge="hq",direction="out"}'
+        values: '0x30'
+      - series: 'holdfast_bridge_up{job="holdfast",instance="n2:8080",bridge="hq",direction="out"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastBridgeDown
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "severity": "warning", "bridge": "hq", "direction": "out"}
+            exp_annotations:
+              summary: 'Bridge hq (out) is not connected'
+              description: 'Its messages are queued until the queue is full.'
+              runbook: docs/operations/alerts.md#holdfastbridgedown
+  - name: HoldfastBridgeDown (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_bridge_up{job="holdfast",instance="n1:8080",bridge="hq",direction="out"}'
+        values: '0x30'
+      - series: 'holdfast_bridge_up{job="holdfast",instance="n2:8080",bridge="hq",direction="out"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastBridgeDown
+        exp_alerts: []
   - name: HoldfastCrlExpiresSoon (warning) fires
     interval: 1m
     input_series:

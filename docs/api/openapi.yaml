@@ -957,6 +957,7 @@ paths:
       summary: Import a session from another broker
       description: |-
         Atomically creates an offline session with its subscriptions and queue. An existing session is left unchanged. The body is limited to 32 MiB.
+        Send a longer queue in parts with `queue_offset`, and the subscriptions with the last part. With `queue_offset`, the ID may also be `$bridge/NAME/out`, to add to the backlog of a bridge.
         Requires the `admin` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
@@ -1008,6 +1009,10 @@ paths:
                           type: integer
                     required: [message]
                     additionalProperties: false
+                queue_offset:
+                  type: [integer, 'null']
+                  minimum: 0
+                  description: Continues an import that has sent this many messages. A part that is already stored is ignored.
               additionalProperties: false
       responses:
         '200':
@@ -1663,6 +1668,37 @@ paths:
                   incomplete:
                     $ref: '#/components/schemas/Incomplete'
                 required: [alerts, incomplete]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/bridges:
+    get:
+      operationId: listBridges
+      tags: [cluster]
+      summary: List the state of each direction of each bridge
+      description: Requires the `viewer` role.
+      responses:
+        '200':
+          description: The bridges, as reported by the nodes that run them. The counters are sums over all nodes.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  bridges:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/Bridge'
+                  incomplete:
+                    $ref: '#/components/schemas/Incomplete'
+                required: [bridges, incomplete]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2852,6 +2888,11 @@ components:
           type: object
           additionalProperties:
             type: string
+        bridges:
+          description: The bridges in the node's configuration.
+          type: array
+          items:
+            $ref: '#/components/schemas/Bridge'
         links:
           description: The node's links to its peers.
           type: array
@@ -3199,12 +3240,43 @@ components:
                     maxItems: 2
               required: [message_expiry_interval_s, content_type, response_topic, correlation_data_base64, user_properties]
           required: [properties]
+    Bridge:
+      type: object
+      properties:
+        name:
+          type: string
+        direction:
+          type: string
+          description: '`in` or `out`.'
+        state:
+          type: string
+          enum: [connected, stalled, disconnected, inactive]
+          description: A `stalled` bridge gets no response on an open connection. An `inactive` one is not running.
+        state_age_s:
+          type: integer
+        node:
+          type: [integer, 'null']
+          description: The node that runs it.
+        url:
+          type: string
+        backlog:
+          type: [integer, 'null']
+          description: The messages that wait in this cluster. Null for `in`, whose queue is at the remote broker.
+        forwarded:
+          type: integer
+        dropped:
+          type: integer
+          description: The messages dropped by the bridge or by its full queue since the nodes started.
+        last_error:
+          type: [string, 'null']
+      required: [name, direction, state, state_age_s, node, url, backlog, forwarded, dropped, last_error]
     Alert:
       type: object
       properties:
         name:
           type: string
           enum:
+            - bridge_down
             - certificate_expires
             - crl_expires
             - disk_low

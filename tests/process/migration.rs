@@ -1,6 +1,11 @@
 //! Bridges and imports from other brokers.
 
 mod bridge_outages;
+mod bridge_remotes;
+mod bridge_retained;
+mod bridged_clusters;
 mod bridges;
 mod differential;
 mod import;
+mod large_databases;
+mod old_certificates;

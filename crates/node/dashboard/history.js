@@ -86,9 +86,10 @@ export function useCluster(enabled) {
       return;
     }
     try {
-      const [cluster, { alerts }] = await Promise.all([
+      const [cluster, { alerts }, { bridges }] = await Promise.all([
         request("GET", "cluster", { signal }),
         request("GET", "alerts", { signal }),
+        request("GET", "bridges", { signal }),
       ]);
       const active = cluster.nodes.filter((node) => node.answers && node.state !== "idle");
       const details = active.map((node) =>
@@ -121,6 +122,7 @@ export function useCluster(enabled) {
       setState(({ samples }) => ({
         cluster,
         alerts,
+        bridges,
         nodes,
         dropped: metrics?.dropped,
         samples: [...samples, ...older, sample].filter((sample) => sample.at > at - WINDOW_MS),

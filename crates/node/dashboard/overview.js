@@ -1,4 +1,4 @@
-// The Overview view: cluster health, traffic, alerts, nodes and shards.
+// The Overview view: cluster health, traffic, alerts, nodes, bridges and shards.
 
 import { request } from "./api.js";
 import { Chart } from "./chart.js";
@@ -134,6 +134,22 @@ function Alerts({ alerts }) {
     <${Table} label="Alerts" head=${["Severity", "Node", "Description"]} rows=${rows} />`;
 }
 
+/** Each direction of each bridge, as reported by the node that runs it. */
+function Bridges({ bridges }) {
+  const head = ["Bridge", "Direction", "State", "Node", "Backlog", "Dropped", "Last error"];
+  const rows = bridges.map((bridge) => [
+    html`<strong>${bridge.name}</strong> <span class="muted">${bridge.url}</span>`,
+    bridge.direction,
+    html`<span class=${bridge.state === "connected" ? "good" : "bad"}>${bridge.state}</span>`,
+    bridge.node ?? "",
+    bridge.backlog === null ? "" : count(bridge.backlog),
+    count(bridge.dropped),
+    bridge.last_error ?? "",
+  ]);
+  return html`<h2>Bridges</h2>
+    <${Table} label="Bridges" head=${head} rows=${rows} />`;
+}
+
 function Charts({ samples }) {
   const rates = [
     ["received", "messages_received"],
@@ -174,7 +190,7 @@ function GettingStarted() {
 }
 
 export function Overview({ state, role }) {
-  const { cluster, alerts, dropped, samples } = state;
+  const { cluster, alerts, bridges, dropped, samples } = state;
   const [healthClass, healthText] = health(state);
   const offline = html`<small class="muted">
     ${count(cluster.sessions_disconnected)} offline
@@ -192,6 +208,7 @@ export function Overview({ state, role }) {
     ${alerts.length > 0 && html`<${Alerts} alerts=${alerts} />`}
     <h2>Nodes</h2>
     <${Nodes} state=${state} role=${role} />
+    ${bridges.length > 0 && html`<${Bridges} bridges=${bridges} />`}
     <h2>Shards</h2>
     <${Shards} ...${state} />`;
 }

@@ -9,6 +9,7 @@ mod alerts;
 mod audit;
 mod authorization;
 mod backup;
+mod bridges;
 mod client_scan;
 mod client_sort;
 mod clients;

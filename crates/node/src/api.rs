@@ -25,6 +25,7 @@
 //! |---|---|---|
 //! | `GET /me` | | [`users::Caller`] |
 //! | `GET /alerts` | | [`alerts::Alerts`] |
+//! | `GET /bridges` | | [`bridges::Bridges`] |
 //! | `GET /events` | | a stream of [`events::Event`] |
 //! | `GET /cluster` | | [`cluster::Cluster`] |
 //! | `POST /cluster/members` | [`cluster::NewMembers`] | [`cluster::MembersAdded`] |
@@ -72,6 +73,7 @@
 //! | `POST /backup/confirm` | [`Empty`] | [`cluster::BackupConfirmed`] |
 
 pub(crate) mod alerts;
+pub(crate) mod bridges;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod config;

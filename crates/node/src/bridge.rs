@@ -3,7 +3,7 @@
 //! Each direction is a client of both brokers, with a session at each. The queue of outgoing
 //! messages is therefore a session in this cluster. The leader of that session's shard runs the
 //! direction, so a bridge fails over with the shard, and the sessions preserve the messages in
-//! flight.
+//! flight. If both directions share a remote connection, the outgoing one runs both.
 //!
 //! Invariant: the session at the target is never older than the session at the source, whose packet
 //! identifiers it receives. If the source has lost its session, the target gets a clean start.
@@ -13,113 +13,146 @@ mod client;
 mod error;
 mod forwarder;
 mod local_session;
+mod poison;
+mod record;
+mod relay;
+mod remote;
+mod retained;
+mod subscriber;
 
-use std::num::NonZeroU16;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use codec::{
-    ClientId, Connect, Packet, PacketId, ProtocolVersion, RetainHandling, Subscribe, Subscription,
-    SubscriptionOptions, TopicFilter, Utf8,
-};
-use sha2::{Digest as _, Sha256};
-use tokio::time::{interval, sleep};
+use codec::{ClientId, Qos, RetainHandling};
+use tokio::time::{sleep, timeout};
 
 use self::backoff::Backoff;
-use self::client::Link;
 use self::error::BridgeError;
-use self::forwarder::{Forwarder, Mapping, Output};
-use crate::access::reserved;
-use crate::base::text_file;
+use self::forwarder::{Forwarder, Mapping};
+use self::poison::Suspicion;
+use self::record::Record;
+use self::relay::{Inbound, Leg, Outbound, Relay};
+use self::remote::Remote;
+use self::retained::{Echoes, Resend};
+use self::subscriber::Subscriber;
+use crate::api::bridges::BridgeState;
+use crate::cluster::bridges::{self, Activity};
 use crate::cluster::broker::Broker;
+use crate::cluster::health::Check;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
-use crate::metrics::count::bridges;
-use crate::transport::dial::{Stream, dial};
-use crate::transport::trust::{self, CaSource, ClientIdentity};
 
 /// How often a node checks whether it should run a bridge.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const KEEP_ALIVE_S: u16 = 60;
-/// A broker that sends nothing for this long is considered down.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The maximum number of messages in flight, unless the target broker sets its own.
-const WINDOW: u16 = 1_000;
-/// The most Topic Filters that AWS IoT Core accepts in one SUBSCRIBE.
-const FILTERS_PER_SUBSCRIBE: usize = 8;
-/// The first packet identifier that the bridge chooses itself. It counts down; brokers count up.
-const SUBSCRIBE_ID: PacketId = match PacketId::new(u16::MAX) {
-    Some(id) => id,
-    None => unreachable!(),
-};
+/// How long the creation of the outgoing sessions may delay the readiness of a serving node.
+const QUEUES_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest delay before the next attempt while a message is suspected of closing the connection.
+const SUSPECT_DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// One direction of a bridge.
 struct BridgeTask {
     broker: Arc<Broker>,
     bridge: Arc<BridgeConfig>,
     direction: Direction,
+    /// The client ID in this cluster.
     client_id: ClientId,
+}
+
+/// What one connection attempt passes on to the next.
+#[derive(Debug, Default)]
+struct Attempts {
+    /// The index of the URL to try first.
+    url: usize,
+    suspicion: Suspicion,
+    /// Consecutive connections that ended right after retained messages were sent again.
+    failed_resends: u32,
 }
 
 /// Runs each direction of a bridge whenever this node is responsible for it. Returns only if the
 /// bridge has no topics.
 pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
-    let run_direction = |direction: Direction| {
-        let has_topics = bridge
-            .topics
-            .iter()
-            .any(|topic| topic.direction.goes(direction));
-        let name = format!("{}/{}/{}", reserved::BRIDGE, bridge.name, direction.name());
-        let client_id = ClientId::new(&name).ok().filter(|_| has_topics);
-        let (broker, bridge) = (Arc::clone(&broker), Arc::clone(&bridge));
-        async move {
-            if let Some(client_id) = client_id {
-                let task = BridgeTask {
-                    broker,
-                    bridge,
-                    direction,
-                    client_id,
-                };
-                task.run().await;
-            }
+    let [outbound, inbound] =
+        [Direction::Out, Direction::In].map(|way| BridgeTask::new(&broker, &bridge, way));
+    let run = async |task: &Option<BridgeTask>, inbound: Option<&BridgeTask>| {
+        if let Some(task) = task {
+            task.run(inbound).await;
         }
     };
-    tokio::join!(run_direction(Direction::Out), run_direction(Direction::In));
+    tokio::join!(run(&outbound, inbound.as_ref()), run(&inbound, None));
+}
+
+/// Keeps this node unready until every bridge queues its outgoing messages.
+pub(crate) fn await_queues(broker: Arc<Broker>) -> impl Future<Output = ()> {
+    let bridges = broker.config.bridges.iter().cloned().map(Arc::new);
+    let tasks = bridges.filter_map(|bridge| BridgeTask::new(&broker, &bridge, Direction::Out));
+    let tasks: Vec<BridgeTask> = tasks.collect();
+    if !tasks.is_empty() {
+        broker.health.fail(Check::Bridges, "starting");
+    }
+    async move {
+        while broker.serving().is_none() {
+            sleep(POLL_INTERVAL).await;
+        }
+        let created = futures::future::join_all(tasks.iter().map(BridgeTask::create_session));
+        if timeout(QUEUES_TIMEOUT, created).await.is_err() {
+            tracing::warn!("timed out creating the sessions of the bridges");
+        }
+        broker.health.pass(Check::Bridges);
+    }
 }
 
 impl BridgeTask {
-    async fn run(&self) {
+    /// Returns `None` if the bridge has no topics in this direction.
+    fn new(broker: &Arc<Broker>, bridge: &Arc<BridgeConfig>, direction: Direction) -> Option<Self> {
+        bridge.topics_going(direction).next()?;
+        Some(Self {
+            broker: Arc::clone(broker),
+            bridge: Arc::clone(bridge),
+            direction,
+            client_id: bridges::client_id(&bridge.name, direction)?,
+        })
+    }
+
+    /// Runs this direction, and `inbound` too if they share a connection. Never returns.
+    async fn run(&self, inbound: Option<&Self>) {
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
-        let mut backoff = Backoff::new();
-        loop {
-            bridges::bridge_is_up(name, direction, false);
-            while !self.runs_on_this_node() {
-                sleep(POLL_INTERVAL).await;
+        let (mut backoff, mut attempts) = (Backoff::new(), Attempts::default());
+        let report = |state: BridgeState, error: Option<&BridgeError>| {
+            let carried = inbound.filter(|inbound| inbound.is_carried());
+            for task in carried.into_iter().chain([self]) {
+                task.activity()
+                    .set_state(&state, error.map(ToString::to_string));
             }
-            let since = Instant::now();
-            let moved = async {
-                while self.runs_on_this_node() {
+        };
+        loop {
+            if !self.runs_on_this_node() {
+                report(BridgeState::Inactive, None);
+                attempts = Attempts::default();
+                while !self.runs_on_this_node() {
                     sleep(POLL_INTERVAL).await;
                 }
-            };
-            let result = tokio::select! {
-                result = self.forward() => result,
-                () = moved => {
+            }
+            report(BridgeState::Disconnected, None);
+            let since = Instant::now();
+            let Err(error) = (tokio::select! {
+                result = self.forward(inbound, &mut attempts) => result,
+                () = self.wait_until_moved() => {
                     tracing::info!(name, direction, "bridge moved to another node");
                     continue;
                 }
-            };
-            let Err(error) = result else {
+            }) else {
                 continue;
             };
-            let delay = backoff.next_delay(since.elapsed());
+            let mut delay = backoff.next_delay(since.elapsed());
+            if error.is_closed_by_remote() && attempts.suspicion.has_suspect() {
+                delay = delay.min(SUSPECT_DELAY_MAX);
+            }
             let reason = error.to_string();
             tracing::warn!(name, direction, reason, again_in = ?delay, "bridge disconnected");
-            bridges::bridge_is_up(name, direction, false);
+            report(BridgeState::Disconnected, Some(&error));
             tokio::select! {
                 () = sleep(delay) => {}
-                never = self.keep_session() => match never {},
+                () = self.wait_until_moved() => {}
+                never = self.keep_sessions(inbound) => match never {},
             }
         }
     }
@@ -128,159 +161,135 @@ impl BridgeTask {
     fn runs_on_this_node(&self) -> bool {
         let shard = self.broker.shard_of(&self.client_id);
         let serves = self.broker.serving().is_some() && self.broker.drain.admit().is_ok();
-        serves && self.broker.leads(shard)
+        serves && self.broker.leads(shard) && !self.is_carried()
+    }
+
+    async fn wait_until_moved(&self) {
+        while self.runs_on_this_node() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether this is the incoming direction, and the outgoing one runs it.
+    fn is_carried(&self) -> bool {
+        self.direction == Direction::In
+            && self.bridge.topics_going(Direction::Out).next().is_some()
+            && Record::read(&self.broker, &self.bridge).shares_connection(&self.bridge)
+    }
+
+    fn activity(&self) -> Activity<'_> {
+        self.broker.bridges.of(&self.bridge.name, self.direction)
     }
 
     /// Connects to both brokers, and forwards messages until an error occurs.
-    async fn forward(&self) -> Result<(), BridgeError> {
+    async fn forward(
+        &self,
+        inbound: Option<&Self>,
+        attempts: &mut Attempts,
+    ) -> Result<(), BridgeError> {
         self.prepare_session().await?;
-        let is_out = self.direction == Direction::Out;
+        let record = Record::ensure(&self.broker, &self.bridge).await?;
+        if self.is_carried() {
+            return Ok(());
+        }
+        let (outgoing, incoming) = match self.direction {
+            Direction::In => (None, Some(self)),
+            Direction::Out | Direction::Both => (Some(self), inbound.filter(|it| it.is_carried())),
+        };
+        let is_new = outgoing.is_some_and(Self::has_new_session);
+        // Only QoS 2 leaves packet identifiers behind. A clean start discards the incoming queue.
+        let mut topics = self.bridge.topics_going(Direction::Out);
+        let needs_reset = incoming.is_none() || topics.any(|topic| topic.qos == Qos::ExactlyOnce);
+        let client_id = record.remote_client_id(&self.bridge, self.direction);
+        let connect = remote::connect_packet(&self.bridge, &client_id, is_new && needs_reset)?;
         // The remote side is opened first: it can be slow, and an open session should not wait.
-        let remote = async {
-            let stream = self.dial().await?;
-            let is_new = is_out && self.has_new_session();
-            let remote = Link::open(stream, self.connect(false, is_new)?).await?;
-            Ok::<_, BridgeError>((remote, is_new))
+        let remote = tokio::select! {
+            opened = Remote::open(&self.bridge, connect, &mut attempts.url) => opened?,
+            never = self.keep_sessions(inbound) => match never {},
         };
-        let (remote, is_new) = tokio::select! {
-            opened = remote => opened?,
-            never = self.keep_session() => match never {},
-        };
-        let is_remote_empty = !remote.connack.session_present;
-        let connect = self.connect(true, !is_out && is_remote_empty)?;
-        let mut local = Link::open(self.open_local()?, connect).await?;
+        let mut relay = Relay::new(&self.broker, remote);
+        if let Some(task) = incoming {
+            relay.inbound = Some(task.open_inbound(&relay.remote, &record).await?);
+        }
+        if let Some(task) = outgoing {
+            let opened = task.open_outbound(&relay.remote, &record, is_new, attempts);
+            relay.outbound = Some(opened.await?);
+        }
+        let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
+        tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
+        let Err(error) = relay.run().await;
+        if let Some(Outbound { leg, resend }) = relay.outbound {
+            attempts.failed_resends = resend.failures();
+            attempts.suspicion = leg.forwarder.finish(&error);
+        }
+        Err(error)
+    }
+
+    async fn open_inbound(
+        &self,
+        remote: &Remote,
+        record: &Record,
+    ) -> Result<Inbound<'_>, BridgeError> {
+        self.prepare_session().await?;
+        let connack = &remote.link.connack;
+        let local = self.connect_local(!connack.session_present).await?;
+        let shares_connection = record.shares_connection(&self.bridge);
+        remote.warn_about_echoes(&self.bridge, shares_connection);
+        let subscriptions = self.subscriptions(|topic| match topic.qos {
+            // A repeated retained message would be a duplicate.
+            Qos::ExactlyOnce => RetainHandling::SendIfNew,
+            Qos::AtMostOnce | Qos::AtLeastOnce => RetainHandling::Send,
+        })?;
+        let subscriber = Subscriber::new(subscriptions, &record.filters, remote.has_identifiers());
+        Record::set_filters(&self.broker, &self.bridge, subscriber.filters()).await?;
+        let marks = record.marks(&self.bridge);
+        let forwarder = Forwarder::new(self.mappings(), marks.clone(), local.limits());
+        Ok(Inbound {
+            leg: Leg::new(self, local, forwarder),
+            subscriber,
+            echoes: Echoes::new(marks),
+        })
+    }
+
+    async fn open_outbound(
+        &self,
+        remote: &Remote,
+        record: &Record,
+        is_new: bool,
+        attempts: &Attempts,
+    ) -> Result<Outbound<'_>, BridgeError> {
+        let mut local = self.connect_local(false).await?;
+        if !is_new && !local.connack.session_present {
+            return Err(BridgeError::SessionEnded);
+        }
         // A remote broker that has lost the session may have lost its retained messages too.
-        let (mappings, subscriptions) = self.subscriptions(if is_out && is_remote_empty {
+        let is_remote_empty = !remote.link.connack.session_present;
+        let marks = record.marks(&self.bridge);
+        let mut resend = Resend::new(self, marks.clone(), attempts.failed_resends);
+        let retain_handling = if is_new {
+            resend.cancel();
+            RetainHandling::Send
+        } else if is_remote_empty {
+            resend.select_received();
             RetainHandling::Send
         } else {
             RetainHandling::SendIfNew
-        })?;
-        let (mut source, target) = if is_out {
-            if !is_new && !local.connack.session_present {
-                return Err(BridgeError::SessionEnded);
-            }
-            self.unsubscribe_others(&mut local, &subscriptions).await?;
-            (local, remote)
-        } else {
-            (remote, local)
         };
-        let ids = (1..=SUBSCRIBE_ID.get()).rev().filter_map(PacketId::new);
-        for (id, chunk) in ids.zip(subscriptions.chunks(FILTERS_PER_SUBSCRIBE)) {
-            source.outgoing.enqueue(&subscribe(id, chunk.to_vec()))?;
-        }
-        let forwarder = Forwarder::new(mappings, self.mark(), target.limits());
-        let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
-        bridges::bridge_is_up(name, direction, true);
-        tracing::info!(name, direction, url = %self.bridge.url, "bridge connected");
-        relay(forwarder, source, target, |count| {
-            bridges::bridge_forwarded(name, direction, count);
-        })
-        .await
-    }
-
-    /// Opens a byte stream to the remote broker.
-    async fn dial(&self) -> Result<Box<dyn Stream>, BridgeError> {
-        let bridge = &self.bridge;
-        let ca = CaSource {
-            setting: "ca",
-            file: bridge.ca.as_deref(),
-        };
-        let identity = bridge.cert.as_deref().zip(bridge.key.as_deref());
-        let identity = identity.map(|(cert, key)| ClientIdentity { cert, key });
-        let tls = || trust::client_config(ca, identity);
-        Ok(dial(&bridge.url, tls).await?)
-    }
-
-    /// Builds the CONNECT packet for the local or the remote broker.
-    fn connect(&self, is_local: bool, clean_start: bool) -> Result<Connect, BridgeError> {
-        let bridge = &self.bridge;
-        let text = |text: &str| {
-            Utf8::try_from(text).map_err(|source| BridgeError::InvalidString {
-                text: text.to_owned(),
-                source,
-            })
-        };
-        let client_id = if is_local {
-            self.client_id.as_str().to_owned()
-        } else {
-            format!("{}-{}", bridge.client_id, self.direction.name())
-        };
-        let user = bridge.user.as_deref().filter(|_| !is_local);
-        let password = bridge.password_file.as_deref().filter(|_| user.is_some());
-        Ok(Connect {
-            version: if is_local {
-                ProtocolVersion::V5
-            } else {
-                bridge.version
-            },
-            clean_start,
-            keep_alive_s: KEEP_ALIVE_S,
-            client_id: text(&client_id)?,
-            will: None,
-            username: user.map(text).transpose()?,
-            password: password.map(read_password).transpose()?,
-            session_expiry_interval: Some(u32::MAX),
-            receive_maximum: NonZeroU16::new(WINDOW),
-            maximum_packet_size: None,
-            topic_alias_maximum: None,
-            request_response_information: None,
-            request_problem_information: None,
-            user_properties: Vec::new(),
-            authentication_method: None,
-            authentication_data: None,
+        let subscriptions = self.subscriptions(|_| retain_handling)?;
+        self.replace_subscriptions(&mut local, subscriptions)
+            .await?;
+        let mut forwarder = Forwarder::new(self.mappings(), marks, remote.limits(&self.bridge));
+        forwarder.resume(attempts.suspicion.clone());
+        Ok(Outbound {
+            leg: Leg::new(self, local, forwarder),
+            resend,
         })
     }
 
-    /// Returns the topic mappings, and the subscriptions at the source.
-    fn subscriptions(
-        &self,
-        retain_handling: RetainHandling,
-    ) -> Result<(Vec<Mapping>, Vec<Subscription>), BridgeError> {
-        let mut topics = self.bridge.topics.iter();
-        let mut mappings = Vec::new();
-        let mut subscriptions = Vec::new();
-        for topic in topics
-            .by_ref()
-            .filter(|topic| topic.direction.goes(self.direction))
-        {
-            let mapping = mapping(topic, self.direction);
-            let filter = TopicFilter::try_from(mapping.filter.as_str());
-            let filter = filter.map_err(|source| BridgeError::InvalidFilter {
-                filter: mapping.filter.clone(),
-                source,
-            })?;
-            subscriptions.push(Subscription {
-                filter,
-                options: SubscriptionOptions {
-                    qos: topic.qos,
-                    no_local: false,
-                    retain_as_published: true,
-                    retain_handling,
-                },
-            });
-            mappings.push(mapping);
-        }
-        Ok((mappings, subscriptions))
+    fn mappings(&self) -> Vec<Mapping> {
+        let topics = self.bridge.topics_going(self.direction);
+        topics.map(|topic| mapping(topic, self.direction)).collect()
     }
-
-    /// Returns the mark that identifies this bridge in messages. It is the same on all nodes, and
-    /// differs from the mark of a bridge that the remote broker may have to this cluster.
-    fn mark(&self) -> Utf8 {
-        let (name, url) = (&self.bridge.name, &self.bridge.url);
-        let digest = Sha256::digest(url.expose());
-        let [first, second, ..] = <[u8; 32]>::from(digest);
-        let mark = format!("{name}-{first:02x}{second:02x}");
-        Utf8::try_from(mark.as_str()).unwrap_or_default()
-    }
-}
-
-fn subscribe(packet_id: PacketId, subscriptions: Vec<Subscription>) -> Packet {
-    Packet::Subscribe(Subscribe {
-        packet_id,
-        subscription_identifier: None,
-        user_properties: Vec::new(),
-        subscriptions,
-    })
 }
 
 fn mapping(topic: &BridgeTopic, direction: Direction) -> Mapping {
@@ -292,74 +301,6 @@ fn mapping(topic: &BridgeTopic, direction: Direction) -> Mapping {
         filter: format!("{source}{}", topic.filter),
         source_prefix: source.clone(),
         target_prefix: target.clone(),
-    }
-}
-
-fn read_password(path: &Path) -> Result<Bytes, BridgeError> {
-    let text = text_file::read(path).map_err(|source| BridgeError::PasswordFile {
-        path: path.to_owned(),
-        source,
-    })?;
-    Ok(Bytes::from(
-        text.lines().next().unwrap_or_default().to_owned(),
-    ))
-}
-
-/// Forwards packets until a connection fails. Calls `on_forwarded` with the number of messages
-/// forwarded since the previous call.
-async fn relay(
-    mut forwarder: Forwarder,
-    source: Link,
-    target: Link,
-    on_forwarded: impl Fn(u64),
-) -> Result<(), BridgeError> {
-    // A broker may require a shorter keep alive than the bridge requested [MQTT-3.2.2-21].
-    let requested = [&source, &target].map(|link| link.connack.server_keep_alive);
-    let requested = requested
-        .into_iter()
-        .flatten()
-        .filter(|seconds| *seconds > 0);
-    let keep_alive = Duration::from_secs(requested.fold(KEEP_ALIVE_S, u16::min).into());
-    let (mut from_source, mut to_source) = (source.incoming, source.outgoing);
-    let (mut from_target, mut to_target) = (target.incoming, target.outgoing);
-    let mut ping = interval(keep_alive / 2);
-    let mut last_received = [Instant::now(); 2];
-    let mut reported = 0;
-    loop {
-        let has_capacity = !to_source.is_full() && !to_target.is_full();
-        let outputs = tokio::select! {
-            packet = from_source.next(), if has_capacity => {
-                last_received = [Instant::now(), last_received[1]];
-                forwarder.on_source_packet(packet?)?
-            }
-            packet = from_target.next() => {
-                last_received = [last_received[0], Instant::now()];
-                forwarder.on_target_packet(packet?)?
-            }
-            written = to_source.flush(), if to_source.has_output() => {
-                written?;
-                Vec::new()
-            }
-            written = to_target.flush(), if to_target.has_output() => {
-                written?;
-                Vec::new()
-            }
-            _ = ping.tick() => {
-                if last_received.iter().any(|last_received| last_received.elapsed() > IDLE_TIMEOUT) {
-                    return Err(BridgeError::KeepAliveTimeout);
-                }
-                vec![Output::ToSource(Packet::Pingreq), Output::ToTarget(Packet::Pingreq)]
-            }
-        };
-        for output in outputs {
-            match output {
-                Output::ToSource(packet) => to_source.enqueue(&packet)?,
-                Output::ToTarget(packet) => to_target.enqueue(&packet)?,
-            }
-        }
-        if forwarder.forwarded > reported {
-            on_forwarded(forwarder.forwarded.saturating_sub(reported));
-            reported = forwarder.forwarded;
-        }
+        is_mirrored: topic.direction == Direction::Both,
     }
 }

@@ -100,6 +100,8 @@ enum Command {
     Healthcheck(status::HealthcheckArguments),
     /// List the active alerts.
     Alerts(monitor::AlertsArguments),
+    /// Show the state, backlog and last error of each bridge.
+    Bridges(monitor::BridgesArguments),
     /// Stream cluster events until interrupted.
     Events(monitor::EventsArguments),
     /// Show or change the log level of a node.

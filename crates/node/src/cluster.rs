@@ -1,6 +1,7 @@
 //! This node's role in the cluster: heartbeats and the lease, failure detection, the duties of a
 //! shard leader, and resource limits.
 
+pub(crate) mod bridges;
 pub(crate) mod broker;
 pub(crate) mod change_error;
 pub(crate) mod disk;

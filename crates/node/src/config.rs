@@ -45,7 +45,9 @@ pub(crate) use auth::{
     AclDefault, AnonymousAccess, AuthConfig, FirstUser, JwtConfig, WideSubscriptions,
 };
 pub(crate) use auth_http::{HttpAuthConfig, HttpDialect, ResponseMode};
-pub(crate) use bridge::{BridgeConfig, BridgeTopic, Direction};
+pub(crate) use bridge::{
+    BridgeConfig, BridgeTopic, Direction, RemoteClientId, words as bridge_topic_words,
+};
 pub(crate) use client_rule::{ClientRule, QosSet, RuleTopic};
 pub(crate) use cluster::{ClusterConfig, Peer, peer};
 pub(crate) use error::ConfigError;
@@ -62,6 +64,7 @@ pub(crate) use shutdown::ShutdownConfig;
 pub(crate) use sources::{Override, Sources};
 pub(crate) use storage::StorageConfig;
 pub(crate) use sys_topics::SysTopicsConfig;
+pub(crate) use units::parse_size;
 
 use std::collections::BTreeSet;
 

@@ -33,6 +33,7 @@ use crate::base::clock;
 use crate::base::data_dir::DataDir;
 use crate::base::ticks;
 use crate::bridge;
+use crate::cluster::bridges::Bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
@@ -306,6 +307,7 @@ impl Server {
             .spawn(settings::create_first_user(Arc::clone(broker)));
         self.tasks
             .spawn(settings::warn_without_rules(Arc::clone(broker)));
+        self.tasks.spawn(bridge::await_queues(Arc::clone(broker)));
         for bridge in &broker.config.bridges {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));
@@ -422,6 +424,7 @@ fn broker(
         reachability,
         partitions: Partitions::default(),
         histories: Histories::default(),
+        bridges: Bridges::default(),
         visibility: Arc::new(visibility),
         pressure: Pressure::new(buffers_max),
         limits,

@@ -27,7 +27,7 @@ use tokio_rustls::server::TlsStream;
 use crate::config::{IdentityFrom, ListenerConfig, ListenerKind};
 use crate::metrics::causes::RejectCause;
 
-pub(crate) use certificate::key_of_certificate;
+pub(crate) use certificate::{REISSUE_AS_VERSION_3, key_of_certificate, subject_if_outdated};
 pub(crate) use client_certificate::ClientCertificate;
 pub(crate) use origin::Origin;
 pub(crate) use sniff::WireProtocol;

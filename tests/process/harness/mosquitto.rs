@@ -64,6 +64,10 @@ impl Mosquitto {
         self.directory.path().join("mosquitto.db")
     }
 
+    pub(crate) fn log(&self) -> String {
+        std::fs::read_to_string(self.directory.path().join("mosquitto.log")).unwrap_or_default()
+    }
+
     pub(crate) async fn restart(&mut self) {
         self.stop().await;
         self.run();

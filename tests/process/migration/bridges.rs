@@ -18,7 +18,7 @@ use crate::harness::scene::{options, payloads, publish_all, publisher};
 use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
-const IN_TIME: Duration = Duration::from_secs(60);
+pub(super) const IN_TIME: Duration = Duration::from_secs(60);
 const MESSAGES: u64 = 200;
 
 /// The node on which a direction of the bridge is open.
@@ -175,8 +175,8 @@ async fn goes_round_once(cluster: &Cluster, there: SocketAddr) {
 }
 
 #[tokio::test]
-async fn a_bridge_keeps_to_the_limits_of_the_other_broker() {
-    let name = "a_bridge_keeps_to_the_limits_of_the_other_broker";
+async fn a_bridge_observes_the_limits_of_the_remote_broker() {
+    let name = "a_bridge_observes_the_limits_of_the_remote_broker";
     let Some(mosquitto) = Mosquitto::start("max_qos 1\nmax_packet_size 500") else {
         return skip(name, "the broker mosquitto is not installed");
     };

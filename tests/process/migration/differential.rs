@@ -7,6 +7,7 @@ use std::path::Path;
 
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use rustix::process::Signal;
+use serde_json::{Value, json};
 use testkit::cluster::READY_WITHIN;
 use testkit::ports::Port;
 use testkit::process::{Process, ProcessOptions};
@@ -29,6 +30,12 @@ const TOPICS: [&str; 6] = [
 ];
 /// May use every topic, and publishes the retained messages that the others try to receive.
 const SEEDER: &str = "seeder";
+
+/// The salt and the PBKDF2 hash of the password `pencil`, with 101 iterations.
+const PENCIL: (&str, &str) = (
+    "aG9sZGZhc3RzYWx0",
+    "7XqtYQLrIt3XOUFuUlx1ZGwehLSZt4eQyuQX4Yr/Djt5rnhdz6Zi8OZyM9kxqfAkMm9q0eNnF40Q43wqEypPng==",
+);
 
 fn pick<'a>(random: &mut Random, choices: &[&'a str]) -> &'a str {
     choices[usize::try_from(random.below(choices.len() as u64)).unwrap()]
@@ -85,7 +92,7 @@ fn configuration(random: &mut Random, files: &Files, ports: &[Port]) -> String {
 }
 
 async fn login(address: SocketAddr, user: &str) -> Option<Client> {
-    let mut options = ConnectOptions::transient(&format!("probe-{user}"), ProtocolVersion::V5);
+    let mut options = ConnectOptions::transient(format!("probe-{user}"), ProtocolVersion::V5);
     if !user.is_empty() {
         options = options.credentials(user, "pencil");
     }
@@ -151,6 +158,36 @@ async fn original(files: &Files, ports: &[Port]) -> BTreeSet<(usize, &'static st
     permitted
 }
 
+/// Imports mosquitto.conf, and compares the permissions. `input` describes it in a failure.
+async fn compare(files: &Files, ports: &[Port], input: &str) {
+    let before = original(files, ports).await;
+
+    let [from, to] = ["mosquitto.conf", ""].map(|name| files.path(name).display().to_string());
+    let report = run(&["import", "mosquitto", &from, "--to", &to]).await;
+    let context = format!("{input}\n{}{}", report.out, report.error);
+    assert_eq!(report.code, 0, "{context}");
+    let toml = std::fs::read_to_string(files.path("holdfast.toml")).unwrap();
+    let admin = Port::reserve();
+    let _node = started(files, &toml, &admin);
+    wait_until("the node is ready", READY_WITHIN, async || {
+        login(ports[0].address(), SEEDER).await.is_some()
+    })
+    .await;
+    let after = permissions(ports).await;
+
+    let gained: Vec<_> = after.difference(&before).collect();
+    assert!(gained.is_empty(), "{gained:?}\n{context}");
+    let is_reported = ["disabled:", "now apply to this one"]
+        .iter()
+        .any(|note| report.out.contains(note));
+    // A retained message may follow the PINGRESP, so only its presence is conclusive.
+    let lost = before.difference(&after).filter(|(listener, _, action)| {
+        !action.starts_with("receive") && (*listener == 0 || !is_reported)
+    });
+    let lost: Vec<_> = lost.collect();
+    assert!(lost.is_empty(), "{lost:?}\n{context}");
+}
+
 #[tokio::test]
 async fn an_import_permits_no_more_than_mosquitto_did() {
     if !Path::new(MOSQUITTO).exists() {
@@ -159,7 +196,7 @@ async fn an_import_permits_no_more_than_mosquitto_did() {
     }
     let mut random = Random::from_environment();
     for _ in 0..CONFIGURATIONS {
-        let (files, admin) = (Files::new(), Port::reserve());
+        let files = Files::new();
         let ports = [Port::reserve(), Port::reserve(), Port::reserve()];
         let users = ["ann", "bob", SEEDER].map(|user| MALLORY.replace("mallory", user));
         let (rules, text) = (acl(&mut random), configuration(&mut random, &files, &ports));
@@ -168,35 +205,86 @@ async fn an_import_permits_no_more_than_mosquitto_did() {
         files.write("acl", &rules);
         files.write("other", "# nothing is allowed\n");
         files.write("mosquitto.conf", &text);
-        let before = original(&files, &ports).await;
-
-        let [from, to] = ["mosquitto.conf", ""].map(|name| files.path(name).display().to_string());
-        let report = run(&["import", "mosquitto", &from, "--to", &to]).await;
-        let context = format!(
-            "seed {}\n{text}\n{rules}\n{}{}",
-            random.seed(),
-            report.out,
-            report.error
-        );
-        assert_eq!(report.code, 0, "{context}");
-        let toml = std::fs::read_to_string(files.path("holdfast.toml")).unwrap();
-        let _node = started(&files, &toml, &admin);
-        wait_until("the node is ready", READY_WITHIN, async || {
-            login(ports[0].address(), SEEDER).await.is_some()
-        })
+        compare(
+            &files,
+            &ports,
+            &format!("seed {}\n{text}\n{rules}", random.seed()),
+        )
         .await;
-        let after = permissions(&ports).await;
+    }
+}
 
-        let gained: Vec<_> = after.difference(&before).collect();
-        assert!(gained.is_empty(), "{gained:?}\n{context}");
-        let is_reported = ["disabled:", "now apply to this one"]
-            .iter()
-            .any(|note| report.out.contains(note));
-        // A retained message may follow the PINGRESP, so only its presence is conclusive.
-        let lost = before.difference(&after).filter(|(listener, _, action)| {
-            !action.starts_with("receive") && (*listener == 0 || !is_reported)
-        });
-        let lost: Vec<_> = lost.collect();
-        assert!(lost.is_empty(), "{lost:?}\n{context}");
+fn dynamic_security(random: &mut Random) -> Value {
+    let mut roles = vec![json!({ "rolename": "all", "acls": [
+        { "acltype": "publishClientSend", "topic": "#", "allow": true },
+    ]})];
+    for name in ["r0", "r1", "r2", "r3"] {
+        let entry = |priority| {
+            let kind = pick(
+                random,
+                &[
+                    "publishClientSend",
+                    "publishClientReceive",
+                    "subscribePattern",
+                ],
+            );
+            let topic = pick(
+                random,
+                &["#", "door", "a/+", "a/secret", "+/x", "home-ann/#"],
+            );
+            json!({ "acltype": kind, "topic": topic, "priority": priority, "allow": random.below(3) > 0 })
+        };
+        let mut acls: Vec<Value> = (0..6).map(entry).collect();
+        // The plugin keeps one entry for each type and topic.
+        acls.sort_by_key(|it| format!("{}{}", it["acltype"], it["topic"]));
+        acls.dedup_by_key(|it| format!("{}{}", it["acltype"], it["topic"]));
+        roles.push(json!({ "rolename": name, "acls": acls }));
+    }
+    let mut role = |name: &str| json!({ "rolename": name, "priority": random.below(2) });
+    let client = |name: &str, roles: Value| json!({ "username": name, "password": PENCIL.1, "salt": PENCIL.0, "iterations": 101, "roles": roles });
+    let clients = [
+        client(SEEDER, json!([role("all")])),
+        client("ann", json!([role("r1"), role("r0")])),
+        client("bob", json!([role("r1")])),
+    ];
+    let groups = json!([
+        { "groupname": "g", "roles": [role("r2")], "clients": [{ "username": "bob", "priority": 1 }] },
+        { "groupname": "h", "roles": [role("r3")], "clients": [{ "username": "bob", "priority": 2 }] },
+    ]);
+    let [send, receive, subscribe] = [(); 3].map(|()| random.below(2) == 0);
+    json!({
+        "defaultACLAccess": { "publishClientSend": send, "publishClientReceive": receive, "subscribe": subscribe, "unsubscribe": true },
+        "clients": clients, "groups": groups, "roles": roles, "anonymousGroup": "g",
+    })
+}
+
+#[tokio::test]
+async fn a_dynamic_security_import_permits_what_mosquitto_did() {
+    let plugin = format!(
+        "/usr/lib/{}-linux-gnu/mosquitto_dynamic_security.so",
+        std::env::consts::ARCH
+    );
+    if !Path::new(&plugin).exists() {
+        let name = "a_dynamic_security_import_permits_what_mosquitto_did";
+        return skip(name, "the broker mosquitto is not installed");
+    }
+    let mut random = Random::from_environment();
+    for _ in 0..CONFIGURATIONS {
+        let (files, ports) = (Files::new(), [Port::reserve()]);
+        let security = dynamic_security(&mut random).to_string();
+        files.write("security.json", &security);
+        let text = format!(
+            "user root\nlistener {} 127.0.0.1\nallow_anonymous {}\nplugin {plugin}\nplugin_opt_config_file {}\n",
+            ports[0].address().port(),
+            random.below(2) == 0,
+            files.path("security.json").display()
+        );
+        files.write("mosquitto.conf", &text);
+        compare(
+            &files,
+            &ports,
+            &format!("seed {}\n{text}\n{security}", random.seed()),
+        )
+        .await;
     }
 }

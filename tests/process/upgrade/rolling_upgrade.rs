@@ -26,7 +26,7 @@ pub(crate) struct Release {
     version: u64,
 }
 
-pub(super) const PREVIOUS: Release = Release {
+pub(crate) const PREVIOUS: Release = Release {
     commit: "031b394",
     version: 6,
 };

@@ -71,6 +71,8 @@ pub(super) async fn list(
     let mut alerts = cluster_alerts(cluster);
     alerts.extend(replica_alerts(cluster, &nodes));
     alerts.extend(risk_alerts(&nodes));
+    let outages = super::bridges::outages(&nodes).into_iter();
+    alerts.extend(outages.map(|(node, detail)| warning(AlertName::BridgeDown, node, detail)));
     alerts.extend(queues::alerts(&cluster.broker).await);
     for (NodeId(node), status) in &nodes {
         match status {

@@ -12,12 +12,13 @@ use metrics::gauge;
 use raft_store::{Member, MemberTable, SessionTally, Shard};
 
 use crate::base::ticks;
+use crate::cluster::bridges;
 use crate::cluster::broker::Broker;
 use crate::metrics::sums;
 use crate::metrics::{
-    CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING, QUEUED_BYTES,
-    QUEUED_MESSAGES, RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS, SHARED_GROUP_MEMBERS,
-    SUBSCRIPTIONS,
+    BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
+    QUEUED_BYTES, QUEUED_MESSAGES, RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS,
+    SHARED_GROUP_MEMBERS, SUBSCRIPTIONS,
 };
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,6 +55,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         set_gauges(&totals);
         set_member_gauges(&broker.members());
+        for bridge in bridges::report(&broker) {
+            if let Some(backlog) = bridge.backlog {
+                gauge!(BRIDGE_BACKLOG_MESSAGES, "bridge" => bridge.name).set(real_u64(backlog));
+            }
+        }
     }
 }
 

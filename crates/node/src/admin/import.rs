@@ -8,7 +8,7 @@ use codec::{
     ClientId, Qos, RetainHandling, SubscriptionIdentifier, SubscriptionOptions, TopicFilter, Utf8,
 };
 use raft_store::model::command::{ImportSession, QueuedMessage};
-use raft_store::{Command, Refusal, Response as ShardResponse};
+use raft_store::{Command, Refusal, Response as ShardResponse, Settings, StoredSession};
 use session::Subscription;
 use tokio::time::timeout;
 
@@ -18,10 +18,14 @@ use super::response::{Reply, ok};
 use super::{AdminState, publish};
 use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
+use crate::cluster::bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::overload::{self, SessionKind};
 use crate::cluster::proposal::propose;
+use crate::cluster::settings::Wanted;
 use crate::cluster::upgrade::WITH_SETTINGS;
+use crate::config::Direction;
+use crate::delivery::incarnation::LocalIncarnation;
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
 /// clients.
@@ -29,8 +33,11 @@ const BODY_BYTES_MAX: usize = 32 << 20;
 /// How long to wait for all nodes to see the subscriptions.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Handles `PUT /sessions/{id}`: creates the session atomically. An existing session is left
-/// unchanged.
+/// The cluster version from which an import can be continued.
+const WITH_PARTS: u32 = 7;
+
+/// Handles `PUT /sessions/{id}`: creates the session atomically, or continues its import. An existing
+/// session is otherwise left unchanged.
 pub(super) async fn session(
     State(state): State<Arc<AdminState>>,
     name: Name,
@@ -38,20 +45,35 @@ pub(super) async fn session(
     request: Request,
 ) -> Reply<SessionImported> {
     let broker = &state.cluster()?.broker;
-    let body = read_json(request, BODY_BYTES_MAX).await?;
-    let import = validate(name.client_id()?, body, broker)?;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    broker
-        .require_version(WITH_SETTINGS, "importing sessions")
-        .await?;
-    let shard = broker.shard_of(&import.client_id);
-    let response = propose(&local, shard, &Command::ImportSession(Box::new(import))).await?;
-    let created = response == ShardResponse::Done;
-    if !created && response != ShardResponse::Refused(Refusal::NotOwner) {
-        return Err(Problem::unavailable(
-            "the shard rejected the session: retry the request",
-        ));
+    let body: NewSession = read_json(request, BODY_BYTES_MAX).await?;
+    let client_id = name.client_id()?;
+    let is_bridge = body.queue_offset.is_some() && is_bridge_queue(broker, &client_id);
+    if reserved::is_reserved(client_id.as_str()) && !is_bridge {
+        let client_id = client_id.as_str();
+        return Err(Problem::bad_request(format!(
+            "client ID {client_id:?} is reserved for the broker: use another one"
+        )));
     }
+    // Positions count from 1.
+    let offset = body.queue_offset.map(|offset| offset.saturating_add(1));
+    let mut import = validate(client_id, body, broker)?;
+    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    match offset {
+        None => broker.require_version(WITH_SETTINGS, "importing sessions"),
+        Some(_) => {
+            broker.require_version(WITH_PARTS, "importing a large queue or a bridge's backlog")
+        }
+    }
+    .await?;
+    let shard = broker.shard_of(&import.client_id);
+    let created = match offset {
+        Some(offset) if is_bridge => add_backlog(broker, &local, import, offset).await?,
+        Some(offset) if !is_next_part(broker, &import, offset)? => false,
+        Some(_) | None => {
+            import.position = offset;
+            store(broker, &local, import).await?
+        }
+    };
     // The response to an entry arrives before the entry counts as seen. After the next entry, it
     // does.
     propose(&local, shard, &Command::Barrier).await?;
@@ -64,6 +86,123 @@ pub(super) async fn session(
     ok(SessionImported { created })
 }
 
+/// Proposes the import. Returns false if the session exists, or its queue ends at another position.
+async fn store(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    import: ImportSession,
+) -> Result<bool, Problem> {
+    let shard = broker.shard_of(&import.client_id);
+    let response = propose(local, shard, &Command::ImportSession(Box::new(import))).await?;
+    let is_stored = response == ShardResponse::Done;
+    if !is_stored && response != ShardResponse::Refused(Refusal::NotOwner) {
+        return Err(Problem::unavailable(
+            "the shard rejected the session: retry the request",
+        ));
+    }
+    Ok(is_stored)
+}
+
+/// Returns a hosted session, and the position of its next delivery.
+fn progress(broker: &Broker, client_id: &ClientId) -> Option<(StoredSession, u64)> {
+    let shard = broker.shards.shard(broker.shard_of(client_id))?;
+    shard.with_machine(|machine| {
+        Some((
+            machine.session_view(client_id)?.stored?,
+            machine.next_position(client_id)?,
+        ))
+    })
+}
+
+/// Returns whether the session is incomplete, which it is until it has subscriptions, and lacks
+/// exactly the messages from `offset` on.
+fn is_next_part(broker: &Broker, import: &ImportSession, offset: u64) -> Result<bool, Problem> {
+    match progress(broker, &import.client_id) {
+        Some((stored, end)) if stored.subscriptions > 0 || end > offset => Ok(false),
+        Some((stored, end)) if end == offset => check_queue(import, Some(stored)).map(|()| true),
+        Some(_) | None => Err(Problem::conflict(
+            "the session lacks the messages before queue_offset: end the session, and import it again",
+        )),
+    }
+}
+
+fn is_bridge_queue(broker: &Broker, client_id: &ClientId) -> bool {
+    let mut configured = broker.config.bridges.iter();
+    configured
+        .any(|bridge| bridges::client_id(&bridge.name, Direction::Out).as_ref() == Some(client_id))
+}
+
+/// Appends messages to the queue of a bridge. The queue also takes new messages, so the progress of
+/// the import is stored in a setting.
+async fn add_backlog(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    mut import: ImportSession,
+    offset: u64,
+) -> Result<bool, Problem> {
+    let setting =
+        Utf8::try_from(format!("import/{}", import.client_id).as_str()).unwrap_or_default();
+    let stored = broker
+        .settings()
+        .get(&setting)
+        .map(|it| serde_json::from_slice(&it.value));
+    let end = offset.saturating_add(import.queue.len().try_into().unwrap_or(u64::MAX));
+    if stored
+        .and_then(Result::ok)
+        .is_some_and(|done: u64| done >= end)
+    {
+        return Ok(false);
+    }
+    import.filters.clear();
+    let absent = || Problem::conflict("the bridge has no outgoing topics");
+    loop {
+        let (stored, position) = progress(broker, &import.client_id).ok_or_else(absent)?;
+        check_queue(&import, Some(stored))?;
+        import.position = Some(position);
+        if store(broker, local, import.clone()).await? {
+            break;
+        }
+    }
+    let done = |_: &Settings| {
+        Ok(Wanted::from([(
+            setting.clone(),
+            Some(end.to_string().into()),
+        )]))
+    };
+    broker.change_settings(done).await?;
+    Ok(true)
+}
+
+/// Rejects messages that would take the queue of `session` beyond a limit.
+fn check_queue(import: &ImportSession, session: Option<StoredSession>) -> Result<(), Problem> {
+    let (messages, bytes) = session.map_or((0, 0), |it| (it.queued, it.queued_bytes));
+    let messages = u64::try_from(messages.saturating_add(import.queue.len())).unwrap_or(u64::MAX);
+    let sizes = import
+        .queue
+        .iter()
+        .map(|queued| u64::try_from(queued.message.size()).unwrap_or(u64::MAX));
+    let limits = import.limits;
+    check_limit(
+        "limits.queue_max_messages",
+        messages,
+        limits.queue_messages_max.into(),
+    )?;
+    check_limit(
+        "limits.queue_max_bytes",
+        sizes.fold(bytes, u64::saturating_add),
+        limits.queue_bytes_max,
+    )
+}
+
+fn check_limit(key: &str, needed: u64, allowed: u64) -> Result<(), Problem> {
+    if needed <= allowed {
+        return Ok(());
+    }
+    Err(Problem::conflict(format!(
+        "the session exceeds {key} ({allowed}): raise it to at least {needed}"
+    )))
+}
+
 /// Builds the import command. Rejects a session that exceeds any limit, so that no part of it is
 /// dropped silently.
 fn validate(
@@ -71,12 +210,6 @@ fn validate(
     body: NewSession,
     broker: &Broker,
 ) -> Result<ImportSession, Problem> {
-    if reserved::is_reserved(client_id.as_str()) {
-        let client_id = client_id.as_str();
-        return Err(Problem::bad_request(format!(
-            "client ID {client_id:?} is reserved for the broker: use another one"
-        )));
-    }
     let mqtt = &broker.config.mqtt;
     let storage = broker.queue_storage(&client_id);
     let limits = broker
@@ -89,26 +222,12 @@ fn validate(
     let filters: Vec<_> = filters.collect::<Result<_, _>>()?;
     let queue = body.queue.into_iter().map(|one| queued(one, broker));
     let queue: Vec<_> = queue.collect::<Result<_, _>>()?;
-    let bytes = queue.iter().map(|queued| queued.message.size()).sum();
-    for (key, needed, allowed) in [
-        (
-            "mqtt.subscriptions_max",
-            filters.len(),
-            mqtt.subscriptions_max.into(),
-        ),
-        (
-            "limits.queue_max_messages",
-            queue.len(),
-            limits.queue_messages_max.into(),
-        ),
-        ("limits.queue_max_bytes", bytes, limits.queue_bytes_max),
-    ] {
-        if u64::try_from(needed).unwrap_or(u64::MAX) > allowed {
-            return Err(Problem::conflict(format!(
-                "the session exceeds {key} ({allowed}): raise it to at least {needed}"
-            )));
-        }
-    }
+    let subscriptions = u64::try_from(filters.len()).unwrap_or(u64::MAX);
+    check_limit(
+        "mqtt.subscriptions_max",
+        subscriptions,
+        mqtt.subscriptions_max.into(),
+    )?;
     if let Some(resource) = broker.shortage(SessionKind::Hosted) {
         resource.count_rejection(overload::Request::Import);
         return Err(Problem::conflict(resource.advice()));
@@ -120,14 +239,16 @@ fn validate(
     }
     let owner = body.user.as_deref().map(Utf8::try_from).transpose();
     let expires_in_s = body.expires_in_s.unwrap_or(u32::MAX);
-    Ok(ImportSession {
+    let import = ImportSession {
         client_id,
         owner: owner.map_err(|error| Problem::bad_request(format!("invalid user: {error}")))?,
         session_expiry_interval_s: expires_in_s.min(mqtt.session_expiry_max_s).max(1),
         limits,
         filters,
         queue,
-    })
+        position: None,
+    };
+    check_queue(&import, None).map(|()| import)
 }
 
 fn subscription(

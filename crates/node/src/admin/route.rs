@@ -14,8 +14,8 @@ use super::audit::CHANGES_MAX;
 use super::authorization::{Access, Gate, guard};
 use super::problem::Problem;
 use super::{
-    AdminState, alerts, backup, clients, cluster, comparison, config, dashboard, events, import,
-    members, probes, publish, retained, rules, sessions, subscriptions, trace, users,
+    AdminState, alerts, backup, bridges, clients, cluster, comparison, config, dashboard, events,
+    import, members, probes, publish, retained, rules, sessions, subscriptions, trace, users,
 };
 use crate::api::users::Role;
 
@@ -116,6 +116,7 @@ fn read_routes() -> Vec<Route> {
         get("/api/v1/rules", rules::list),
         get("/api/v1/trace/{id}", trace::show),
         get("/api/v1/events", events::events),
+        get("/api/v1/bridges", bridges::list),
         get("/api/v1/alerts", alerts::list),
         administer(&Method::GET, "/api/v1/config", config::show),
     ]

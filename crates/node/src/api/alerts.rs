@@ -30,6 +30,7 @@ pub(crate) struct Alert {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AlertName {
+    BridgeDown,
     CertificateExpires,
     CrlExpires,
     DiskLow,
@@ -56,6 +57,7 @@ pub(crate) enum AlertName {
 impl fmt::Display for AlertName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::BridgeDown => "bridge_down",
             Self::CertificateExpires => "certificate_expires",
             Self::CrlExpires => "crl_expires",
             Self::DiskLow => "disk_low",

@@ -133,6 +133,9 @@ pub(crate) struct NewSession {
     pub(crate) subscriptions: Vec<NewSubscription>,
     #[serde(default)]
     pub(crate) queue: Vec<QueuedMessage>,
+    /// If set, `queue` continues an import that has sent this many messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) queue_offset: Option<u64>,
 }
 
 /// A subscription of an imported session.

@@ -43,7 +43,7 @@ pub(crate) fn parameter(parameter: &str) -> String {
 
 /// Returns the value of the setting `key` without secrets. The key may be misspelled.
 pub(crate) fn setting(key: &str, value: &str) -> String {
-    let is_url_key = ["url", "uri", "endpoint"]
+    let is_url_key = ["url", "urls", "uri", "endpoint"]
         .iter()
         .any(|word| key.ends_with(word));
     if is_secret_key(key) && !value.is_empty() {

@@ -2,18 +2,24 @@
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use codec::{Connack, Connect, Decoder, Limits, Packet, ProtocolVersion, Qos, ReasonCode, encode};
+use codec::{
+    Connack, Connect, Decoder, Limits, Packet, ProtocolVersion, Qos, ReasonCode, Utf8, encode,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::timeout;
 
-use super::WINDOW;
 use super::error::BridgeError;
 use super::forwarder::TargetLimits;
 use crate::transport::dial::Stream;
 
+pub(super) const KEEP_ALIVE_S: u16 = 60;
+/// The maximum number of messages in flight, unless the target broker sets its own.
+const WINDOW: u16 = 1_000;
+/// Set in the Protocol Level of a client that is a bridge.
+const BRIDGE_BIT: u8 = 0x80;
 /// The timeout for sending CONNECT and receiving CONNACK.
 const CONNACK_TIMEOUT: Duration = Duration::from_secs(20);
 /// The largest packet that the protocol allows.
@@ -24,26 +30,53 @@ const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Mosquitto's default.
 const WINDOW_BEFORE_5: u16 = 20;
 
+/// How a client introduces itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Client,
+    /// Mosquitto's extension of MQTT 3.1.1, `try_private`: the broker preserves the RETAIN flag, and
+    /// does not return the client's own messages.
+    Bridge,
+}
+
+/// Returns a CONNECT packet for a session that does not expire.
+pub(super) fn persistent_connect(
+    version: ProtocolVersion,
+    client_id: Utf8,
+    clean_start: bool,
+) -> Connect {
+    Connect {
+        clean_start,
+        keep_alive_s: KEEP_ALIVE_S,
+        session_expiry_interval: Some(u32::MAX),
+        receive_maximum: NonZeroU16::new(WINDOW),
+        ..Connect::new(version, client_id)
+    }
+}
+
 /// The read half of a connection.
-pub(super) struct Incoming {
+struct Incoming {
     reader: ReadHalf<Box<dyn Stream>>,
     input: BytesMut,
     decoder: Decoder,
     /// Packets that arrived while [`Link::request`] waited for its response.
     postponed: VecDeque<Packet>,
+    last_received: Instant,
 }
 
 /// The write half of a connection.
-pub(super) struct Outgoing {
+struct Outgoing {
     writer: WriteHalf<Box<dyn Stream>>,
     output: BytesMut,
+    /// Also set while only the TLS layer holds output.
+    needs_flush: bool,
     version: ProtocolVersion,
 }
 
 /// A connection that the broker has accepted.
 pub(super) struct Link {
-    pub(super) incoming: Incoming,
-    pub(super) outgoing: Outgoing,
+    incoming: Incoming,
+    outgoing: Outgoing,
     pub(super) connack: Box<Connack>,
 }
 
@@ -55,6 +88,7 @@ impl Link {
     pub(super) async fn open(
         stream: Box<dyn Stream>,
         connect: Connect,
+        role: Role,
     ) -> Result<Self, BridgeError> {
         let version = connect.version;
         let (reader, writer) = split(stream);
@@ -67,13 +101,23 @@ impl Link {
             input: BytesMut::new(),
             decoder: Decoder::from_server(version, limits),
             postponed: VecDeque::new(),
+            last_received: Instant::now(),
         };
         let mut outgoing = Outgoing {
             writer,
             output: BytesMut::new(),
+            needs_flush: false,
             version,
         };
         outgoing.enqueue(&Packet::Connect(Box::new(connect)))?;
+        let name = outgoing
+            .output
+            .windows(4)
+            .position(|bytes| bytes == b"MQTT");
+        let level = name.and_then(|name| outgoing.output.get_mut(name.saturating_add(4)));
+        if let (Role::Bridge, Some(level)) = (role, level) {
+            *level |= BRIDGE_BIT;
+        }
         let opened = async {
             outgoing.flush().await?;
             incoming.next().await
@@ -93,20 +137,57 @@ impl Link {
         })
     }
 
-    /// Sends a SUBSCRIBE or an UNSUBSCRIBE to this cluster, and waits for the response.
+    /// Sends a SUBSCRIBE or an UNSUBSCRIBE to this cluster, and returns the codes of the response.
     ///
     /// # Errors
     /// The connection fails.
-    pub(super) async fn request(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+    pub(super) async fn request(
+        &mut self,
+        packet: &Packet,
+    ) -> Result<Vec<ReasonCode>, BridgeError> {
         self.outgoing.enqueue(packet)?;
         self.outgoing.flush().await?;
         loop {
             let packet = self.incoming.read().await?;
-            if matches!(packet, Packet::Suback(_) | Packet::Unsuback(_)) {
-                return Ok(());
+            if let Packet::Suback(suback) = packet {
+                return Ok(suback.reason_codes);
+            }
+            if let Packet::Unsuback(unsuback) = packet {
+                return Ok(unsuback.reason_codes);
             }
             self.incoming.postponed.push_back(packet);
         }
+    }
+
+    /// Waits until a packet has arrived, if `may_read`, or the output has been written (`None`).
+    /// Cancel-safe.
+    pub(super) async fn progress(&mut self, may_read: bool) -> Result<Option<Packet>, BridgeError> {
+        let Self {
+            incoming, outgoing, ..
+        } = self;
+        if !may_read {
+            // The broker is not silent if the bridge does not listen.
+            incoming.last_received = Instant::now();
+        }
+        tokio::select! {
+            packet = incoming.next(), if may_read => packet.map(Some),
+            written = outgoing.flush(), if outgoing.needs_flush => written.map(|()| None),
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Appends a packet to the output buffer.
+    pub(super) fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+        self.outgoing.enqueue(packet)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.outgoing.output.len() >= OUTPUT_BYTES_MAX
+    }
+
+    /// Returns the time since the broker last sent anything.
+    pub(super) fn silent_for(&self) -> Duration {
+        self.incoming.last_received.elapsed()
     }
 
     /// Returns the limits for publishers that the broker set in CONNACK.
@@ -118,6 +199,7 @@ impl Link {
         };
         let packet_bytes_max = connack.maximum_packet_size;
         TargetLimits {
+            version: self.outgoing.version,
             window: window.into(),
             max_qos: connack.maximum_qos.unwrap_or(Qos::ExactlyOnce),
             retains: connack.retain_available.unwrap_or(true),
@@ -128,7 +210,7 @@ impl Link {
 
 impl Incoming {
     /// Reads the next packet. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Result<Packet, BridgeError> {
+    async fn next(&mut self) -> Result<Packet, BridgeError> {
         match self.postponed.pop_front() {
             Some(packet) => Ok(packet),
             None => self.read().await,
@@ -143,31 +225,26 @@ impl Incoming {
             if self.reader.read_buf(&mut self.input).await? == 0 {
                 return Err(BridgeError::Closed);
             }
+            self.last_received = Instant::now();
         }
     }
 }
 
 impl Outgoing {
-    /// Appends a packet to the output buffer.
-    pub(super) fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+    fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+        self.needs_flush = true;
         Ok(encode(packet, self.version, &mut self.output)?)
     }
 
-    pub(super) fn has_output(&self) -> bool {
-        !self.output.is_empty()
-    }
-
-    pub(super) fn is_full(&self) -> bool {
-        self.output.len() >= OUTPUT_BYTES_MAX
-    }
-
     /// Writes the whole output buffer. Cancel-safe.
-    pub(super) async fn flush(&mut self) -> Result<(), BridgeError> {
+    async fn flush(&mut self) -> Result<(), BridgeError> {
         while !self.output.is_empty() {
             if self.writer.write_buf(&mut self.output).await? == 0 {
                 return Err(BridgeError::Io(std::io::ErrorKind::WriteZero.into()));
             }
         }
-        Ok(self.writer.flush().await?)
+        self.writer.flush().await?;
+        self.needs_flush = false;
+        Ok(())
     }
 }

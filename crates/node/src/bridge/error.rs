@@ -6,6 +6,7 @@ use std::{fmt, io};
 use codec::{DecodeError, EncodeError, PacketType, ReasonCode};
 
 use crate::base::reason_code;
+use crate::cluster::change_error::ChangeError;
 use crate::transport::dial::DialError;
 
 /// One of the two brokers, by its role in one direction of a bridge.
@@ -56,6 +57,36 @@ pub(super) enum BridgeError {
     Encode(#[from] EncodeError),
     #[error("connection lost: {0}")]
     Io(#[from] io::Error),
+    #[error("cannot store the state of the bridge: {0}")]
+    Record(#[from] ChangeError),
+    /// An established connection to the remote broker has ended.
+    #[error(transparent)]
+    Remote(Box<Self>),
+}
+
+impl BridgeError {
+    /// Attributes the error to an established connection to the remote broker.
+    pub(super) fn of_remote(self) -> Self {
+        Self::Remote(Box::new(self))
+    }
+
+    /// Returns whether the remote broker ended the connection in a way that a message can cause.
+    pub(super) fn is_closed_by_remote(&self) -> bool {
+        let Self::Remote(cause) = self else {
+            return false;
+        };
+        !matches!(
+            **cause,
+            Self::Disconnected {
+                reason: ReasonCode::QuotaExceeded
+                    | ReasonCode::ServerBusy
+                    | ReasonCode::ServerShuttingDown
+                    | ReasonCode::SessionTakenOver
+                    | ReasonCode::UseAnotherServer,
+                ..
+            }
+        )
+    }
 }
 
 impl fmt::Display for Side {

@@ -14,20 +14,20 @@
     reason = "any other packet closes the connection"
 )]
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use codec::{
-    Ack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, Suback, TopicName, Utf8,
-    encoded_len,
+    Ack, MessageProperties, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicName,
+    Utf8, encoded_len,
 };
 use router::covers;
 
 use super::error::{BridgeError, Side};
-use crate::metrics::causes::LossCause;
-use crate::metrics::count;
+use super::poison::{Sent, Suspicion};
+use crate::cluster::bridges::DropCause;
 
 /// The name of the user property that marks the messages that a bridge has forwarded.
-pub(super) const MARK: &str = "holdfast-bridge";
+const MARK: &str = "holdfast-bridge";
 
 /// With this many messages waiting, QoS 0 messages bypass the queue, because no window limits them.
 const WAITING_MAX: usize = 1_000;
@@ -41,11 +41,40 @@ pub(super) struct Mapping {
     pub(super) source_prefix: String,
     /// The prefix that replaces it.
     pub(super) target_prefix: String,
+    /// Whether the other direction has the reverse mapping.
+    pub(super) is_mirrored: bool,
+}
+
+/// The values of the user property that distinguish this bridge from others.
+#[derive(Clone, Debug)]
+pub(super) struct Marks {
+    pub(super) current: Utf8,
+    /// The mark of earlier releases, which queued and retained messages may still carry.
+    pub(super) former: Option<Utf8>,
+}
+
+impl Marks {
+    /// Returns whether this bridge has forwarded the message.
+    pub(super) fn is_on(&self, properties: &MessageProperties) -> bool {
+        properties.user_properties.iter().any(|it| self.is_own(it))
+    }
+
+    /// Removes the marks of this bridge, and returns whether there was one.
+    pub(super) fn remove(&self, properties: &mut MessageProperties) -> bool {
+        let was_on = self.is_on(properties);
+        properties.user_properties.retain(|it| !self.is_own(it));
+        was_on
+    }
+
+    fn is_own(&self, (name, value): &(Utf8, Utf8)) -> bool {
+        name.as_str() == MARK && (*value == self.current || Some(value) == self.former.as_ref())
+    }
 }
 
 /// The limits of the target broker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetLimits {
+    pub(super) version: ProtocolVersion,
     /// The maximum number of unacknowledged messages.
     pub(super) window: usize,
     pub(super) max_qos: Qos,
@@ -54,53 +83,107 @@ pub(super) struct TargetLimits {
     pub(super) packet_bytes_max: Option<usize>,
 }
 
-/// A packet for one of the two brokers.
+/// A packet for one of the two brokers, or an event. Topics are those at the target, if there is one.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Output {
     ToSource(Packet),
     ToTarget(Packet),
+    Dropped(TopicName, DropCause),
+    /// The source has returned a retained message that the other direction sent.
+    Echo(Publish),
+    /// The source has sent a retained message of its own, on a topic that goes both ways.
+    Retained(TopicName),
 }
 
 /// The state of one direction of a bridge, for the lifetime of its two connections.
 #[derive(Debug)]
 pub(super) struct Forwarder {
     mappings: Vec<Mapping>,
-    /// Distinguishes this bridge from others.
-    mark: Utf8,
+    marks: Marks,
     target: TargetLimits,
-    /// Messages that the target has not acknowledged, with their topics if they are known.
-    in_flight: BTreeMap<PacketId, Option<TopicName>>,
-    /// The source's response to each subscription so far.
-    subscribed: Vec<ReasonCode>,
+    /// Messages whose handshake with the target is not complete.
+    in_flight: BTreeSet<PacketId>,
+    /// Messages without a PUBACK or PUBREC from the target, oldest first.
+    unanswered: VecDeque<Sent>,
     /// Messages that wait for space in the target's window.
     waiting: VecDeque<Publish>,
     /// QoS 2 messages that the target does not hold. The bridge completes their handshake itself.
     terminated: BTreeSet<PacketId>,
     /// QoS 2 messages forwarded at QoS 1. The target's PUBACK becomes a PUBREC to the source.
     downgraded: BTreeSet<PacketId>,
-    /// The number of messages forwarded and, above QoS 0, acknowledged.
-    pub(super) forwarded: u64,
+    suspicion: Suspicion,
+    /// The number of messages forwarded and, above QoS 0, acknowledged, since it was last taken.
+    forwarded: u64,
+    /// The number of messages above QoS 0 that need nothing more from the target.
+    completed: u64,
 }
 
 impl Forwarder {
-    pub(super) fn new(mappings: Vec<Mapping>, mark: Utf8, target: TargetLimits) -> Self {
+    pub(super) fn new(mappings: Vec<Mapping>, marks: Marks, target: TargetLimits) -> Self {
         Self {
             mappings,
-            mark,
+            marks,
             target,
-            in_flight: BTreeMap::new(),
-            subscribed: Vec::new(),
+            in_flight: BTreeSet::new(),
+            unanswered: VecDeque::new(),
             waiting: VecDeque::new(),
             terminated: BTreeSet::new(),
             downgraded: BTreeSet::new(),
+            suspicion: Suspicion::default(),
             forwarded: 0,
+            completed: 0,
         }
+    }
+
+    /// Continues the search for a message that closed the earlier connections to the target.
+    pub(super) fn resume(&mut self, suspicion: Suspicion) {
+        self.suspicion = suspicion;
+        self.suspicion.on_connected();
+    }
+
+    /// Returns the state of that search after the connection has ended with `error`.
+    pub(super) fn finish(mut self, error: &BridgeError) -> Suspicion {
+        if error.is_closed_by_remote() {
+            self.suspicion.on_closed(self.unanswered.pop_front());
+        }
+        self.suspicion
+    }
+
+    pub(super) fn take_forwarded(&mut self) -> u64 {
+        std::mem::take(&mut self.forwarded)
+    }
+
+    pub(super) fn completed(&self) -> u64 {
+        self.completed
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Returns the topics of the messages that the target has not accepted yet.
+    pub(super) fn unfinished_topics(&self) -> BTreeSet<&TopicName> {
+        let waiting = self.waiting.iter().filter_map(|it| it.topic.as_ref());
+        waiting
+            .chain(self.unanswered.iter().map(|it| &it.topic))
+            .collect()
+    }
+
+    /// Handles the passing of time, in which the source has sent the messages that it has queued.
+    pub(super) fn on_tick(&mut self) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        if self.in_flight.is_empty() {
+            let control = self.suspicion.take_control(&mut self.waiting);
+            outputs.extend(control.map(|control| self.forward(control)));
+            self.fill_window(&mut outputs);
+        }
+        outputs
     }
 
     /// Handles a packet from the source, and returns the packets to send.
     ///
     /// # Errors
-    /// The source rejected all subscriptions, or sent a packet that a subscriber does not expect.
+    /// The source sent a packet that a subscriber does not expect.
     pub(super) fn on_source_packet(&mut self, packet: Packet) -> Result<Vec<Output>, BridgeError> {
         match packet {
             Packet::Publish(publish) => Ok(self.publish(publish)),
@@ -114,13 +197,12 @@ impl Forwarder {
             }
             Packet::Pubrel(ack) => {
                 // The PUBLISH may have been forwarded on an earlier connection.
-                self.in_flight.insert(ack.packet_id, None);
+                self.in_flight.insert(ack.packet_id);
                 Ok(vec![Output::ToTarget(Packet::Pubrel(Ack::success(
                     ack.packet_id,
                 )))])
             }
-            Packet::Suback(suback) => self.check_suback(&suback).map(|()| Vec::new()),
-            Packet::Pingresp | Packet::Unsuback(_) => Ok(Vec::new()),
+            Packet::Pingresp => Ok(Vec::new()),
             other => Err(unexpected(Side::Source, &other)),
         }
     }
@@ -133,31 +215,33 @@ impl Forwarder {
         let mut outputs = Vec::new();
         match packet {
             Packet::Puback(ack) if self.downgraded.remove(&ack.packet_id) => {
-                self.settle(&ack)?;
+                outputs.extend(self.settle(&ack)?);
                 outputs.push(Output::ToSource(Packet::Pubrec(Ack::success(
                     ack.packet_id,
                 ))));
             }
             Packet::Puback(ack) => {
-                self.settle(&ack)?;
+                outputs.extend(self.settle(&ack)?);
                 outputs.push(Output::ToSource(Packet::Puback(Ack::success(
                     ack.packet_id,
                 ))));
             }
             Packet::Pubrec(ack) if ack.reason_code.is_error() => {
-                self.settle(&ack)?;
+                outputs.extend(self.settle(&ack)?);
                 self.terminated.insert(ack.packet_id);
                 outputs.push(Output::ToSource(Packet::Pubrec(Ack::success(
                     ack.packet_id,
                 ))));
             }
             Packet::Pubrec(ack) => {
+                self.answer(ack.packet_id);
                 outputs.push(Output::ToSource(Packet::Pubrec(Ack::success(
                     ack.packet_id,
                 ))));
             }
             Packet::Pubcomp(ack) => {
                 self.in_flight.remove(&ack.packet_id);
+                self.completed = self.completed.saturating_add(1);
                 self.forwarded = self.forwarded.saturating_add(1);
                 outputs.push(Output::ToSource(Packet::Pubcomp(Ack::success(
                     ack.packet_id,
@@ -166,33 +250,60 @@ impl Forwarder {
             Packet::Pingresp => {}
             other => return Err(unexpected(Side::Target, &other)),
         }
-        while self.in_flight.len() < self.target.window
+        self.fill_window(&mut outputs);
+        Ok(outputs)
+    }
+
+    fn has_capacity(&self) -> bool {
+        self.in_flight.len() < self.suspicion.window().unwrap_or(self.target.window)
+    }
+
+    fn fill_window(&mut self, outputs: &mut Vec<Output>) {
+        while self.has_capacity()
             && let Some(publish) = self.waiting.pop_front()
         {
             outputs.push(self.forward(publish));
         }
-        Ok(outputs)
     }
 
+    /// Maps a message, and forwards it unless it has come back or cannot be forwarded.
     fn publish(&mut self, mut publish: Publish) -> Vec<Output> {
-        let properties = &mut publish.properties.user_properties;
-        let is_loop = properties
-            .iter()
-            .any(|(name, value)| name.as_str() == MARK && *value == self.mark);
-        let topic = publish.topic.as_ref().filter(|_| !is_loop);
-        let Some(topic) = topic.and_then(|topic| self.map_topic(topic)) else {
-            return self.terminate(&publish);
+        let is_loop = self.marks.is_on(&publish.properties);
+        let mapped = publish
+            .topic
+            .as_ref()
+            .and_then(|topic| self.map_topic(topic));
+        let Some((topic, is_mirrored)) = mapped else {
+            return self.discard(&publish, DropCause::Unmapped);
         };
-        properties.push((Utf8::try_from(MARK).unwrap_or_default(), self.mark.clone()));
-        publish.topic = Some(topic);
+        publish.topic = Some(topic.clone());
         publish.subscription_identifiers.clear();
         publish.retain &= self.target.retains;
-        if self.is_too_large(&publish) {
-            // The target would disconnect, and receive the same message again after each reconnect.
-            tracing::warn!(topic = ?publish.topic, "bridge dropped a message larger than the Maximum Packet Size of the target");
-            count::dropped(LossCause::TooLarge);
-            return self.terminate(&publish);
+        let is_shared_state = is_mirrored && publish.retain;
+        if is_loop {
+            let mut outputs = self.terminate(&publish);
+            outputs.extend(is_shared_state.then_some(Output::Echo(publish)));
+            return outputs;
         }
+        let mark = (
+            Utf8::try_from(MARK).unwrap_or_default(),
+            self.marks.current.clone(),
+        );
+        publish.properties.user_properties.push(mark);
+        // The target would disconnect, and receive the same message again after each reconnect.
+        let mut outputs = if self.is_too_large(&publish) {
+            self.discard(&publish, DropCause::TooLarge)
+        } else if self.suspicion.convict(&publish) {
+            self.discard(&publish, DropCause::Poison)
+        } else {
+            self.send(publish)
+        };
+        outputs.extend(is_shared_state.then_some(Output::Retained(topic)));
+        outputs
+    }
+
+    /// Sends a message at a QoS that the target supports, or lets it wait for the window.
+    fn send(&mut self, mut publish: Publish) -> Vec<Output> {
         if publish.qos > self.target.max_qos && self.target.max_qos == Qos::AtMostOnce {
             // The target does not acknowledge QoS 0, so the bridge does.
             let mut outputs = self.terminate(&publish);
@@ -204,10 +315,10 @@ impl Forwarder {
             publish.qos = self.target.max_qos;
             self.downgraded.extend(publish.packet_id);
         }
-        let sends_now = match publish.packet_id {
-            Some(_) => self.waiting.is_empty() && self.in_flight.len() < self.target.window,
-            None => self.waiting.is_empty() || self.waiting.len() >= WAITING_MAX,
-        };
+        let needs_capacity = publish.packet_id.is_some() || self.suspicion.window().is_some();
+        let is_next = self.waiting.is_empty() && (self.has_capacity() || !needs_capacity);
+        let sends_now =
+            is_next || (publish.packet_id.is_none() && self.waiting.len() >= WAITING_MAX);
         if sends_now {
             return vec![self.forward(publish)];
         }
@@ -217,44 +328,39 @@ impl Forwarder {
 
     fn is_too_large(&self, publish: &Publish) -> bool {
         self.target.packet_bytes_max.is_some_and(|bytes_max| {
-            // Only MQTT 5.0 has a Maximum Packet Size.
-            let bytes = encoded_len(&Packet::Publish(publish.clone()), ProtocolVersion::V5);
+            let bytes = encoded_len(&Packet::Publish(publish.clone()), self.target.version);
             !bytes.is_ok_and(|bytes| bytes <= bytes_max)
         })
     }
 
-    /// Logs each subscription that the source rejected, and fails if it rejected all of them.
-    fn check_suback(&mut self, suback: &Suback) -> Result<(), BridgeError> {
-        let mappings = self.mappings.iter().skip(self.subscribed.len());
-        let results = mappings.zip(&suback.reason_codes);
-        for (Mapping { filter, .. }, reason) in results.filter(|(_, reason)| reason.is_error()) {
-            tracing::error!(filter, ?reason, "bridge subscription rejected");
-        }
-        let missing = self.mappings.len().saturating_sub(self.subscribed.len());
-        self.subscribed
-            .extend(suback.reason_codes.iter().take(missing));
-        let is_complete = self.subscribed.len() == self.mappings.len();
-        if is_complete && self.subscribed.iter().all(|reason| reason.is_error()) {
-            return Err(BridgeError::SubscriptionsRejected);
-        }
-        Ok(())
-    }
-
     fn forward(&mut self, publish: Publish) -> Output {
-        match publish.packet_id {
-            Some(packet_id) => {
-                self.in_flight.insert(packet_id, publish.topic.clone());
-            }
-            None => self.forwarded = self.forwarded.saturating_add(1),
+        if let Some(sent) = Sent::of(&publish) {
+            self.in_flight.insert(sent.packet_id);
+            self.unanswered.push_back(sent);
+        } else {
+            self.suspicion.on_unacknowledged();
+            self.forwarded = self.forwarded.saturating_add(1);
         }
         Output::ToTarget(Packet::Publish(publish))
     }
 
+    fn discard(&mut self, publish: &Publish, cause: DropCause) -> Vec<Output> {
+        let mut outputs = self.terminate(publish);
+        outputs.extend(
+            publish
+                .topic
+                .clone()
+                .map(|topic| Output::Dropped(topic, cause)),
+        );
+        outputs
+    }
+
     /// Acknowledges a message to the source without waiting for the target.
-    fn terminate(&mut self, publish: &Publish) -> Vec<Output> {
+    pub(super) fn terminate(&mut self, publish: &Publish) -> Vec<Output> {
         let Some(packet_id) = publish.packet_id else {
             return Vec::new();
         };
+        self.completed = self.completed.saturating_add(1);
         let ack = Ack::success(packet_id);
         vec![Output::ToSource(if publish.qos == Qos::ExactlyOnce {
             self.terminated.insert(packet_id);
@@ -264,38 +370,45 @@ impl Forwarder {
         })]
     }
 
+    /// Records the first response to a message, and returns its topic.
+    fn answer(&mut self, packet_id: PacketId) -> Option<TopicName> {
+        self.suspicion.on_response(packet_id);
+        let index = self
+            .unanswered
+            .iter()
+            .position(|it| it.packet_id == packet_id)?;
+        self.unanswered.remove(index).map(|sent| sent.topic)
+    }
+
     /// Records that the target accepted a message or rejected it permanently.
-    fn settle(&mut self, ack: &Ack) -> Result<(), BridgeError> {
-        let topic = self.in_flight.remove(&ack.packet_id).flatten();
+    fn settle(&mut self, ack: &Ack) -> Result<Option<Output>, BridgeError> {
         if ack.reason_code == ReasonCode::QuotaExceeded {
             // The message is not lost: the source resends it after the bridge reconnects.
             return Err(BridgeError::QuotaExceeded);
         }
+        self.in_flight.remove(&ack.packet_id);
+        self.completed = self.completed.saturating_add(1);
+        let topic = self.answer(ack.packet_id);
         if ack.reason_code.is_error() {
-            let reason = ack.reason_code;
-            tracing::warn!(
-                topic = topic.as_ref().map(TopicName::as_str),
-                ?reason,
-                "bridge dropped a message that the target broker rejected"
-            );
-            count::dropped(LossCause::BridgeRejected);
-        } else {
-            self.forwarded = self.forwarded.saturating_add(1);
+            return Ok(topic.map(|it| Output::Dropped(it, DropCause::Rejected(ack.reason_code))));
         }
-        Ok(())
+        self.forwarded = self.forwarded.saturating_add(1);
+        Ok(None)
     }
 
-    /// Returns the topic at the target, or `None` if the message is not to be forwarded.
-    fn map_topic(&self, topic: &TopicName) -> Option<TopicName> {
+    /// Returns the topic at the target and whether it goes both ways, or `None` if no filter matches.
+    fn map_topic(&self, topic: &TopicName) -> Option<(TopicName, bool)> {
         let topic = topic.as_str();
         let mut mappings = self.mappings.iter();
         let mapping = mappings.find(|mapping| covers(&mapping.filter, topic))?;
         let rest = topic.strip_prefix(&mapping.source_prefix)?;
-        TopicName::try_from(format!("{}{rest}", mapping.target_prefix).as_str()).ok()
+        let topic = TopicName::try_from(format!("{}{rest}", mapping.target_prefix).as_str());
+        Some((topic.ok()?, mapping.is_mirrored))
     }
 }
 
-fn unexpected(side: Side, packet: &Packet) -> BridgeError {
+/// Returns the error for a packet that the broker should not have sent, or for its DISCONNECT.
+pub(super) fn unexpected(side: Side, packet: &Packet) -> BridgeError {
     match packet {
         Packet::Disconnect(disconnect) => BridgeError::Disconnected {
             side,
@@ -311,7 +424,6 @@ fn unexpected(side: Side, packet: &Packet) -> BridgeError {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use codec::MessageProperties;
 
     use super::*;
 
@@ -338,14 +450,20 @@ mod tests {
             filter: "local/a/#".to_owned(),
             source_prefix: "local/".to_owned(),
             target_prefix: "remote/".to_owned(),
+            is_mirrored: false,
+        };
+        let marks = Marks {
+            current: Utf8::try_from("b").unwrap(),
+            former: None,
         };
         let target = TargetLimits {
+            version: ProtocolVersion::V5,
             window,
             max_qos: Qos::ExactlyOnce,
             retains: true,
             packet_bytes_max: None,
         };
-        Forwarder::new(vec![mapping], Utf8::try_from("b").unwrap(), target)
+        Forwarder::new(vec![mapping], marks, target)
     }
 
     fn sent(outputs: &[Output]) -> Vec<&Publish> {
@@ -392,9 +510,13 @@ mod tests {
         );
         let other = publish("local/b", Some(3), Qos::ExactlyOnce);
         let outputs = forwarder.on_source_packet(Packet::Publish(other)).unwrap();
+        let dropped = Output::Dropped(TopicName::try_from("local/b").unwrap(), DropCause::Unmapped);
         assert_eq!(
             outputs,
-            [Output::ToSource(Packet::Pubrec(Ack::success(id(3))))]
+            [
+                Output::ToSource(Packet::Pubrec(Ack::success(id(3)))),
+                dropped
+            ]
         );
         let released = Packet::Pubrel(Ack::success(id(3)));
         let outputs = forwarder.on_source_packet(released).unwrap();
@@ -432,7 +554,12 @@ mod tests {
         };
         assert!(response(ReasonCode::QuotaExceeded).is_err());
         let acknowledged = Output::ToSource(Packet::Puback(Ack::success(id(1))));
-        assert_eq!(response(ReasonCode::NotAuthorized).unwrap(), [acknowledged]);
+        let cause = DropCause::Rejected(ReasonCode::NotAuthorized);
+        let dropped = Output::Dropped(TopicName::try_from("remote/a").unwrap(), cause);
+        assert_eq!(
+            response(ReasonCode::NotAuthorized).unwrap(),
+            [dropped, acknowledged]
+        );
     }
 
     #[test]
@@ -469,17 +596,58 @@ mod tests {
         assert_eq!(forwarder.waiting.len(), WAITING_MAX);
     }
 
+    /// Forwards five messages to a target that closes the connection if `closes(connection, ID)`.
+    /// Returns the IDs that were accepted, and those that were dropped.
+    fn outcome(closes: impl Fn(usize, u16) -> bool) -> (Vec<u16>, Vec<u16>) {
+        let (mut accepted, mut dropped) = (Vec::new(), Vec::new());
+        let mut suspicion = Suspicion::default();
+        for connection in 0..60 {
+            let mut forwarder = forwarder(20);
+            forwarder.resume(suspicion);
+            let mut outputs = VecDeque::new();
+            for number in 1..=5 {
+                if !accepted.contains(&number) && !dropped.contains(&number) {
+                    let next = publish("local/a", Some(number), Qos::AtLeastOnce);
+                    let new = forwarder.on_source_packet(Packet::Publish(next)).unwrap();
+                    let is_dropped = new.iter().any(|it| matches!(it, Output::Dropped(..)));
+                    dropped.extend(is_dropped.then_some(number));
+                    outputs.extend(new);
+                }
+            }
+            outputs.extend(forwarder.on_tick());
+            while let Some(output) = outputs.pop_front() {
+                let Output::ToTarget(Packet::Publish(publish)) = output else {
+                    continue;
+                };
+                let packet_id = publish.packet_id.unwrap();
+                if closes(connection, packet_id.get()) {
+                    break;
+                }
+                accepted.push(packet_id.get());
+                let ack = Packet::Puback(Ack::success(packet_id));
+                outputs.extend(forwarder.on_target_packet(ack).unwrap());
+            }
+            suspicion = forwarder.finish(&BridgeError::Closed.of_remote());
+        }
+        (accepted, dropped)
+    }
+
     #[test]
-    fn the_bridge_fails_if_all_subscriptions_are_rejected() {
-        let on_suback = |reason_code| {
-            forwarder(1).on_source_packet(Packet::Suback(Suback {
-                packet_id: id(1),
-                reason_codes: vec![reason_code],
-                reason_string: None,
-                user_properties: Vec::new(),
-            }))
-        };
-        assert!(on_suback(ReasonCode::NotAuthorized).is_err());
-        assert!(on_suback(ReasonCode::Success).is_ok());
+    fn messages_that_close_the_connection_are_dropped() {
+        assert_eq!(outcome(|_, id| id == 2), (vec![1, 3, 4, 5], vec![2]));
+        assert_eq!(outcome(|_, id| id < 3), (vec![3, 4, 5], vec![1, 2]));
+    }
+
+    #[test]
+    fn an_outage_of_any_length_drops_nothing() {
+        for length in 1..50 {
+            let (mut accepted, dropped) = outcome(|connection, _| connection < length);
+            accepted.sort_unstable();
+            assert_eq!(
+                (accepted, dropped),
+                (vec![1, 2, 3, 4, 5], vec![]),
+                "{length}"
+            );
+        }
     }
 }

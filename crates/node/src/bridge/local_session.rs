@@ -5,17 +5,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use codec::{
-    Packet, RetainHandling, Subscription, SubscriptionOptions, TopicFilter, Unsubscribe, Utf8,
+    ClientId, Packet, ProtocolVersion, RetainHandling, Subscribe, Subscription,
+    SubscriptionOptions, TopicFilter, Unsubscribe, Utf8,
 };
-use raft_store::{Machine, SessionView};
+use raft_store::SessionView;
 use tokio::net::UnixStream;
 use tokio::time::sleep;
 
-use super::client::Link;
+use super::client::{Link, Role, persistent_connect};
 use super::error::BridgeError;
-use super::{BridgeTask, POLL_INTERVAL, SUBSCRIBE_ID, subscribe};
-use crate::cluster::session_purge;
-use crate::config::Direction;
+use super::subscriber::packet_ids;
+use super::{BridgeTask, POLL_INTERVAL, mapping};
+use crate::cluster::broker::Broker;
+use crate::cluster::{bridges, session_purge};
+use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
 use crate::transport::dial::Stream;
 use crate::transport::{Origin, Transport};
@@ -23,86 +26,202 @@ use crate::transport::{Origin, Transport};
 /// An outgoing session is subscribed to this filter until the remote broker has had a clean start.
 const NEW_SESSION_FILTER: &str = "$bridge/new";
 
-impl BridgeTask {
-    fn with_machine<T>(&self, read: impl FnOnce(&Machine) -> Option<T>) -> Option<T> {
-        let shard = self.broker.shard_of(&self.client_id);
-        self.broker.shards.shard(shard)?.with_machine(read)
-    }
+/// Returns whether either direction of a bridge has reached the remote broker before.
+pub(super) fn has_connected(broker: &Broker, bridge: &BridgeConfig) -> bool {
+    let client_id = |direction: Direction| bridges::client_id(&bridge.name, direction);
+    client_id(Direction::In).is_some_and(|id| broker.knows(&id))
+        || client_id(Direction::Out).is_some_and(|id| !is_new(&filters(broker, &id)))
+}
 
+fn filters(broker: &Broker, client_id: &ClientId) -> Vec<TopicFilter> {
+    let shard = broker.shards.shard(broker.shard_of(client_id));
+    let found = shard.and_then(|shard| shard.with_machine(|it| it.subscriptions_of(client_id)));
+    found
+        .into_iter()
+        .flatten()
+        .map(|(filter, _)| filter)
+        .collect()
+}
+
+fn is_new(filters: &[TopicFilter]) -> bool {
+    filters.is_empty() || filters.iter().any(|it| it.as_str() == NEW_SESSION_FILTER)
+}
+
+impl BridgeTask {
     fn session(&self) -> Option<SessionView> {
-        self.with_machine(|machine| machine.session_view(&self.client_id))
+        let shard = self
+            .broker
+            .shards
+            .shard(self.broker.shard_of(&self.client_id))?;
+        shard.with_machine(|machine| machine.session_view(&self.client_id))
     }
 
     fn filters(&self) -> Vec<TopicFilter> {
-        let subscriptions = self.with_machine(|machine| machine.subscriptions_of(&self.client_id));
-        let subscriptions = subscriptions.into_iter().flatten();
-        subscriptions.map(|(filter, _)| filter).collect()
+        filters(&self.broker, &self.client_id)
+    }
+
+    /// Returns the number of messages that the session has not completed.
+    pub(super) fn backlog(&self) -> u64 {
+        bridges::backlog(&self.broker, &self.client_id).unwrap_or(0)
     }
 
     /// Returns whether the remote broker has yet to get a clean start for this session.
     pub(super) fn has_new_session(&self) -> bool {
-        let filters = self.filters();
-        filters.is_empty() || filters.iter().any(|it| it.as_str() == NEW_SESSION_FILTER)
+        is_new(&self.filters())
     }
 
-    /// Creates the session of outgoing messages, and renews a session that is halfway to its expiry.
+    fn has_queue(&self) -> bool {
+        self.direction == Direction::Out && self.broker.config.mqtt.session_expiry_max_s > 0
+    }
+
+    /// Waits until the outgoing session exists. Any node creates it, because the leader may not have
+    /// this bridge in its configuration yet.
+    pub(super) async fn create_session(&self) {
+        while self.has_queue() && self.filters().is_empty() {
+            if !self.runs_on_this_node() {
+                // Give way to the leader: each connection takes the session over.
+                sleep(POLL_INTERVAL.saturating_mul(5)).await;
+                if self.filters().is_empty() {
+                    self.try_prepare_session().await;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Subscribes the outgoing session to the configured topics, and renews a session that is halfway
+    /// to its expiry.
     pub(super) async fn prepare_session(&self) -> Result<(), BridgeError> {
         self.reclaim_session().await;
-        let can_persist = self.broker.config.mqtt.session_expiry_max_s > 0;
-        let is_missing =
-            can_persist && self.direction == Direction::Out && self.filters().is_empty();
+        let (wanted, current) = (self.offline_subscriptions()?, self.filters());
+        let is_outdated = self.has_queue()
+            && (wanted.iter().any(|it| !current.contains(&it.filter))
+                || current
+                    .iter()
+                    .any(|filter| wanted.iter().all(|it| it.filter != *filter)));
         let stored = self.session().and_then(|session| session.stored);
         let is_expiring = stored.is_some_and(|stored| {
             let half_ms = u64::from(stored.session_expiry_interval_s).saturating_mul(500);
             stored.expires_in_ms.is_some_and(|left| left < half_ms)
         });
-        if !is_missing && !is_expiring {
+        if !is_outdated && !is_expiring {
             return Ok(());
         }
-        let mut link = Link::open(self.open_local()?, self.connect(true, false)?).await?;
-        if is_missing {
-            // Retained messages are requested once they can be forwarded.
-            let (_, topics) = self.subscriptions(RetainHandling::DoNotSend)?;
-            let mark = TopicFilter::try_from(NEW_SESSION_FILTER).map(|filter| Subscription {
-                filter,
-                options: SubscriptionOptions::default(),
-            });
-            let subscriptions = mark.into_iter().chain(topics).collect();
-            link.request(&subscribe(SUBSCRIBE_ID, subscriptions))
+        let mut link = self.connect_local(false).await?;
+        if is_outdated {
+            // Only now is this node's replica of the session known to be current.
+            self.replace_subscriptions(&mut link, self.offline_subscriptions()?)
                 .await?;
         }
         Ok(())
     }
 
-    /// Keeps the session alive while the bridge is not connected. Never returns.
-    pub(super) async fn keep_session(&self) -> Infallible {
+    async fn try_prepare_session(&self) {
+        if let Err(error) = self.prepare_session().await {
+            tracing::debug!(name = self.bridge.name, %error, "failed to renew the bridge's session");
+        }
+    }
+
+    /// Keeps this session, and that of `inbound` if this direction runs it, alive while the bridge is
+    /// not connected. Never returns.
+    pub(super) async fn keep_sessions(&self, inbound: Option<&Self>) -> Infallible {
         loop {
             sleep(POLL_INTERVAL).await;
-            if self.runs_on_this_node()
-                && let Err(error) = self.prepare_session().await
-            {
-                tracing::debug!(name = self.bridge.name, %error, "failed to renew the bridge's session");
+            if self.runs_on_this_node() {
+                for task in inbound
+                    .filter(|it| it.is_carried())
+                    .into_iter()
+                    .chain([self])
+                {
+                    task.try_prepare_session().await;
+                }
             }
         }
     }
 
-    /// Removes the subscriptions of the outgoing session that are not `wanted`.
-    pub(super) async fn unsubscribe_others(
+    /// Returns the subscriptions at the source broker.
+    pub(super) fn subscriptions(
+        &self,
+        retain_handling: impl Fn(&BridgeTopic) -> RetainHandling,
+    ) -> Result<Vec<Subscription>, BridgeError> {
+        let subscription = |topic: &BridgeTopic| {
+            let filter = mapping(topic, self.direction).filter;
+            let parsed = TopicFilter::try_from(filter.as_str());
+            Ok(Subscription {
+                filter: parsed.map_err(|source| BridgeError::InvalidFilter { filter, source })?,
+                options: SubscriptionOptions {
+                    qos: topic.qos,
+                    no_local: false,
+                    retain_as_published: true,
+                    retain_handling: retain_handling(topic),
+                },
+            })
+        };
+        self.bridge
+            .topics_going(self.direction)
+            .map(subscription)
+            .collect()
+    }
+
+    /// Returns the subscriptions of the outgoing session while the bridge is not connected.
+    fn offline_subscriptions(&self) -> Result<Vec<Subscription>, BridgeError> {
+        if !self.has_new_session() {
+            return self.subscriptions(|_| RetainHandling::SendIfNew);
+        }
+        let mark = TopicFilter::try_from(NEW_SESSION_FILTER).map(|filter| Subscription {
+            filter,
+            options: SubscriptionOptions::default(),
+        });
+        // Retained messages are requested once they can be forwarded.
+        let topics = self.subscriptions(|_| RetainHandling::DoNotSend)?;
+        Ok(mark.into_iter().chain(topics).collect())
+    }
+
+    /// Subscribes the outgoing session to `subscriptions`, and then removes its other filters.
+    pub(super) async fn replace_subscriptions(
         &self,
         link: &mut Link,
-        wanted: &[Subscription],
+        subscriptions: Vec<Subscription>,
     ) -> Result<(), BridgeError> {
-        let mut filters = self.filters();
-        filters.retain(|filter| wanted.iter().all(|wanted| wanted.filter != *filter));
-        if filters.is_empty() {
+        let Some(packet_id) = packet_ids().next() else {
             return Ok(());
-        }
-        let unsubscribe = Unsubscribe {
-            packet_id: SUBSCRIBE_ID,
-            user_properties: Vec::new(),
-            filters,
         };
-        link.request(&Packet::Unsubscribe(unsubscribe)).await
+        let mut filters = self.filters();
+        filters.retain(|filter| subscriptions.iter().all(|wanted| wanted.filter != *filter));
+        let subscribe = Packet::Subscribe(Subscribe {
+            packet_id,
+            subscription_identifier: None,
+            user_properties: Vec::new(),
+            subscriptions: subscriptions.clone(),
+        });
+        let reasons = link.request(&subscribe).await?;
+        for (rejected, reason) in subscriptions
+            .iter()
+            .zip(&reasons)
+            .filter(|(_, it)| it.is_error())
+        {
+            let filter = rejected.filter.as_str();
+            tracing::error!(filter, ?reason, "bridge subscription rejected");
+        }
+        if reasons.iter().all(|reason| reason.is_error()) {
+            return Err(BridgeError::SubscriptionsRejected);
+        }
+        if !filters.is_empty() {
+            let unsubscribe = Unsubscribe {
+                packet_id,
+                user_properties: Vec::new(),
+                filters,
+            };
+            link.request(&Packet::Unsubscribe(unsubscribe)).await?;
+        }
+        Ok(())
+    }
+
+    /// Connects to this node.
+    pub(super) async fn connect_local(&self, clean_start: bool) -> Result<Link, BridgeError> {
+        let client_id = Utf8::try_from(self.client_id.as_str()).unwrap_or_default();
+        let connect = persistent_connect(ProtocolVersion::V5, client_id, clean_start);
+        Link::open(self.open_local()?, connect, Role::Client).await
     }
 
     /// Ends a session that a client created under the bridge's client ID, which earlier releases
@@ -132,7 +251,7 @@ impl BridgeTask {
     }
 
     /// Opens a byte stream to this node over a socket pair.
-    pub(super) fn open_local(&self) -> Result<Box<dyn Stream>, BridgeError> {
+    fn open_local(&self) -> Result<Box<dyn Stream>, BridgeError> {
         let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
         let origin = Origin::of_bridge(&self.bridge.name);
         let broker = Arc::clone(&self.broker);

@@ -4,11 +4,13 @@ mod mosquitto;
 mod mosquitto_acl;
 mod mosquitto_bridge;
 mod mosquitto_db;
+mod mosquitto_dynsec;
 mod mosquitto_lines;
 mod mosquitto_listener;
 mod mosquitto_notes;
 mod sessions;
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -89,7 +91,7 @@ enum ImportCommand {
 pub(crate) enum ImportError {
     #[error("cannot read {}: {source}", .path.display())]
     Read { path: PathBuf, source: io::Error },
-    /// The ACL file named in `line` of `file` cannot be read.
+    /// The ACL file or dynamic security file named in `line` of `file` cannot be read.
     #[error("{file}:{line}: cannot read {}: {source}", .path.display())]
     ReadAcl {
         file: String,
@@ -107,6 +109,8 @@ pub(crate) enum ImportError {
         counted(.count, "session")
     )]
     SessionsRejected { count: usize },
+    #[error("could not import {}; all others were imported", counted(.count, "message"))]
+    MessagesSkipped { count: usize },
 }
 
 /// The `--json` output of `import mosquitto`.
@@ -121,6 +125,8 @@ struct ConversionReport<'a> {
 struct RetainedReport {
     published: usize,
     sessions_left: usize,
+    /// Why a message was not imported, by topic.
+    skipped: BTreeMap<String, String>,
 }
 
 /// Runs `holdfast import …`.
@@ -141,23 +147,7 @@ pub(super) async fn import(
             print_notes(&converted.notes, &written, format);
             validate(&written)
         }
-        ImportCommand::Retained { file, broker } => {
-            let database = read_database(file)?;
-            let report = RetainedReport {
-                published: database.retained.len(),
-                sessions_left: database.sessions.len(),
-            };
-            publish_all(broker, database.retained).await?;
-            let mut text = format!("imported {}", counted(report.published, "retained message"));
-            if report.sessions_left > 0 {
-                text.push_str(&format!(
-                    "\nthe file also contains {}: run `holdfast import sessions` next",
-                    counted(report.sessions_left, "session")
-                ));
-            }
-            print_result(format, &report, &text);
-            Ok(())
-        }
+        ImportCommand::Retained { file, broker } => import_retained(file, broker, format).await,
         ImportCommand::Sessions {
             file,
             without_users,
@@ -169,6 +159,40 @@ pub(super) async fn import(
             }
             sessions::import(&api.api()?, found, format)
         }
+    }
+}
+
+async fn import_retained(
+    file: &Path,
+    broker: &BrokerArguments,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let database = read_database(file)?;
+    let total = database.retained.len();
+    let skipped = publish_all(broker, database.retained).await?;
+    let report = RetainedReport {
+        published: total.saturating_sub(skipped.len()),
+        sessions_left: database.sessions.len(),
+        skipped,
+    };
+    let skipped = report.skipped.iter();
+    let mut lines: Vec<String> = skipped
+        .map(|(topic, reason)| format!("{topic:?}: not imported: {reason}"))
+        .collect();
+    lines.push(format!(
+        "imported {}",
+        counted(report.published, "retained message")
+    ));
+    if report.sessions_left > 0 {
+        lines.push(format!(
+            "the file also contains {}: run `holdfast import sessions` next",
+            counted(report.sessions_left, "session")
+        ));
+    }
+    print_result(format, &report, &lines.join("\n"));
+    match report.skipped.len() {
+        0 => Ok(()),
+        count => Err(ImportError::MessagesSkipped { count }.into()),
     }
 }
 

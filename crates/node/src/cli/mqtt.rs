@@ -1,5 +1,6 @@
 //! `holdfast publish` and `holdfast subscribe`.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 
@@ -7,12 +8,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
-use codec::{Message, MessageProperties, Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
+use codec::{
+    Message, MessageProperties, Packet, PacketId, ProtocolVersion, Publish, Qos, TopicFilter,
+    TopicName, encoded_len,
+};
 use serde::Serialize;
 
 use super::mqtt_client::{BrokerArguments, Client, packet_id};
 use super::output::{OutputFormat, print_exact, print_json};
 use super::{CliError, UsageError, example};
+use crate::base::reason_code;
 
 /// Maximum number of unacknowledged messages; below the Receive Maximum of most brokers.
 const IN_FLIGHT_MAX: usize = 10;
@@ -116,35 +121,63 @@ pub(super) async fn publish(
     Ok(())
 }
 
-/// Publishes messages at QoS 1, and waits until all are acknowledged.
+/// Publishes messages at their QoS, and waits until the broker has processed all. Returns the topics
+/// of those that it does not accept, each with the reason.
 ///
 /// # Errors
-/// The broker is unreachable or rejects a message.
+/// The broker is unreachable, or closes the connection.
 pub(super) async fn publish_all(
     arguments: &BrokerArguments,
     messages: Vec<Message>,
-) -> Result<(), CliError> {
+) -> Result<BTreeMap<String, String>, CliError> {
     let mut client = Client::connect(arguments).await?;
+    let mut skipped = BTreeMap::new();
     for messages in messages.chunks(IN_FLIGHT_MAX) {
+        let mut open = BTreeMap::new();
         for (packet_id, message) in (1..).filter_map(PacketId::new).zip(messages) {
+            let qos = message
+                .qos
+                .min(client.connack.maximum_qos.unwrap_or(Qos::ExactlyOnce));
+            let packet_id = (qos != Qos::AtMostOnce).then_some(packet_id);
+            let topic = message.topic.as_str().to_owned();
             let publish = Packet::Publish(Publish {
                 dup: false,
-                qos: Qos::AtLeastOnce,
+                qos,
                 retain: message.retain,
-                packet_id: Some(packet_id),
+                packet_id,
                 topic: Some(message.topic.clone()),
                 topic_alias: None,
                 payload: message.payload.clone(),
                 properties: message.properties.clone(),
                 subscription_identifiers: Vec::new(),
             });
+            let bytes = encoded_len(&publish, ProtocolVersion::V5).unwrap_or(usize::MAX);
+            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+            if client
+                .connack
+                .maximum_packet_size
+                .is_some_and(|max| bytes > max.get())
+            {
+                skipped.insert(
+                    topic,
+                    format!("raise mqtt.max_packet_size to at least {bytes}"),
+                );
+                continue;
+            }
             client.send(&publish).await?;
+            open.extend(packet_id.map(|packet_id| (packet_id, topic)));
         }
-        for _ in messages {
-            client.wait_for_ack(Qos::AtLeastOnce).await?;
+        while !open.is_empty() {
+            let ack = client.next_result().await?;
+            let rejected = open
+                .remove(&ack.packet_id)
+                .filter(|_| ack.reason_code.is_error());
+            let reason = || reason_code::describe(ack.reason_code);
+            skipped.extend(rejected.map(|topic| (topic, reason())));
         }
     }
-    client.disconnect().await
+    client.disconnect().await?;
+    Ok(skipped)
 }
 
 fn payload(arguments: &PublishArguments) -> Result<Bytes, CliError> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use clap::Args;
 use codec::{
-    Ack, Connect, Decoder, Disconnect, Limits, Packet, PacketId, ProtocolVersion, Publish, Qos,
-    ReasonCode, Subscribe, Subscription, SubscriptionOptions, TopicFilter, Utf8, encode,
+    Ack, Connack, Connect, Decoder, Disconnect, Limits, Packet, PacketId, ProtocolVersion, Publish,
+    Qos, ReasonCode, Subscribe, Subscription, SubscriptionOptions, TopicFilter, Utf8, encode,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -65,6 +65,8 @@ pub(super) struct Client {
     input: BytesMut,
     decoder: Decoder,
     url: SecretUrl,
+    /// Has the limits of the broker.
+    pub(super) connack: Connack,
     /// Packet IDs of QoS 2 messages that await PUBREL, used to suppress duplicates.
     unreleased: BTreeSet<PacketId>,
 }
@@ -82,6 +84,7 @@ impl Client {
             input: BytesMut::new(),
             decoder: Decoder::from_server(ProtocolVersion::V5, limits),
             url,
+            connack: Connack::default(),
             unreleased: BTreeSet::new(),
         };
         let connect = connect_packet(arguments)?;
@@ -91,6 +94,7 @@ impl Client {
             return Err(unexpected(&response));
         };
         if connack.reason_code == ReasonCode::Success {
+            client.connack = *connack;
             return Ok(client);
         }
         Err(rejected(
@@ -156,6 +160,24 @@ impl Client {
                     .await?;
             } else if let (Packet::Pubcomp(_), Some(_)) = (&packet, matched) {
                 return Ok(matched);
+            } else {
+                self.handle_unsolicited(&packet).await?;
+            }
+        }
+    }
+
+    /// Returns the next acknowledgement that ends the handshake of a PUBLISH that was sent.
+    pub(super) async fn next_result(&mut self) -> Result<Ack, CliError> {
+        loop {
+            let packet = self.receive().await?;
+            if let Packet::Pubrec(ack) = &packet
+                && !ack.reason_code.is_error()
+            {
+                self.send(&Packet::Pubrel(Ack::success(ack.packet_id)))
+                    .await?;
+            } else if let Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubcomp(ack) = packet
+            {
+                return Ok(ack);
             } else {
                 self.handle_unsolicited(&packet).await?;
             }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::access::AccessPolicy;
 use crate::access::login_cache::Logins;
 use crate::access::will_author::WillCheck;
+use crate::cluster::bridges::Bridges;
 use crate::cluster::disk::Disk;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
@@ -95,6 +96,8 @@ pub(crate) struct Broker {
     pub(crate) responsiveness: Responsiveness,
     /// Whether disk space is low.
     pub(crate) disk: Disk,
+    /// The status of the bridges on this node.
+    pub(crate) bridges: Bridges,
     /// The state of an upgrade that is not finalized yet.
     pub(crate) upgrade: Upgrade,
     /// If set, the reason why this process must exit immediately and not be restarted unchanged.

@@ -38,10 +38,12 @@ pub(crate) enum Check {
     Fsync,
     /// This node is neither too slow nor unsteady.
     Responsive,
+    /// The bridges queue their outgoing messages.
+    Bridges,
 }
 
 impl Check {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Startup,
         Self::Leaders,
         Self::Lease,
@@ -54,6 +56,7 @@ impl Check {
         Self::Reachability,
         Self::Fsync,
         Self::Responsive,
+        Self::Bridges,
     ];
 
     /// Returns whether the check passes until a failure is reported.
@@ -67,6 +70,7 @@ impl Check {
                 | Self::Reachability
                 | Self::Fsync
                 | Self::Responsive
+                | Self::Bridges
         )
     }
 
@@ -89,6 +93,7 @@ impl Check {
             Self::Reachability => "reachability",
             Self::Fsync => "fsync",
             Self::Responsive => RESPONSIVE,
+            Self::Bridges => "bridges",
         }
     }
 }
@@ -142,7 +147,7 @@ type FsyncAge = Box<dyn Fn() -> Duration + Send + Sync>;
 /// The health of one node. Share it as `Arc<Health>`.
 pub(crate) struct Health {
     /// In the order of [`Check::ALL`].
-    checks: Mutex<[CheckReport; 12]>,
+    checks: Mutex<[CheckReport; 13]>,
     created: Instant,
     /// When the watchdog last ticked, milliseconds after `created`.
     ticked_ms: AtomicU64,
@@ -327,7 +332,7 @@ impl Health {
         self.ticked_ms.store(ms, Ordering::Relaxed);
     }
 
-    fn checks(&self) -> MutexGuard<'_, [CheckReport; 12]> {
+    fn checks(&self) -> MutexGuard<'_, [CheckReport; 13]> {
         self.checks.lock()
     }
 }
@@ -338,7 +343,7 @@ fn log_transition(check: Check, reason: &str) {
     match check {
         _ if reason.is_empty() => tracing::info!(check = name, "readiness check passed"),
         // A drain is requested by the operator, and `join::report` logs membership failures itself.
-        Check::Draining | Check::Membership => {
+        Check::Draining | Check::Membership | Check::Bridges => {
             tracing::info!(check = name, reason, "readiness check failed")
         }
         Check::Lease => {

@@ -18,6 +18,8 @@ pub(crate) struct BridgeConfig {
     pub(crate) name: String,
     /// `url` of the remote broker: `mqtt://`, `mqtts://`, `ws://` or `wss://`. Required.
     pub(crate) url: SecretUrl,
+    /// `fallback_urls`: further addresses of the same broker or cluster. Default none.
+    pub(crate) fallback_urls: Vec<SecretUrl>,
     /// `topics`, each in the syntax of Mosquitto's `topic` option: `"FILTER [DIRECTION [QOS
     /// [LOCAL-PREFIX [REMOTE-PREFIX]]]]"`. Required.
     pub(crate) topics: Vec<BridgeTopic>,
@@ -26,9 +28,8 @@ pub(crate) struct BridgeConfig {
     pub(crate) user: Option<String>,
     /// `password_file`: a file whose first line is the password. Default `""`, which is `None`.
     pub(crate) password_file: Option<PathBuf>,
-    /// `client_id`: the client ID at the remote broker, to which `-out` or `-in` is appended.
-    /// Default `holdfast-NAME`.
-    pub(crate) client_id: String,
+    /// `client_id` or `exact_client_id`: the client ID at the remote broker.
+    pub(crate) client_id: RemoteClientId,
     /// `version`: the MQTT version of the remote broker, `"5"` (the default) or `"3.1.1"`.
     pub(crate) version: ProtocolVersion,
     /// `ca`: PEM file with the trusted CAs. With `None` (the default, `""`), the system CAs are
@@ -38,6 +39,35 @@ pub(crate) struct BridgeConfig {
     pub(crate) cert: Option<PathBuf>,
     /// `key`: PEM file with the private key for `cert`.
     pub(crate) key: Option<PathBuf>,
+    /// `alpn`: the protocol name to offer in the TLS handshake. Default `""`, which is `None`.
+    pub(crate) alpn: Option<String>,
+    /// `max_packet_size`: larger messages are not sent to the remote broker. Default 0, which is
+    /// `None`.
+    pub(crate) max_packet_size: Option<usize>,
+    /// `max_qos`: the highest QoS that the remote broker accepts. Default 2.
+    pub(crate) max_qos: Qos,
+    /// `retain_available`: whether the remote broker accepts the RETAIN flag. Default true.
+    pub(crate) retain_available: bool,
+}
+
+impl BridgeConfig {
+    /// Returns the topics that are forwarded in `direction`, which is `In` or `Out`.
+    pub(crate) fn topics_going(&self, direction: Direction) -> impl Iterator<Item = &BridgeTopic> {
+        self.topics
+            .iter()
+            .filter(move |topic| topic.direction.goes(direction))
+    }
+}
+
+/// How a bridge chooses its client ID at the remote broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum RemoteClientId {
+    /// Derived from the name of the bridge.
+    Default,
+    /// `client_id`, to which `-out` or `-in` is appended.
+    Prefix(String),
+    /// `exact_client_id`, which both directions share.
+    Exact(String),
 }
 
 /// A set of topics that a bridge forwards.
@@ -68,7 +98,7 @@ pub(crate) enum Direction {
 
 impl Direction {
     /// Returns whether this direction includes `other`, which is `In` or `Out`.
-    pub(crate) fn goes(self, other: Self) -> bool {
+    fn goes(self, other: Self) -> bool {
         self == Self::Both || self == other
     }
 
@@ -117,21 +147,42 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
         "1 to 64 letters, digits, '_' or '-'",
         |text| is_name(text).then(|| text.to_owned()),
     );
-    let url = section.url("url", URL, |url| {
-        BrokerUrl::parse(url)?;
-        Ok(())
-    });
+    let check_url = |url: &str| Ok(BrokerUrl::parse(url).map(drop)?);
+    let url = section.url("url", URL, check_url);
+    let fallback_urls = section.urls("fallback_urls", check_url);
     let topics = section.list("topics", (Vec::new(), &[]), topic);
     let user = optional_string(&mut section, "user");
     let password_file = optional_string(&mut section, "password_file").map(PathBuf::from);
     let client_id = optional_string(&mut section, "client_id");
+    let exact_client_id = optional_string(&mut section, "exact_client_id");
     let versions = [("5", ProtocolVersion::V5), ("3.1.1", ProtocolVersion::V311)];
     let version = section.choice("version", "5", &versions, ProtocolVersion::V5);
     let [ca, cert, key] =
         ["ca", "cert", "key"].map(|key| optional_string(&mut section, key).map(PathBuf::from));
+    let alpn = optional_string(&mut section, "alpn");
+    let max_packet_size = section.size("max_packet_size", 0, 0..=256 << 20);
+    let max_qos = section.integer::<u8>("max_qos", 2, 0..=2);
+    let retain_available = section.boolean("retain_available", true);
     section.finish();
+    if client_id.is_some() && exact_client_id.is_some() {
+        let keys = ["client_id", "exact_client_id"].map(|key| format!("bridge.{index}.{key}"));
+        reader.conflict(
+            &keys.each_ref().map(String::as_str),
+            "set only one of the two",
+        );
+    }
+    let client_id = exact_client_id
+        .map(RemoteClientId::Exact)
+        .or_else(|| client_id.map(RemoteClientId::Prefix));
     let bridge = BridgeConfig {
-        client_id: client_id.unwrap_or_else(|| format!("holdfast-{name}")),
+        client_id: client_id.unwrap_or(RemoteClientId::Default),
+        fallback_urls,
+        alpn,
+        max_packet_size: usize::try_from(max_packet_size)
+            .ok()
+            .filter(|bytes| *bytes > 0),
+        max_qos: Qos::try_from(max_qos).unwrap_or(Qos::ExactlyOnce),
+        retain_available,
         name,
         url,
         topics,
@@ -182,12 +233,16 @@ fn check(reader: &mut Reader, index: usize, origin: Origin, bridge: &BridgeConfi
         "both cert and key, or neither",
     );
     let loops = |topic: &BridgeTopic| topic.direction == Direction::Both;
-    if bridge.version != ProtocolVersion::V5 && bridge.topics.iter().any(loops) {
+    let has_two_connections = matches!(bridge.client_id, RemoteClientId::Prefix(_));
+    if bridge.version != ProtocolVersion::V5
+        && has_two_connections
+        && bridge.topics.iter().any(loops)
+    {
         let keys = [key_of("topics"), key_of("version")];
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         reader.conflict(
             &keys,
-            "direction \"both\" requires version = \"5\": MQTT 3.1.1 cannot mark forwarded messages, so they would loop indefinitely",
+            "direction \"both\" requires version = \"5\", or exact_client_id instead of client_id: with two MQTT 3.1.1 connections, every message comes back",
         );
     }
 }
@@ -198,14 +253,27 @@ fn optional_string(section: &mut Section<'_>, key: &'static str) -> Option<Strin
     })
 }
 
+/// Splits an entry of `topics` at whitespace. A word in double quotes may be empty or contain spaces.
+pub(crate) fn words(entry: &str) -> Vec<&str> {
+    let (mut words, mut rest) = (Vec::new(), entry.trim_start());
+    while !rest.is_empty() {
+        let quoted = rest.strip_prefix('"').and_then(|text| text.split_once('"'));
+        let is_word_end =
+            |(_, after): &(&str, &str)| after.chars().next().is_none_or(char::is_whitespace);
+        let split = quoted
+            .filter(is_word_end)
+            .or_else(|| rest.split_once(char::is_whitespace));
+        let (word, after) = split.unwrap_or((rest, ""));
+        words.push(word);
+        rest = after.trim_start();
+    }
+    words
+}
+
 fn topic(entry: &str) -> Result<BridgeTopic, ValueError> {
     let invalid = || ValueError::entry(entry, EXPECTED);
-    let mut words = entry.split_whitespace();
-    let mut word = || {
-        words
-            .next()
-            .map(|word| if word == "\"\"" { "" } else { word })
-    };
+    let mut words = words(entry).into_iter();
+    let mut word = || words.next();
     let filter = word().ok_or_else(invalid)?.to_owned();
     let direction = match word() {
         Some("out") | None => Direction::Out,
@@ -255,6 +323,11 @@ mod tests {
             remote_prefix: "plant/7/".to_owned(),
         };
         assert_eq!(parsed, expected);
+        let spaced = topic("\"living room/#\" in 1 \"my house/\"").unwrap();
+        assert_eq!(
+            (&*spaced.filter, &*spaced.local_prefix),
+            ("living room/#", "my house/")
+        );
         let plain = topic("a/+").unwrap();
         assert_eq!(
             (plain.direction, plain.qos),

@@ -116,7 +116,7 @@ const INVALID_FILES: &[&str] = &[
     "[[bridge]]\nname = \"a\"\nurl = \"127.0.0.1\"\ntopics = [\"#\"]",
     "[[bridge]]\nname = \"a\"\nurl = \"mqtt://127.0.0.1\"",
     "[[bridge]]\nname = \"a\"\nurl = \"mqtt://127.0.0.1\"\ntopics = [\"sensors/# up\"]",
-    "[[bridge]]\nname = \"a\"\nurl = \"mqtt://127.0.0.1\"\nversion = \"3.1.1\"\ntopics = [\"# both\"]",
+    "[[bridge]]\nname = \"a\"\nurl = \"mqtt://127.0.0.1\"\nversion = \"3.1.1\"\nclient_id = \"a\"\ntopics = [\"# both\"]",
 ];
 
 #[test]

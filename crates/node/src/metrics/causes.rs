@@ -349,6 +349,8 @@ pub(crate) enum LossCause {
     Acl,
     /// The broker to which a bridge forwards has rejected the message.
     BridgeRejected,
+    /// The message reached a bridge, but matches none of its topics.
+    BridgeUnmapped,
     /// `limits.buffers_max_bytes` has been reached.
     BuffersFull,
     Disk,
@@ -390,6 +392,7 @@ impl LossCause {
                 "this node is low on disk space",
             ),
             Self::BridgeRejected => row("bridge_rejected", ReasonCode::Success, ""),
+            Self::BridgeUnmapped => row("bridge_unmapped", ReasonCode::Success, ""),
             Self::Expired => row("expired", ReasonCode::Success, ""),
             Self::MemoryHigh => row(
                 "memory_high",

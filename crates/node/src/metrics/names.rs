@@ -83,6 +83,10 @@ pub(crate) const PEER_UP: &str = "holdfast_peer_up";
 pub(crate) const PEER_REFUSED_TOTAL: &str = "holdfast_peer_refused_total";
 /// 1 while a bridge is connected on this node. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_UP: &str = "holdfast_bridge_up";
+/// Messages that wait for a bridge's remote broker. Label `bridge`.
+pub(crate) const BRIDGE_BACKLOG_MESSAGES: &str = "holdfast_bridge_backlog_messages";
+/// Messages that a bridge did not forward. Labels `bridge`, `direction`.
+pub(crate) const BRIDGE_DROPPED_TOTAL: &str = "holdfast_bridge_dropped_total";
 /// Messages forwarded by a bridge. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_MESSAGES_TOTAL: &str = "holdfast_bridge_messages_total";
 /// Unix timestamp at which a listener's certificate expires. Label `listener`.

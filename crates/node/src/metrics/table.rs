@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 106] = [
+pub(crate) const TABLE: [Metric; 108] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -111,6 +111,14 @@ pub(crate) const TABLE: [Metric; 106] = [
     gauge(
         BRIDGE_UP,
         "1 if the bridge is connected on this node, otherwise 0. Each bridge runs on one node at a time.",
+    ),
+    gauge(
+        BRIDGE_BACKLOG_MESSAGES,
+        "Messages that wait for the remote broker of the bridge. All nodes report the same value.",
+    ),
+    counter(
+        BRIDGE_DROPPED_TOTAL,
+        "Messages that the bridge dropped because the receiving broker does not accept them, or no topic matches.",
     ),
     counter(
         BRIDGE_MESSAGES_TOTAL,

@@ -6,6 +6,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::{Any, FromDer as _, ParseResult};
 use x509_parser::extensions::{DistributionPointName, GeneralName, ParsedExtension};
 use x509_parser::parse_x509_certificate;
+use x509_parser::x509::X509Version;
 
 use crate::config::IdentityFrom;
 
@@ -66,6 +67,16 @@ pub(super) fn validity(certificate: &CertificateDer<'_>) -> io::Result<(i64, i64
 /// The certificate is malformed.
 pub(crate) fn key_of_certificate(certificate: &[u8]) -> io::Result<Vec<u8>> {
     parse(&certificate.into()).map(|certificate| certificate.public_key)
+}
+
+/// How to replace a certificate of X.509 version 1.
+pub(crate) const REISSUE_AS_VERSION_3: &str = "X.509 version 1 is not supported: sign the request again with extensions, such as `openssl x509 -req ... -extfile <(echo subjectAltName=DNS:NAME)`";
+
+/// Returns the subject of a certificate if it is older than X.509 version 3, which TLS requires of
+/// every certificate except that of a root CA.
+pub(crate) fn subject_if_outdated(certificate: &[u8]) -> Option<String> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    (parsed.version() != X509Version::V3).then(|| parsed.subject().to_string())
 }
 
 /// Parses a certificate without verifying it.

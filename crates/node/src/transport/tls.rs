@@ -410,6 +410,12 @@ impl Files {
 
     fn identity(&self, contents: &Contents) -> Result<Identity, FileError> {
         let chain = self.cert.certificates(&contents.cert)?;
+        if let Some(subject) = chain
+            .first()
+            .and_then(|leaf| certificate::subject_if_outdated(leaf))
+        {
+            return Err(self.cert.problem(Cause::Outdated { subject }));
+        }
         let key = pem::private_key(&contents.key).map_err(|error| self.key.problem(error))?;
         Ok((chain, key))
     }

@@ -12,6 +12,7 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
+use super::{REISSUE_AS_VERSION_3, subject_if_outdated};
 use crate::base::pem::{self, PemError};
 use crate::error::StartError;
 
@@ -61,6 +62,9 @@ pub(crate) enum TrustError {
     /// A file is not valid PEM.
     #[error("cannot load {}: {source}", .path.display())]
     Pem { path: PathBuf, source: PemError },
+    /// The client certificate is older than X.509 version 3.
+    #[error("the certificate of {subject:?} in {} cannot be used: {REISSUE_AS_VERSION_3}", .path.display())]
+    Outdated { path: PathBuf, subject: String },
     /// rustls rejects the configuration, for example a key that does not match its certificate.
     #[error("invalid TLS client configuration: {0}")]
     Tls(#[from] rustls::Error),
@@ -146,6 +150,10 @@ pub(crate) fn client_config(
         Some(identity) => {
             let key = read_pem(identity.key, pem::private_key)?;
             let chain = read_pem(identity.cert, pem::certificates)?;
+            if let Some(subject) = chain.first().and_then(|leaf| subject_if_outdated(leaf)) {
+                let path = identity.cert.to_owned();
+                return Err(TrustError::Outdated { path, subject });
+            }
             config.with_client_auth_cert(chain, key)?
         }
     };
@@ -194,6 +202,11 @@ pub(crate) fn advice(error: &(dyn Error + 'static)) -> &'static str {
         Some(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => " (connect with a host name or IP address that the certificate lists)",
+        Some(CertificateError::Other(other))
+            if other.0.downcast_ref() == Some(&webpki::Error::UnsupportedCertVersion) =>
+        {
+            " (the server's certificate is X.509 version 1: sign it again with a subjectAltName extension)"
+        }
         Some(_) | None => "",
     }
 }

@@ -1,13 +1,13 @@
 //! PURE. Import of a session from another broker. One command connects, subscribes and disconnects
-//! as the client would, and then fills the queue.
+//! as the client would, and then fills the queue. Further commands can continue a long queue.
 
-use codec::Qos;
+use codec::{ClientId, Qos};
 use session::{Body, Delivery};
 
 use super::Machine;
 use super::bodies::Referrers;
 use crate::model::command::{
-    Connect, Disconnect, Effect, Ending, ImportSession, Refusal, Response, Subscribe,
+    Connect, Disconnect, Effect, Ending, ImportSession, QueuedMessage, Refusal, Response, Subscribe,
 };
 use crate::model::ids::{ConnectionId, Holder, Incarnation, NodeId};
 
@@ -21,17 +21,40 @@ const PLACEHOLDER_HOLDER: Holder = Holder {
 impl Machine {
     pub(super) fn import_session(
         &mut self,
-        import: ImportSession,
+        mut import: ImportSession,
         effects: &mut Vec<Effect>,
     ) -> Response {
-        let client_id = import.client_id;
-        if self.sessions.contains_key(&client_id) {
+        let client_id = import.client_id.clone();
+        let queue = std::mem::take(&mut import.queue);
+        let record = self.sessions.get(&client_id);
+        let is_expected = match import.position.filter(|_| self.continues_imports()) {
+            Some(position) => self.next_position(&client_id) == Some(position),
+            None => record.is_none(),
+        };
+        let subscribes = record.is_none() || !import.filters.is_empty();
+        if !is_expected || (subscribes && record.is_some_and(|record| record.holder.is_some())) {
             return Response::Refused(Refusal::NotOwner);
         }
+        if subscribes && let Err(refusal) = self.subscribe_imported(import, effects) {
+            return Response::Refused(refusal);
+        }
+        for queued in queue {
+            self.queue_imported(&client_id, queued, effects);
+        }
+        Response::Done
+    }
+
+    /// Creates or resumes the session, and adds its subscriptions.
+    fn subscribe_imported(
+        &mut self,
+        import: ImportSession,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let client_id = import.client_id;
         let connect = Connect {
             client_id: client_id.clone(),
             holder: PLACEHOLDER_HOLDER,
-            clean_start: true,
+            clean_start: !self.knows(&client_id),
             session_expiry_interval_s: import.session_expiry_interval_s,
             receive_maximum: 1,
             limits: import.limits,
@@ -40,7 +63,7 @@ impl Machine {
             owner: import.owner,
         };
         let Response::Connected { epoch, .. } = self.connect(connect, effects) else {
-            return Response::Refused(Refusal::Malformed);
+            return Err(Refusal::Malformed);
         };
         let subscribe = Subscribe {
             client_id: client_id.clone(),
@@ -50,26 +73,34 @@ impl Machine {
         };
         self.subscribe(subscribe, effects);
         let disconnect = Disconnect {
-            client_id: client_id.clone(),
+            client_id,
             epoch,
             session_expiry_interval_s: None,
             ending: Ending::Normal,
         };
         self.disconnect(&disconnect, effects);
-        let queue = import.queue.into_iter();
-        for queued in queue.filter(|queued| queued.message.qos != Qos::AtMostOnce) {
-            let expires_at = self.expiry_of(&queued.message);
-            let body = self.begin_body(&queued.message, expires_at, None, Referrers::One);
-            let delivery = Delivery {
-                body: Body::Stored(body.reference),
-                qos: queued.message.qos,
-                retain: queued.message.retain,
-                identifiers: queued.identifiers,
-                share: None,
-            };
-            self.offer(&client_id, delivery, false, effects);
-            self.finish_body(&body);
+        Ok(())
+    }
+
+    fn queue_imported(
+        &mut self,
+        client_id: &ClientId,
+        queued: QueuedMessage,
+        effects: &mut Vec<Effect>,
+    ) {
+        if queued.message.qos == Qos::AtMostOnce {
+            return;
         }
-        Response::Done
+        let expires_at = self.expiry_of(&queued.message);
+        let body = self.begin_body(&queued.message, expires_at, None, Referrers::One);
+        let delivery = Delivery {
+            body: Body::Stored(body.reference),
+            qos: queued.message.qos,
+            retain: queued.message.retain,
+            identifiers: queued.identifiers,
+            share: None,
+        };
+        self.offer(client_id, delivery, false, effects);
+        self.finish_body(&body);
     }
 }

@@ -28,6 +28,8 @@ const SUPPORTS_LAYOUT: u32 = 6;
 const EVICTS_TRACKED_TOPICS: u32 = 7;
 /// From this version on, a leader may propose `SetQueueLimits` and `ExpireMessages`.
 const MAINTAINS_QUEUES: u32 = 7;
+/// From this version on, `ImportSession` can continue an earlier one.
+const CONTINUES_IMPORTS: u32 = 7;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -77,6 +79,10 @@ impl Machine {
     #[must_use]
     pub fn maintains_queues(&self) -> bool {
         self.cluster_version >= MAINTAINS_QUEUES && self.paging.is_some()
+    }
+
+    pub(super) fn continues_imports(&self) -> bool {
+        self.cluster_version >= CONTINUES_IMPORTS
     }
 
     pub(super) fn evicts_tracked_topics(&self) -> bool {

@@ -19,7 +19,7 @@ use crate::base::version;
 use crate::cluster::broker::Broker;
 use crate::cluster::drain::Stage;
 use crate::cluster::health::CheckReport;
-use crate::cluster::statistics;
+use crate::cluster::{bridges, statistics};
 use crate::config::Config;
 use crate::metrics;
 use crate::metrics::count::losses;
@@ -66,6 +66,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         certificates: certificates(broker),
         settings: shared_settings(broker),
         links: links(broker),
+        bridges: bridges::report(broker),
         other: UnknownFields::new(),
     }
 }

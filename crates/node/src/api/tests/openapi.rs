@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::shape::{Comparison, Direction, Shape, resolve};
 use crate::api::{
-    Empty, alerts, clients, cluster, config, events, messages, nodes, probes, problem, rules,
-    sessions, shards, trace, users,
+    Empty, alerts, bridges, clients, cluster, config, events, messages, nodes, probes, problem,
+    rules, sessions, shards, trace, users,
 };
 
 const OPENAPI: &str = include_str!("../../../../../docs/api/openapi.yaml");
@@ -40,6 +40,7 @@ fn response_type(operation: &str) -> Option<Shape> {
         "version" => shape::<probes::BuildInfo>(),
         "getMe" => shape::<users::Caller>(),
         "getAlerts" => shape::<alerts::Alerts>(),
+        "listBridges" => shape::<bridges::Bridges>(),
         "getCluster" => shape::<cluster::Cluster>(),
         "addMember" => shape::<cluster::MembersAdded>(),
         "removeMember" => shape::<cluster::MemberRemoved>(),

@@ -7,16 +7,21 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use super::mosquitto_bridge::Bridge;
+use super::mosquitto_dynsec::Security;
 use super::mosquitto_lines::{Line, boolean, lines};
 use super::mosquitto_listener::{Access, Listener, common_file};
 use super::mosquitto_notes::{Note, Protection, Warning};
 use super::{ImportError, mosquitto_acl};
-use crate::base::text_file;
+use crate::base::{pem, text_file};
+use crate::transport::subject_if_outdated;
 
 /// The range and the default of `mqtt.max_packet_size`.
 const PACKET_BYTES_MIN: u64 = 1 << 10;
 const PACKET_BYTES_MAX: u64 = 256 << 20;
 const PACKET_BYTES_DEFAULT: u64 = 1 << 20;
+
+/// The password file for the clients of the dynamic security plugin.
+const USERS_FILE: &str = "users.passwd";
 
 /// The result of a conversion.
 #[derive(Debug, Default)]
@@ -46,6 +51,8 @@ struct Converter {
     packet_bytes: Option<u64>,
     max_qos: Option<u64>,
     queue_bytes: Option<u64>,
+    /// See [`Converted::secrets`].
+    secrets: Vec<(String, String)>,
 }
 
 /// Converts a Mosquitto configuration. `to` is the directory for the password files.
@@ -55,28 +62,34 @@ struct Converter {
 pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> {
     let mut converter = Converter::default();
     for line in lines(path, 0)? {
-        if let Err(warning) = converter.convert_line(&line) {
-            converter.notes.push(line.note(warning));
-        }
+        let warnings = [
+            converter.convert_line(&line).err(),
+            certificate_warning(&line),
+        ];
+        converter
+            .notes
+            .extend(warnings.into_iter().flatten().map(|it| line.note(it)));
     }
     converter.convert_sizes(path);
     let rules = match converter.convert_access() {
         None => String::new(),
-        Some(line) => {
-            let path = Path::new(line.option().1);
-            let text = text_file::read(path).map_err(|source| ImportError::ReadAcl {
-                file: line.file.clone(),
-                line: line.number,
-                path: path.to_owned(),
-                source,
-            })?;
-            // With an ACL file, Mosquitto denies everything, even if the file has no rules.
-            converter.set("auth", "acl_default", quoted("deny"));
-            converter.set("auth", "acl_wide_subscriptions", quoted("filter"));
-            mosquitto_acl::convert(path, &text, &mut converter.notes)
-        }
+        Some(line) => converter.convert_rules(&line, to)?,
     };
     Ok(converter.finish(&rules, to))
+}
+
+/// Returns a warning if the line names or requires a certificate that Holdfast may not accept.
+fn certificate_warning(line: &Line) -> Option<Warning> {
+    match line.option() {
+        ("certfile" | "bridge_certfile", path) => {
+            let chain = pem::certificates(&std::fs::read(path).ok()?).ok()?;
+            subject_if_outdated(chain.first()?).map(|_| Warning::OutdatedCertificate)
+        }
+        ("require_certificate", value) => boolean(value)
+            .ok()?
+            .then_some(Warning::ClientCertificateVersion),
+        _ => None,
+    }
 }
 
 /// Formats `text` as a TOML string.
@@ -214,6 +227,38 @@ impl Converter {
         acl_file
     }
 
+    /// Converts the ACL file or the dynamic security file that `line` names.
+    fn convert_rules(&mut self, line: &Line, to: &Path) -> Result<String, ImportError> {
+        let (option, path) = line.option();
+        let unreadable = |source| ImportError::ReadAcl {
+            file: line.file.clone(),
+            line: line.number,
+            path: path.into(),
+            source,
+        };
+        let text = text_file::read(Path::new(path)).map_err(unreadable)?;
+        // With an ACL file, Mosquitto denies everything, even if the file has no rules.
+        self.set("auth", "acl_default", quoted("deny"));
+        self.set("auth", "acl_wide_subscriptions", quoted("filter"));
+        if option == "acl_file" {
+            return Ok(mosquitto_acl::convert(
+                Path::new(path),
+                &text,
+                &mut self.notes,
+            ));
+        }
+        let security: Security =
+            serde_json::from_str(&text).map_err(|error| unreadable(error.into()))?;
+        let users = security.convert(line, &mut self.notes);
+        self.set(
+            "auth",
+            "password_file",
+            quoted(&to.join(USERS_FILE).to_string_lossy()),
+        );
+        self.secrets.push((USERS_FILE.to_owned(), users.passwords));
+        Ok(users.rules)
+    }
+
     fn finish(mut self, rules: &str, to: &Path) -> Converted {
         let mut enabled = self.listeners.iter().filter(|it| it.is_enabled());
         let open = enabled.find(|listener| listener.allows_anonymous());
@@ -244,9 +289,9 @@ impl Converter {
             add(&mut toml, "[[listener]]", &keys, reasons);
         }
         toml.push_str(rules);
-        let mut secrets = Vec::new();
+        let mut secrets = self.secrets;
         for bridge in self.bridges {
-            self.notes.extend(bridge.version_note());
+            self.notes.extend(bridge.client_id_note());
             let reasons = bridge.lost.clone();
             let (keys, secret) = bridge.finish(to);
             secrets.extend(secret);

@@ -74,12 +74,12 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
     toml
 }
 
-fn has_placeholder(text: &str) -> bool {
+pub(super) fn has_placeholder(text: &str) -> bool {
     text.contains("%c") || text.contains("%u")
 }
 
 /// Replaces each level that contains a placeholder with `+`.
-fn widened(topic: &str) -> String {
+pub(super) fn widened(topic: &str) -> String {
     let levels = topic.split('/');
     let levels = levels.map(|level| if has_placeholder(level) { "+" } else { level });
     levels.collect::<Vec<_>>().join("/")
@@ -104,7 +104,7 @@ fn rule(who: &str, text: &str) -> Option<RuleText> {
     AclRule::parse(&rule).is_ok().then_some(rule)
 }
 
-fn keys(rule: &RuleText) -> Keys {
+pub(super) fn keys(rule: &RuleText) -> Keys {
     let list = |words: &[String]| {
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
         format!("[{}]", words.join(", "))

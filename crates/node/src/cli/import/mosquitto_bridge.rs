@@ -3,17 +3,30 @@
 use super::mosquitto::{Keys, quoted};
 use super::mosquitto_lines::{Line, boolean};
 use super::mosquitto_notes::{Note, Protection, Warning};
+use crate::config::bridge_topic_words;
+
+/// Returns the name in Holdfast of the bridge that Mosquitto calls `connection`.
+pub(super) fn bridge_name(connection: &str) -> String {
+    let sanitize = |letter: char| {
+        if letter.is_ascii_alphanumeric() {
+            letter
+        } else {
+            '-'
+        }
+    };
+    connection.chars().take(64).map(sanitize).collect()
+}
 
 /// The settings of one bridge collected so far.
 #[derive(Debug, Default)]
 pub(super) struct Bridge {
     name: String,
-    address: String,
+    addresses: Vec<String>,
     topics: Vec<String>,
     password: Option<String>,
     has_tls: bool,
-    /// The `connection` line, until a protocol version is given.
-    unversioned: Option<Line>,
+    /// The `connection` line, until a client ID is given.
+    unnamed: Option<Line>,
     /// The protections that Holdfast cannot provide.
     pub(super) lost: Vec<Note>,
     keys: Keys,
@@ -22,16 +35,10 @@ pub(super) struct Bridge {
 impl Bridge {
     pub(super) fn new(line: &Line) -> Self {
         let (_, name) = line.option();
-        let sanitize = |letter: char| {
-            if letter.is_ascii_alphanumeric() {
-                letter
-            } else {
-                '-'
-            }
-        };
         Self {
-            name: name.chars().take(64).map(sanitize).collect(),
-            unversioned: Some(line.clone()),
+            name: bridge_name(name),
+            unnamed: Some(line.clone()),
+            keys: Keys::from([("version", quoted("3.1.1"))]),
             ..Self::default()
         }
     }
@@ -40,37 +47,41 @@ impl Bridge {
     pub(super) fn convert_line(&mut self, line: &Line) -> Option<Result<(), Warning>> {
         let (name, value) = line.option();
         self.has_tls |= ["bridge_cafile", "bridge_capath", "bridge_certfile"].contains(&name);
-        self.unversioned
-            .take_if(|_| name == "bridge_protocol_version");
         let mut lose = |protection| self.lost.push(line.note(Warning::Disabled(protection)));
         match name {
             "address" | "addresses" => {
-                let mut addresses = value.split_whitespace();
-                self.address = addresses.next().unwrap_or_default().to_owned();
-                if addresses.next().is_some() {
-                    return Some(Err(Warning::BridgeAddresses));
-                }
+                self.addresses = value.split_whitespace().map(str::to_owned).collect();
             }
             "topic" => {
-                let words: Vec<&str> = value.split_whitespace().collect();
                 // Mosquitto's defaults are `out` and QoS 0.
-                let topic = match words.as_slice() {
-                    [filter] => format!("{filter} out 0"),
-                    [filter, direction] => format!("{filter} {direction} 0"),
-                    _ => words.join(" "),
+                let defaults = match bridge_topic_words(value).len() {
+                    1 => " out 0",
+                    2 => " 0",
+                    _ => "",
                 };
-                self.topics.push(quoted(&topic));
+                self.topics.push(quoted(&format!("{value}{defaults}")));
             }
             "remote_username" | "username" => drop(self.keys.insert("user", quoted(value))),
             "remote_password" | "password" => self.password = Some(format!("{value}\n")),
-            "remote_clientid" | "clientid" => drop(self.keys.insert("client_id", quoted(value))),
+            "remote_clientid" | "clientid" => {
+                self.unnamed = None;
+                self.keys.insert("exact_client_id", quoted(value));
+            }
+            "local_clientid" => return Some(Err(Warning::BridgeLocalClientId)),
             "bridge_cafile" => drop(self.keys.insert("ca", quoted(value))),
             "bridge_certfile" => drop(self.keys.insert("cert", quoted(value))),
             "bridge_keyfile" => drop(self.keys.insert("key", quoted(value))),
-            "bridge_protocol_version" if value != "mqttv50" && value != "mqttv5" => {
+            "bridge_protocol_version" if value == "mqttv31" => {
                 return Some(Err(Warning::BridgeVersion));
             }
-            "bridge_protocol_version" => {}
+            "bridge_protocol_version" if value == "mqttv311" => {}
+            "bridge_protocol_version" => drop(self.keys.insert("version", quoted("5"))),
+            "bridge_alpn" => drop(self.keys.insert("alpn", quoted(value))),
+            "bridge_max_packet_size" => drop(self.keys.insert("max_packet_size", quoted(value))),
+            "bridge_outgoing_retain" => {
+                self.keys
+                    .insert("retain_available", (boolean(value) == Ok(true)).to_string());
+            }
             "bridge_psk" => lose(Protection::PreSharedKey),
             "bridge_require_ocsp" if boolean(value) != Ok(false) => lose(Protection::Ocsp),
             "bridge_tls_version" if value == "tlsv1.3" => lose(Protection::TlsVersion),
@@ -82,7 +93,6 @@ impl Bridge {
             | "idle_timeout"
             | "threshold"
             | "round_robin"
-            | "local_clientid"
             | "local_username"
             | "bridge_attempt_unsubscribe"
             | "bridge_tls_version" => {
@@ -105,9 +115,9 @@ impl Bridge {
         Some(Ok(()))
     }
 
-    /// Returns a note if the bridge relied on Mosquitto's default protocol version, 3.1.1.
-    pub(super) fn version_note(&self) -> Option<Note> {
-        Some(self.unversioned.as_ref()?.note(Warning::BridgeVersion))
+    /// Returns a note if the bridge relied on Mosquitto's default client ID, which has the host name.
+    pub(super) fn client_id_note(&self) -> Option<Note> {
+        Some(self.unnamed.as_ref()?.note(Warning::BridgeClientId))
     }
 
     /// Returns the keys of the table, and the name and content of the password file, if any.
@@ -115,16 +125,19 @@ impl Bridge {
         mut self,
         directory: &std::path::Path,
     ) -> (Keys, Option<(String, String)>) {
-        let has_tls = self.has_tls || self.address.ends_with(":8883");
+        let has_tls = self.has_tls || self.addresses.iter().any(|it| it.ends_with(":8883"));
         let scheme = if has_tls { "mqtts" } else { "mqtt" };
-        let address = if self.address.contains(':') {
-            self.address
-        } else {
-            format!("{}:1883", self.address)
-        };
+        let mut urls = self.addresses.iter().map(|address| {
+            let port = if address.contains(':') { "" } else { ":1883" };
+            quoted(&format!("{scheme}://{address}{port}"))
+        });
         self.keys.insert("name", quoted(&self.name));
-        self.keys
-            .insert("url", quoted(&format!("{scheme}://{address}")));
+        self.keys.extend(urls.next().map(|url| ("url", url)));
+        let fallbacks: Vec<String> = urls.collect();
+        if !fallbacks.is_empty() {
+            self.keys
+                .insert("fallback_urls", format!("[{}]", fallbacks.join(", ")));
+        }
         self.keys
             .insert("topics", format!("[{}]", self.topics.join(", ")));
         let file = format!("bridge-{}.password", self.name);

@@ -17,6 +17,9 @@ pub(super) struct Access {
     pub(super) anonymous: Option<bool>,
     pub(super) password_file: Option<Line>,
     pub(super) acl_file: Option<Line>,
+    /// The line that loads the dynamic security plugin, and the one that names its file.
+    dynamic_plugin: Option<Line>,
+    dynamic_file: Option<Line>,
     /// The protections that Holdfast cannot provide.
     pub(super) lost: Vec<Note>,
 }
@@ -31,6 +34,14 @@ impl Access {
             }
             ("password_file", _) => self.password_file = Some(line.clone()),
             ("acl_file", _) => self.acl_file = Some(line.clone()),
+            ("plugin" | "auth_plugin", path) if path.contains("mosquitto_dynamic_security") => {
+                self.dynamic_plugin = Some(line.clone());
+            }
+            ("plugin_opt_config_file" | "auth_opt_config_file", _)
+                if self.dynamic_plugin.is_some() =>
+            {
+                self.dynamic_file = Some(line.clone());
+            }
             ("plugin" | "auth_plugin", _) => self.lose(line, Protection::Plugin),
             _ => return None,
         }
@@ -123,6 +134,25 @@ impl Listener {
             .or_else(|| global.password_file.clone());
         access.acl_file = access.acl_file.take().or_else(|| global.acl_file.clone());
         access.lost.extend(global.lost.iter().cloned());
+        access.dynamic_file = access
+            .dynamic_file
+            .take()
+            .or_else(|| global.dynamic_file.clone());
+        if let Some(plugin) = access
+            .dynamic_plugin
+            .take()
+            .or_else(|| global.dynamic_plugin.clone())
+        {
+            if access.dynamic_file.is_none()
+                || access.password_file.is_some()
+                || access.acl_file.is_some()
+            {
+                access.lose(&plugin, Protection::DynamicSecurity);
+            }
+            // The plugin's file takes the place of both.
+            access.password_file.clone_from(&access.dynamic_file);
+            access.acl_file.clone_from(&access.dynamic_file);
+        }
         let can_verify = self.keys.contains_key("cert") && self.keys.contains_key("client_ca");
         let unverified = match &self.requires_certificate {
             Some(line) => (!can_verify).then_some(line),

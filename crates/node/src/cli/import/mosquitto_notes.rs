@@ -2,6 +2,8 @@
 
 use serde::{Serialize, Serializer};
 
+use crate::transport::REISSUE_AS_VERSION_3;
+
 /// A line that has no equivalent in Holdfast, or a different meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Note {
@@ -68,13 +70,32 @@ pub(super) enum Warning {
     EmptyClientId,
     #[error("static files are not served; the dashboard is on the admin port")]
     HttpDirectory,
-    #[error("only the first address is used: put a load balancer in front of the remote brokers")]
-    BridgeAddresses,
-    #[error(
-        "the bridge uses MQTT 5.0 to prevent message loops; set version = \"3.1.1\" if the remote \
-         broker does not support it"
-    )]
+    #[error("MQTT 3.1 is not supported: the bridge uses 3.1.1")]
     BridgeVersion,
+    #[error(
+        "the bridge gets a new client ID and therefore a new session at the remote broker: set \
+         exact_client_id to keep the old one"
+    )]
+    BridgeClientId,
+    #[error("`holdfast import sessions` does not find the bridge's backlog under this client ID")]
+    BridgeLocalClientId,
+    #[error("the certificate cannot be used: {REISSUE_AS_VERSION_3}")]
+    OutdatedCertificate,
+    #[error("client certificates must be X.509 version 3, which Mosquitto did not require")]
+    ClientCertificateVersion,
+    #[error(
+        "the clients are now in a password file, and their roles are ACL rules; `mosquitto_ctrl \
+         dynsec` does not change them, and unsubscribing is always allowed"
+    )]
+    DynamicSecurity,
+    #[error("skipped: the client is disabled or has no password")]
+    DynamicDisabled,
+    #[error("skipped: a user cannot be limited to one client ID; add it with `holdfast users add`")]
+    DynamicClientId,
+    #[error("skipped: the username contains *, :, # or a space")]
+    DynamicUsername,
+    #[error("the entry now applies to the topics that the filter matches, in any subscription")]
+    DynamicSubscription,
     #[error("not needed: a bridge is always active, and queues the messages that it cannot send")]
     BridgeAlwaysActive,
     #[error("certificates are always verified")]
@@ -101,6 +122,8 @@ pub(super) enum Warning {
 pub(super) enum Protection {
     #[error("plugins are not supported: see auth.http, auth.jwt and `holdfast users`")]
     Plugin,
+    #[error("dynamic security needs plugin_opt_config_file, and no password_file or acl_file")]
+    DynamicSecurity,
     #[error("pre-shared keys are not supported: use certificates")]
     PreSharedKey,
     #[error("client IDs and topics are not restricted this way: use ACL rules with %u and %c")]

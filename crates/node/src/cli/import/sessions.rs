@@ -1,4 +1,5 @@
-//! `holdfast import sessions`: creates the sessions of mosquitto.db, with one request each.
+//! `holdfast import sessions`: creates the sessions of mosquitto.db, with one request for each part of
+//! a queue.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +9,7 @@ use codec::{Message, PayloadFormat, TopicName, Utf8};
 use serde::Serialize;
 
 use super::ImportError;
+use super::mosquitto_bridge::bridge_name;
 use super::mosquitto_db::Session;
 use crate::api::config::EffectiveConfig;
 use crate::api::messages::NewMessage;
@@ -15,6 +17,14 @@ use crate::api::sessions::{NewSession, QueuedMessage, SessionImported};
 use crate::cli::CliError;
 use crate::cli::api::{Api, escaped};
 use crate::cli::output::{OutputFormat, counted, print_json, print_line, printable};
+use crate::cluster::bridges;
+use crate::config::{Direction, parse_size};
+
+/// The size of the messages in one request. A request is one log entry, which delays other clients.
+const PART_BYTES_MAX: usize = 4 << 20;
+const PART_MESSAGES_MAX: usize = 10_000;
+/// Mosquitto prefixes this to the client ID of a bridge's local session.
+const BRIDGE_PREFIX: &str = "local.";
 
 /// The result of the import, and its `--json` output.
 #[derive(Debug, Default, Serialize)]
@@ -24,6 +34,8 @@ struct Report {
     queued: usize,
     existing: usize,
     refused: usize,
+    /// Messages that were left out of imported queues.
+    skipped: usize,
     /// Warnings about individual sessions, by client ID.
     notes: BTreeMap<String, String>,
 }
@@ -38,41 +50,110 @@ pub(super) fn import(
     format: OutputFormat,
 ) -> Result<(), CliError> {
     // Reports an invalid token once, instead of once per session.
-    api.get::<EffectiveConfig>("/api/v1/config")?;
+    let config = api.get::<EffectiveConfig>("/api/v1/config")?;
+    let bytes_max = setting(&config, "mqtt.max_packet_size").and_then(parse_size);
+    let bytes_max = bytes_max.and_then(|bytes| usize::try_from(bytes).ok());
     let mut report = Report::default();
-    for (client_id, session) in sessions {
-        let path = format!("/api/v1/sessions/{}", escaped(&client_id));
-        match api.put(&path, &body(&session)) {
-            Ok(SessionImported { created: true }) => report.add(client_id, &session),
+    for (client_id, mut session) in sessions {
+        let is_too_large = |message: &Message| bytes_max.is_some_and(|max| message.size() > max);
+        let too_large = session
+            .queue
+            .extract_if(.., |(message, _)| is_too_large(message));
+        let too_large: Vec<TopicName> = too_large.map(|(message, _)| message.topic).collect();
+        let bridge = bridge_session(&config, &client_id);
+        if bridge.is_some() {
+            session.subscriptions.clear();
+        } else if client_id.starts_with(BRIDGE_PREFIX) {
+            let note = "if this is a Mosquitto bridge, its backlog is not forwarded: configure the \
+                        [[bridge]], and run the command again";
+            report.note(&client_id, note);
+        }
+        let parts = parts(&session, bridge.is_some());
+        match send(api, bridge.as_ref().unwrap_or(&client_id), parts) {
+            Ok(SessionImported { created: true }) => report.add(&client_id, &session, &too_large),
             Ok(SessionImported { created: false }) => report.existing += 1,
             Err(reason @ (CliError::Rejected(_) | CliError::UnexpectedStatus { .. })) => {
                 report.refused += 1;
-                report
-                    .notes
-                    .insert(client_id, format!("not imported: {reason}"));
+                report.note(&client_id, &format!("not imported: {reason}"));
             }
             Err(error) => return Err(error),
         }
     }
     report.print(format);
-    match report.refused {
-        0 => Ok(()),
-        count => Err(ImportError::SessionsRejected { count }.into()),
+    match (report.refused, report.skipped) {
+        (0, 0) => Ok(()),
+        (0, count) => Err(ImportError::MessagesSkipped { count }.into()),
+        (count, _) => Err(ImportError::SessionsRejected { count }.into()),
     }
 }
 
+/// Returns the value of a key without its quotes.
+fn setting<'a>(config: &'a EffectiveConfig, key: &str) -> Option<&'a str> {
+    let entry = config.entries.iter().find(|entry| entry.key == key)?;
+    Some(entry.value.trim_matches('"'))
+}
+
+/// Returns the outgoing session of the bridge that replaces the Mosquitto bridge with this local
+/// client ID, which is `local.REMOTE-CLIENT-ID` or `local.HOST.CONNECTION`.
+fn bridge_session(config: &EffectiveConfig, client_id: &str) -> Option<String> {
+    let remote_id = client_id.strip_prefix(BRIDGE_PREFIX)?;
+    let value = |index: usize, key: &str| setting(config, &format!("bridge.{index}.{key}"));
+    let mut bridges = (0..).map_while(|index| Some((index, value(index, "name")?)));
+    let (_, name) = bridges.find(|(index, name)| {
+        let mut connections = remote_id
+            .match_indices('.')
+            .filter_map(|(dot, _)| remote_id.get(dot + 1..));
+        ["exact_client_id", "client_id"]
+            .iter()
+            .any(|key| value(*index, key) == Some(remote_id))
+            || connections.any(|connection| bridge_name(connection) == *name)
+    })?;
+    Some(
+        bridges::client_id(name, Direction::Out)?
+            .as_str()
+            .to_owned(),
+    )
+}
+
+/// Sends the parts of a session. The result is `created` if any of them was new.
+fn send(
+    api: &Api,
+    client_id: &str,
+    parts: impl Iterator<Item = NewSession>,
+) -> Result<SessionImported, CliError> {
+    let path = format!("/api/v1/sessions/{}", escaped(client_id));
+    let mut created = false;
+    for part in parts {
+        created |= api.put::<SessionImported>(&path, &part)?.created;
+    }
+    Ok(SessionImported { created })
+}
+
 impl Report {
-    fn add(&mut self, client_id: String, session: &Session) {
+    fn add(&mut self, client_id: &str, session: &Session, too_large: &[TopicName]) {
         self.imported += 1;
         self.subscriptions += session.subscriptions.len();
         self.queued += session.queue.len();
+        self.skipped += too_large.len();
+        for topic in too_large {
+            let topic = topic.as_str();
+            self.note(
+                client_id,
+                &format!("skipped a message on {topic:?} that exceeds mqtt.max_packet_size"),
+            );
+        }
         if let open @ 1.. = session.open_handshakes {
             let note = format!(
                 "{}: the affected messages may be lost or duplicated",
                 counted(open, "incomplete QoS 2 handshake")
             );
-            self.notes.insert(client_id, note);
+            self.note(client_id, &note);
         }
+    }
+
+    fn note(&mut self, client_id: &str, note: &str) {
+        let notes = self.notes.entry(client_id.to_owned()).or_default();
+        notes.extend([if notes.is_empty() { "" } else { "; " }, note]);
     }
 
     fn print(&self, format: OutputFormat) {
@@ -97,17 +178,35 @@ impl Report {
     }
 }
 
-fn body(session: &Session) -> NewSession {
-    let queue = session.queue.iter().map(|(queued, ids)| QueuedMessage {
-        message: message(queued),
-        identifiers: ids.clone(),
-    });
-    NewSession {
-        user: session.user.clone(),
-        expires_in_s: session.expires_in_s,
-        subscriptions: session.subscriptions.clone(),
-        queue: queue.collect(),
-    }
+/// Splits a session into requests. The last one has the subscriptions, so that no new message is
+/// queued before an old one.
+fn parts(session: &Session, exists: bool) -> impl Iterator<Item = NewSession> {
+    let mut next = Some(0);
+    std::iter::from_fn(move || {
+        let offset = next?;
+        let (mut queue, mut bytes) = (Vec::new(), 0);
+        for (queued, identifiers) in session.queue.get(offset..)?.iter().take(PART_MESSAGES_MAX) {
+            if bytes >= PART_BYTES_MAX {
+                break;
+            }
+            bytes += queued.size();
+            queue.push(QueuedMessage {
+                message: message(queued),
+                identifiers: identifiers.clone(),
+            });
+        }
+        next = Some(offset + queue.len()).filter(|end| *end < session.queue.len());
+        let subscriptions = next.is_none().then(|| session.subscriptions.clone());
+        Some(NewSession {
+            user: session.user.clone(),
+            expires_in_s: session.expires_in_s,
+            subscriptions: subscriptions.unwrap_or_default(),
+            queue,
+            queue_offset: u64::try_from(offset)
+                .ok()
+                .filter(|offset| exists || *offset > 0),
+        })
+    })
 }
 
 fn message(message: &Message) -> NewMessage {

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::{Section, text};
+use super::{Section, show_list, text};
 use crate::base::redaction::HIDDEN;
 use crate::base::secret_url::SecretUrl;
 use crate::config::error::ValueError;
@@ -68,6 +68,27 @@ impl Section<'_> {
         });
         self.hide_last(url.expose(), &url.to_string());
         url
+    }
+
+    /// Reads a list of URLs that `check` accepts.
+    pub(in crate::config) fn urls(
+        &mut self,
+        key: &'static str,
+        check: impl Fn(&str) -> Result<(), ValueError>,
+    ) -> Vec<SecretUrl> {
+        let urls = self.list(key, (Vec::new(), &[]), |url| {
+            if url.contains(HIDDEN) {
+                return Err(ValueError::expected(NOT_THE_PLACEHOLDER));
+            }
+            check(url).map(|()| SecretUrl::from(url))
+        });
+        if let Some(entry) = self.reader.entries.last_mut() {
+            let actual: Vec<&str> = urls.iter().map(SecretUrl::expose).collect();
+            let shown: Vec<String> = urls.iter().map(ToString::to_string).collect();
+            entry.value = show_list(&shown);
+            entry.secret = Some(Secret(show_list(&actual)));
+        }
+        urls
     }
 
     /// Replaces the value of the key that was read last with `shown`.

@@ -2,7 +2,7 @@
 
 use metrics::{counter, gauge};
 
-use crate::metrics::names::{BRIDGE_MESSAGES_TOTAL, BRIDGE_UP};
+use crate::metrics::names::{BRIDGE_DROPPED_TOTAL, BRIDGE_MESSAGES_TOTAL, BRIDGE_UP};
 
 /// Records whether a bridge is connected on this node.
 pub(crate) fn bridge_is_up(bridge: &str, direction: &'static str, is_up: bool) {
@@ -14,4 +14,10 @@ pub(crate) fn bridge_is_up(bridge: &str, direction: &'static str, is_up: bool) {
 pub(crate) fn bridge_forwarded(bridge: &str, direction: &'static str, messages: u64) {
     counter!(BRIDGE_MESSAGES_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
         .increment(messages);
+}
+
+/// Counts a message that a bridge has dropped.
+pub(crate) fn bridge_dropped(bridge: &str, direction: &'static str) {
+    counter!(BRIDGE_DROPPED_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
+        .increment(1);
 }

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::server::TlsStream;
 
 use super::client_trust::ClientTrust;
-use super::verifier::{self, CrlVerifier};
+use super::verifier::{self, TrustVerifier};
 use super::{ClientAuth, Contents, FileError, Files, unix_s};
 use crate::transport::{ClientCertificate, certificate};
 
@@ -106,10 +106,10 @@ impl Current {
     ) -> Result<Self, FileError> {
         let mut verifier = files.verifier(contents, client_auth)?;
         let trust = load_trust(listener, files, contents)?.map(Arc::new);
-        if let Some(trust) = trust.clone().filter(|trust| trust.has_crls())
+        if let Some(trust) = trust.clone()
             && let Some(inner) = verifier.take()
         {
-            verifier = Some(Arc::new(CrlVerifier { inner, trust }));
+            verifier = Some(Arc::new(TrustVerifier { inner, trust }));
         }
         let server = files.server_config(contents, verifier)?;
         Ok(Self { server, trust })

@@ -66,6 +66,8 @@ pub(super) struct Rejection {
 pub(super) enum Reason {
     #[error("invalid client certificate: {0}")]
     Invalid(webpki::Error),
+    #[error("{}", crate::transport::REISSUE_AS_VERSION_3)]
+    Outdated,
     #[error("the certificate is revoked")]
     Revoked,
     #[error("the CA of the certificate is revoked")]
@@ -143,7 +145,7 @@ impl ClientTrust {
     }
 
     /// Returns whether certificates are checked against CRLs.
-    pub(super) fn has_crls(&self) -> bool {
+    fn has_crls(&self) -> bool {
         !self.crls.is_empty()
     }
 
@@ -174,7 +176,17 @@ impl ClientTrust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertificate, Rejection> {
-        let invalid = |error| Rejection::new(leaf, Reason::Invalid(error));
+        let invalid = |error| {
+            let is_outdated = error == webpki::Error::UnsupportedCertVersion;
+            Rejection::new(
+                leaf,
+                if is_outdated {
+                    Reason::Outdated
+                } else {
+                    Reason::Invalid(error)
+                },
+            )
+        };
         let parsed = EndEntityCert::try_from(leaf).map_err(invalid)?;
         let (algorithms, roots) = (self.algorithms.all, self.roots.roots.as_slice());
         let usage = KeyUsage::client_auth();

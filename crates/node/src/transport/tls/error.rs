@@ -11,6 +11,7 @@ use super::crl::CrlError;
 use crate::base::pem::PemError;
 use crate::base::public_key::PublicKeyError;
 use crate::error::StartError;
+use crate::transport::REISSUE_AS_VERSION_3;
 
 /// A TLS file that cannot be used, or that `holdfast tls check` warns about.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +53,8 @@ pub(super) enum Cause {
         "unsupported private key: expected RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519: {0}"
     )]
     UnsupportedKey(rustls::Error),
+    #[error("the certificate of {subject:?} cannot be used: {REISSUE_AS_VERSION_3}")]
+    Outdated { subject: String },
     #[error("certificate {number} is not valid yet")]
     NotValidYet { number: usize },
     #[error("certificate {number} has expired")]

@@ -19,10 +19,10 @@ tokio::task_local! {
     static REJECTION: Cell<Option<Rejection>>;
 }
 
-/// The verifier of a listener with CRLs.
+/// The verifier of a listener that requests client certificates.
 #[derive(Debug)]
-pub(super) struct CrlVerifier {
-    /// The verifier that the listener would use without CRLs.
+pub(super) struct TrustVerifier {
+    /// The verifier of rustls, which knows no CRLs and names no certificate.
     pub(super) inner: Arc<dyn ClientCertVerifier>,
     pub(super) trust: Arc<ClientTrust>,
 }
@@ -30,7 +30,7 @@ pub(super) struct CrlVerifier {
 /// Runs a handshake.
 ///
 /// # Errors
-/// The error of the handshake, or the more detailed one of the [`CrlVerifier`] that rejected it.
+/// The error of the handshake, or the more detailed one of the [`TrustVerifier`] that rejected it.
 pub(super) async fn explained<T>(handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let explained = async move {
         let result = handshake.await;
@@ -39,7 +39,7 @@ pub(super) async fn explained<T>(handshake: impl Future<Output = io::Result<T>>)
     REJECTION.scope(Cell::new(None), explained).await
 }
 
-impl ClientCertVerifier for CrlVerifier {
+impl ClientCertVerifier for TrustVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.inner.client_auth_mandatory()
     }
@@ -58,6 +58,7 @@ impl ClientCertVerifier for CrlVerifier {
             return Ok(ClientCertVerified::assertion());
         };
         let error = match rejection.reason {
+            Reason::Outdated => CertificateError::BadEncoding,
             Reason::Invalid(_) => {
                 // This fails for the same reason, with the matching error of rustls.
                 self.inner

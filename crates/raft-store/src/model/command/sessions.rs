@@ -85,6 +85,9 @@ pub struct ImportSession {
     pub filters: Vec<(TopicFilter, Subscription)>,
     /// Queued messages, oldest first.
     pub queue: Vec<QueuedMessage>,
+    /// From cluster version 7: if set, the session must exist, and its next delivery must have this
+    /// position. `queue` is appended, and `filters` are added if the client is not connected.
+    pub position: Option<u64>,
 }
 
 /// A message in the queue of an imported session.

@@ -20,6 +20,7 @@ pub(super) fn import_to_proto(import: &ImportSession) -> proto::ImportSession {
         limits: Some(limits_to_proto(import.limits)),
         filters: filters.collect(),
         queue: queue.collect(),
+        position: import.position,
     }
 }
 
@@ -36,6 +37,7 @@ pub(super) fn import_from_proto(import: proto::ImportSession) -> Result<Command,
         limits: limits_from_proto(present("ImportSession.limits", import.limits)?)?,
         filters: filters.collect::<Result<_, _>>()?,
         queue: queue.collect::<Result<_, _>>()?,
+        position: import.position,
     })))
 }
 

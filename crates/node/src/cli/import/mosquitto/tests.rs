@@ -88,7 +88,11 @@ fn a_crl_is_converted_where_client_certificates_are_required() {
     let (loaded, _, notes) = converted(&format!(
         "max_packet_size 4096\nlistener 8883\n{tls}require_certificate true\nlistener 8884\n{tls}"
     ));
-    assert!(notes.is_empty(), "{notes:?}");
+    assert_eq!(
+        notes.len(),
+        1,
+        "only the version of client certificates: {notes:?}"
+    );
     let crl = |index: usize| loaded.config.listeners[index].tls.clone().unwrap().crl;
     assert_eq!((crl(0), crl(1)), (Some(PathBuf::from("/crl")), None));
 }
@@ -98,17 +102,34 @@ fn a_tls_bridge_is_converted() {
     let (loaded, _, notes) = converted(
         "max_packet_size 4096\nconnection cloud up\naddress example.com:8883\nbridge_protocol_version mqttv311\nbridge_insecure false\nbridge_cafile /ca.pem\nbridge_certfile /c.pem\nbridge_keyfile /k.pem\nclientid plant\nnotifications false\ntopic \"\" out 1 devices/a/telemetry iot/v1/telemetry\ntopic cmd/# in\n",
     );
-    assert_eq!(notes.len(), 1, "{notes:?}");
+    assert!(notes.is_empty(), "{notes:?}");
     let bridge = &loaded.config.bridges[0];
     assert_eq!(
         (bridge.name.as_str(), bridge.url.expose()),
         ("cloud-up", "mqtts://example.com:8883")
     );
     assert_eq!(
-        (bridge.topics.len(), bridge.client_id.as_str()),
-        (2, "plant")
+        (bridge.topics.len(), &bridge.client_id),
+        (2, &crate::config::RemoteClientId::Exact("plant".to_owned()))
     );
     assert_eq!(bridge.topics[1].qos, codec::Qos::AtMostOnce);
+}
+
+#[test]
+fn a_bridge_keeps_its_addresses_version_and_limits() {
+    let (loaded, _, _) = converted(
+        "connection c\naddresses a:1 b\ntopic \"living room/#\" both\nbridge_alpn x\nbridge_max_packet_size 900\nbridge_outgoing_retain false",
+    );
+    let bridge = &loaded.config.bridges[0];
+    assert_eq!(bridge.fallback_urls[0].expose(), "mqtt://b:1883");
+    assert_eq!(bridge.topics[0].filter, "living room/#");
+    assert_eq!(bridge.version, codec::ProtocolVersion::V311);
+    let limits = (
+        bridge.alpn.as_deref(),
+        bridge.max_packet_size,
+        bridge.retain_available,
+    );
+    assert_eq!(limits, (Some("x"), Some(900), false));
 }
 
 #[test]
@@ -202,6 +223,9 @@ fn defaults_that_differ_from_mosquitto_are_reported() {
     let (_, _, notes) = converted("\nconnection c\naddress h\ntopic a");
     assert_eq!(
         notes,
-        [(1, Warning::PacketSizeDefault), (2, Warning::BridgeVersion)]
+        [
+            (1, Warning::PacketSizeDefault),
+            (2, Warning::BridgeClientId)
+        ]
     );
 }

@@ -490,6 +490,7 @@ fn import_command() -> BoxedStrategy<Command> {
                 owner: connect.owner,
                 session_expiry_interval_s: connect.session_expiry_interval_s,
                 limits: connect.limits,
+                position: filters.first().map(|_| queue.len() as u64),
                 filters,
                 queue,
             }))

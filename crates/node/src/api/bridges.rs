@@ -1,0 +1,70 @@
+//! The state of the bridges: `GET /bridges`.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::UnknownFields;
+
+/// Each direction of each bridge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Bridges {
+    pub(crate) bridges: Vec<Bridge>,
+    #[serde(default)]
+    pub(crate) incomplete: Vec<u16>,
+}
+
+/// One direction of a bridge, on one node or in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Bridge {
+    pub(crate) name: String,
+    /// `in` or `out`.
+    pub(crate) direction: String,
+    pub(crate) state: BridgeState,
+    /// The time since the state changed.
+    pub(crate) state_age_s: u64,
+    /// The node that runs it.
+    pub(crate) node: Option<u16>,
+    /// The URL that last worked, or else the first one.
+    pub(crate) url: String,
+    /// The messages that wait in this cluster; `None` for `in`, whose queue is at the remote broker.
+    pub(crate) backlog: Option<u64>,
+    /// The messages forwarded since the nodes started.
+    pub(crate) forwarded: u64,
+    /// The messages dropped since the nodes started, by the bridge or by its full queue.
+    pub(crate) dropped: u64,
+    pub(crate) last_error: Option<String>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// Whether a direction of a bridge forwards messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum BridgeState {
+    Connected,
+    /// The connection is open, but the remote broker is not responding.
+    Stalled,
+    Disconnected,
+    /// Not running on this node or, for the cluster, on any node that responded.
+    #[default]
+    Inactive,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for BridgeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Connected => "connected",
+            Self::Stalled => "stalled",
+            Self::Disconnected => "disconnected",
+            Self::Inactive => "inactive",
+            Self::Unknown(value) => value,
+        })
+    }
+}

@@ -1,0 +1,160 @@
+//! Finds a message that makes the remote broker close the connection. It performs no I/O.
+//!
+//! An overloaded broker closes the connection on every message, so repeated failures prove nothing.
+//! A message is dropped only if it has also failed right after the broker accepted a later message,
+//! the control, on the same connection.
+
+use std::collections::VecDeque;
+
+use codec::{PacketId, Publish, TopicName};
+
+/// From this many failures on, messages are sent one at a time.
+const FAILURES_ALONE: u32 = 2;
+/// From this many failures on, every other connection starts with a control.
+const FAILURES_CONTROL: u32 = 3;
+/// The number of messages that are still sent one at a time after the suspect.
+const MESSAGES_ALONE: usize = 20;
+
+/// Identifies a message across connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Sent {
+    pub(super) packet_id: PacketId,
+    pub(super) topic: TopicName,
+    payload_bytes: usize,
+}
+
+impl Sent {
+    /// Returns `None` at QoS 0.
+    pub(super) fn of(publish: &Publish) -> Option<Self> {
+        Some(Self {
+            packet_id: publish.packet_id?,
+            topic: publish.topic.clone()?,
+            payload_bytes: publish.payload.len(),
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    /// Messages are sent in order.
+    #[default]
+    InOrder,
+    /// Nothing is sent until a control has been chosen.
+    Choosing,
+    /// This message was sent ahead of the suspect.
+    Control(PacketId),
+    /// The broker has accepted the control, and the suspect is next.
+    Confirming,
+    /// The suspect is to be dropped.
+    Proven,
+}
+
+/// The evidence against the oldest message that the remote broker has not accepted.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Suspicion {
+    suspect: Option<Sent>,
+    failures: u32,
+    /// The number of messages that are yet to be sent one at a time.
+    alone: usize,
+    phase: Phase,
+}
+
+impl Suspicion {
+    pub(super) fn has_suspect(&self) -> bool {
+        self.suspect.is_some()
+    }
+
+    /// Returns the limit on messages in flight, if one applies.
+    pub(super) fn window(&self) -> Option<usize> {
+        (self.alone > 0).then_some(usize::from(self.phase != Phase::Choosing))
+    }
+
+    /// Starts a connection.
+    pub(super) fn on_connected(&mut self) {
+        if self.phase != Phase::Proven {
+            let is_due = self.failures >= FAILURES_CONTROL && self.failures % 2 == 1;
+            self.phase = if is_due {
+                Phase::Choosing
+            } else {
+                Phase::InOrder
+            };
+        }
+    }
+
+    /// Removes the control from the waiting messages, if one is due: the one that a broker is least
+    /// likely to reject, and a different one in each attempt.
+    pub(super) fn take_control(&mut self, waiting: &mut VecDeque<Publish>) -> Option<Publish> {
+        if self.phase != Phase::Choosing {
+            return None;
+        }
+        self.phase = Phase::InOrder;
+        let candidates = waiting.iter().enumerate().filter(|(_, publish)| {
+            publish.packet_id.is_some() && Sent::of(publish) != self.suspect
+        });
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates
+            .sort_by_key(|(_, publish)| (publish.retain, publish.payload.len().checked_ilog2()));
+        let attempt = usize::try_from(self.failures.saturating_sub(FAILURES_CONTROL) / 2).ok()?;
+        let (index, _) = *candidates.get(attempt.checked_rem(candidates.len())?)?;
+        let control = waiting.remove(index)?;
+        self.phase = Phase::Control(control.packet_id?);
+        Some(control)
+    }
+
+    /// Returns whether this is the suspect and is to be dropped, which closes its case.
+    pub(super) fn convict(&mut self, publish: &Publish) -> bool {
+        let is_proven = self.phase == Phase::Proven && Sent::of(publish) == self.suspect;
+        if is_proven {
+            self.close_case();
+        }
+        is_proven
+    }
+
+    /// Records that a QoS 0 message was sent, which could be the cause of the next failure.
+    pub(super) fn on_unacknowledged(&mut self) {
+        if matches!(self.phase, Phase::Control(_) | Phase::Confirming) {
+            self.phase = Phase::InOrder;
+        }
+    }
+
+    /// Records that the broker has responded to a PUBLISH.
+    pub(super) fn on_response(&mut self, packet_id: PacketId) {
+        if self.phase == Phase::Control(packet_id) {
+            self.phase = Phase::Confirming;
+            return;
+        }
+        self.alone = self.alone.saturating_sub(1);
+        if self
+            .suspect
+            .as_ref()
+            .is_some_and(|it| it.packet_id == packet_id)
+        {
+            self.close_case();
+        }
+    }
+
+    /// Records that the broker closed the connection without responding to `oldest`.
+    pub(super) fn on_closed(&mut self, oldest: Option<Sent>) {
+        let is_suspect = oldest.is_some() && oldest == self.suspect;
+        match self.phase {
+            Phase::Confirming if is_suspect => self.phase = Phase::Proven,
+            Phase::Choosing | Phase::Proven if oldest.is_none() => {}
+            Phase::Control(_) => self.failures = self.failures.saturating_add(1),
+            Phase::InOrder if is_suspect => self.failures = self.failures.saturating_add(1),
+            Phase::InOrder | Phase::Choosing | Phase::Confirming | Phase::Proven => {
+                self.close_case();
+                if oldest.is_some() {
+                    self.failures = if self.alone > 0 { FAILURES_ALONE } else { 1 };
+                    self.suspect = oldest;
+                }
+            }
+        }
+        if self.failures >= FAILURES_ALONE {
+            self.alone = MESSAGES_ALONE;
+        }
+    }
+
+    fn close_case(&mut self) {
+        (self.suspect, self.failures, self.phase) = (None, 0, Phase::InOrder);
+    }
+}

@@ -1,0 +1,138 @@
+//! What the cluster stores about a bridge: its unique identity, and its remote subscriptions.
+
+use bytes::Bytes;
+use codec::{ProtocolVersion, Utf8};
+use raft_store::Settings;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::error::BridgeError;
+use super::forwarder::Marks;
+use super::local_session::has_connected;
+use crate::cluster::broker::Broker;
+use crate::cluster::change_error::ChangeError;
+use crate::cluster::settings::Wanted;
+use crate::config::{BridgeConfig, Direction, RemoteClientId};
+
+/// The cluster version from which every node that may run a bridge reads its record.
+const WITH_RECORDS: u32 = 7;
+
+/// The setting `bridge/NAME`. The default describes a bridge that has none yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// Random, to distinguish this bridge from one with the same name in another cluster.
+    token: Option<String>,
+    /// Whether the token is part of the default client ID. It is not if the bridge had connected
+    /// before, because it would lose its remote sessions.
+    has_unique_id: bool,
+    /// The filters that may be subscribed at the remote broker, oldest first.
+    pub(super) filters: Vec<String>,
+}
+
+impl Record {
+    pub(super) fn read(broker: &Broker, bridge: &BridgeConfig) -> Self {
+        Self::find(&broker.settings(), bridge)
+    }
+
+    /// Returns the record, after creating it if the cluster version allows that.
+    pub(super) async fn ensure(
+        broker: &Broker,
+        bridge: &BridgeConfig,
+    ) -> Result<Self, BridgeError> {
+        if Self::read(broker, bridge).token.is_none() {
+            match broker
+                .require_version(WITH_RECORDS, "naming a bridge")
+                .await
+            {
+                Err(ChangeError::VersionTooLow { .. }) => return Ok(Self::default()),
+                result => result?,
+            }
+            let token = format!("{:08x}", rand::random::<u32>());
+            Self::change(broker, bridge, |record| {
+                if record.token.is_none() {
+                    record.token = Some(token.clone());
+                    record.has_unique_id = !has_connected(broker, bridge);
+                }
+            })
+            .await?;
+        }
+        Ok(Self::read(broker, bridge))
+    }
+
+    /// Stores the filters that may be subscribed at the remote broker.
+    pub(super) async fn set_filters(
+        broker: &Broker,
+        bridge: &BridgeConfig,
+        filters: Vec<String>,
+    ) -> Result<(), BridgeError> {
+        let record = Self::read(broker, bridge);
+        if record.token.is_none() || record.filters == filters {
+            return Ok(());
+        }
+        Self::change(broker, bridge, |record| record.filters.clone_from(&filters)).await
+    }
+
+    /// Returns whether both directions use one connection to the remote broker. Before MQTT 5.0,
+    /// only that lets the remote broker withhold the bridge's own messages.
+    pub(super) fn shares_connection(&self, bridge: &BridgeConfig) -> bool {
+        match bridge.client_id {
+            RemoteClientId::Exact(_) => true,
+            RemoteClientId::Prefix(_) => false,
+            RemoteClientId::Default => self.has_unique_id && bridge.version != ProtocolVersion::V5,
+        }
+    }
+
+    pub(super) fn remote_client_id(&self, bridge: &BridgeConfig, direction: Direction) -> String {
+        let token = self.token.as_ref().filter(|_| self.has_unique_id);
+        let base = match (&bridge.client_id, token) {
+            (RemoteClientId::Exact(id) | RemoteClientId::Prefix(id), _) => id.clone(),
+            (RemoteClientId::Default, Some(token)) => format!("holdfast-{}-{token}", bridge.name),
+            (RemoteClientId::Default, None) => format!("holdfast-{}", bridge.name),
+        };
+        if self.shares_connection(bridge) {
+            return base;
+        }
+        format!("{base}-{}", direction.name())
+    }
+
+    /// Returns the marks that identify the messages of this bridge. They are the same on all nodes.
+    pub(super) fn marks(&self, bridge: &BridgeConfig) -> Marks {
+        let mark = |suffix: &str| {
+            Utf8::try_from(format!("{}-{suffix}", bridge.name).as_str()).unwrap_or_default()
+        };
+        let [first, second, ..] = <[u8; 32]>::from(Sha256::digest(bridge.url.expose()));
+        let without_token = mark(&format!("{first:02x}{second:02x}"));
+        Marks {
+            current: self
+                .token
+                .as_deref()
+                .map_or_else(|| without_token.clone(), mark),
+            former: (!self.has_unique_id).then_some(without_token),
+        }
+    }
+
+    fn find(settings: &Settings, bridge: &BridgeConfig) -> Self {
+        let stored = settings.get(&setting(bridge));
+        let record = stored.and_then(|stored| serde_json::from_slice(&stored.value).ok());
+        record.unwrap_or_default()
+    }
+
+    async fn change(
+        broker: &Broker,
+        bridge: &BridgeConfig,
+        change: impl Fn(&mut Self),
+    ) -> Result<(), BridgeError> {
+        let wanted = |settings: &Settings| {
+            let mut record = Self::find(settings, bridge);
+            change(&mut record);
+            let value = serde_json::to_vec(&record).ok().map(Bytes::from);
+            Ok(Wanted::from([(setting(bridge), value)]))
+        };
+        Ok(broker.change_settings(wanted).await?)
+    }
+}
+
+fn setting(bridge: &BridgeConfig) -> Utf8 {
+    Utf8::try_from(format!("bridge/{}", bridge.name).as_str()).unwrap_or_default()
+}

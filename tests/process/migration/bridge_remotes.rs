@@ -1,0 +1,180 @@
+//! Bridges to brokers with limits, strict client IDs, overlapping topics, or several sites.
+
+use std::net::SocketAddr;
+
+use codec::{ProtocolVersion, Qos};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, History, skip, wait_until};
+
+use super::bridge_outages::{bridged, single, wait_routed, wait_state};
+use super::bridges::{IN_TIME, wait_subscribed};
+use crate::cli::commands::ask;
+use crate::harness::exchange::{Sent, take_up_to, texts};
+use crate::harness::mosquitto::Mosquitto;
+use crate::upgrade::rolling_upgrade::PREVIOUS;
+
+const NO_MOSQUITTO: &str = "the broker mosquitto is not installed";
+
+pub(super) async fn client(address: SocketAddr, id: &str) -> Client {
+    let options = ConnectOptions::transient(id, ProtocolVersion::V5);
+    Client::connect_any(&[address], &options, &History::new()).await
+}
+
+async fn subscriber(address: SocketAddr, filter: &str) -> Client {
+    let mut client = client(address, "subscriber").await;
+    client.subscribe(filter, Qos::ExactlyOnce).await;
+    client
+}
+
+/// Publishes each topic's name on it, at QoS 2.
+async fn publish(address: SocketAddr, topics: &[&str]) {
+    let mut client = client(address, "publisher").await;
+    for topic in topics {
+        Sent::new(topic, *topic, Qos::ExactlyOnce)
+            .publish(&mut client, 1)
+            .await;
+    }
+    client.disconnect().await;
+}
+
+#[tokio::test]
+async fn a_bridge_drops_a_message_on_which_a_3_1_1_broker_disconnects() {
+    let name = "a_bridge_drops_a_message_on_which_a_3_1_1_broker_disconnects";
+    let Some(mosquitto) = Mosquitto::start("max_packet_size 500\nretain_available false") else {
+        return skip(name, NO_MOSQUITTO);
+    };
+    let there = mosquitto.port.address();
+    let mut outside = subscriber(there, "up").await;
+    for (keys, first) in [
+        ("", "next"),
+        (
+            "max_packet_size = 500\nretain_available = false",
+            "retained",
+        ),
+    ] {
+        let keys = format!("version = \"3.1.1\"\n{keys}");
+        let local = bridged(name, there, &["up out 2"], &keys).await;
+        wait_state(&local, "connected").await;
+        let mut source = client(local.mqtt(1), "source").await;
+        let sent = |payload: &str| Sent::new("up", payload, Qos::ExactlyOnce);
+        let messages = [
+            sent(&"large".repeat(100)),
+            sent("retained").retained(),
+            sent("next"),
+            sent("more"),
+            sent("last"),
+        ];
+        for message in messages {
+            message.publish(&mut source, 1).await;
+        }
+        wait_until("the queue is empty", 2 * IN_TIME, async || {
+            wait_state(&local, "connected").await[0]["backlog"] == 0
+        })
+        .await;
+        let received = texts(&take_up_to(&mut outside, "last").await);
+        assert_eq!(received[0], first);
+        let dropped = &wait_state(&local, "connected").await[0]["dropped"];
+        assert_eq!(*dropped, 5 - received.len());
+    }
+}
+
+#[tokio::test]
+async fn one_3_1_1_connection_carries_both_directions_without_an_echo() {
+    let name = "one_3_1_1_connection_carries_both_directions_without_an_echo";
+    let Some(mosquitto) = Mosquitto::start("") else {
+        return skip(name, NO_MOSQUITTO);
+    };
+    let there = mosquitto.port.address();
+    for keys in ["", "exact_client_id = \"pump-7\""] {
+        let keys = format!("version = \"3.1.1\"\n{keys}");
+        let local = bridged(name, there, &["t/# in 2", "t/# out 2"], &keys).await;
+        wait_state(&local, "connected").await;
+        let mut inside = subscriber(local.mqtt(1), "t/#").await;
+        let mut outside = subscriber(there, "t/up").await;
+        publish(local.mqtt(1), &["t/up"]).await;
+        take_up_to(&mut outside, "t/up").await;
+        publish(there, &["t/down"]).await;
+        assert_eq!(
+            texts(&take_up_to(&mut inside, "t/down").await),
+            ["t/up", "t/down"]
+        );
+    }
+    assert!(mosquitto.log().contains(" as pump-7 ("));
+}
+
+#[tokio::test]
+async fn overlapping_incoming_topics_deliver_once() {
+    let name = "overlapping_incoming_topics_deliver_once";
+    let Some(mosquitto) = Mosquitto::start("") else {
+        return skip(name, NO_MOSQUITTO);
+    };
+    let there = mosquitto.port.address();
+    let local = bridged(name, there, &["a/b in 2", "a/# in 2", "+/alarm in 2"], "").await;
+    let mut inside = subscriber(local.mqtt(1), "#").await;
+    wait_until("the bridge has subscribed", IN_TIME, async || {
+        mosquitto.log().contains("+/alarm")
+    })
+    .await;
+    let topics = ["a/b", "a/alarm", "z/alarm", "a/last"];
+    publish(there, &topics).await;
+    assert_eq!(texts(&take_up_to(&mut inside, "a/last").await), topics);
+}
+
+#[tokio::test]
+async fn two_sites_with_the_same_bridge_name_exchange_messages_through_a_hub() {
+    let name = "two_sites_with_the_same_bridge_name_exchange_messages_through_a_hub";
+    let Some(hub) = Mosquitto::start("") else {
+        return skip(name, NO_MOSQUITTO);
+    };
+    let one = bridged(name, hub.port.address(), &["t/# both 2"], "").await;
+    let other = bridged(name, hub.port.address(), &["t/# both 2"], "").await;
+    wait_until("both sites have subscribed", IN_TIME, async || {
+        hub.log().matches("Sending SUBACK").count() == 2
+    })
+    .await;
+    for (from, to) in [(&one, &other), (&other, &one)] {
+        let mut inside = subscriber(to.mqtt(1), "t/#").await;
+        publish(from.mqtt(1), &["t/1", "t/2"]).await;
+        assert_eq!(texts(&take_up_to(&mut inside, "t/2").await), ["t/1", "t/2"]);
+    }
+}
+
+#[tokio::test]
+async fn an_upgraded_bridge_keeps_its_remote_session() {
+    let name = "an_upgraded_bridge_keeps_its_remote_session";
+    let Some(binary) = PREVIOUS.binary(name) else {
+        return;
+    };
+    let hub = Cluster::start(name, single()).await;
+    let auth = format!(
+        "anonymous = true\n[[bridge]]\nname = \"m\"\nurl = \"mqtt://{}\"\ntopics = [\"t/# both 2\"]\n",
+        hub.mqtt(1)
+    );
+    let mut site = Cluster::start(
+        name,
+        ClusterOptions {
+            binary,
+            auth,
+            ..single()
+        },
+    )
+    .await;
+    wait_routed(&hub, "t/x", true).await;
+    wait_subscribed(&site, "t/x").await;
+    let persistent = ConnectOptions::persistent("inside", ProtocolVersion::V5);
+    let mut inside = Client::connect_any(&[site.mqtt(1)], &persistent, site.history()).await;
+    inside.subscribe("t/#", Qos::ExactlyOnce).await;
+    inside.disconnect().await;
+    for topic in ["t/upgraded", "t/finalized"] {
+        site.terminate_and_wait(1).await;
+        site.use_binary(1, &single().binary);
+        publish(hub.mqtt(1), &[topic]).await;
+        site.restart_all().await;
+        ask(site.admin(1), &["upgrade", "finalize"]).await;
+        wait_state(&site, "connected").await;
+    }
+    let mut inside = Client::connect_any(&[site.mqtt(1)], &persistent, site.history()).await;
+    assert_eq!(
+        texts(&take_up_to(&mut inside, "t/finalized").await),
+        ["t/upgraded", "t/finalized"]
+    );
+}

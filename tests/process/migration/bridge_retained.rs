@@ -1,0 +1,119 @@
+//! The retained messages on both sides of a bridge agree after an outage.
+
+use codec::Qos;
+use testkit::ports::Port;
+use testkit::proxy::{Link, Proxy};
+use testkit::{Cluster, http, wait_until};
+
+use super::bridge_outages::{bridged, single, wait_routed, wait_state};
+use super::bridge_remotes::client;
+use super::bridges::IN_TIME;
+use crate::harness::exchange::Sent;
+
+async fn retain(cluster: &Cluster, topic: &str, payload: &str, qos: Qos) {
+    let mut client = client(cluster.mqtt(1), &format!("{topic} {payload}")).await;
+    Sent::new(topic, payload, qos)
+        .retained()
+        .publish(&mut client, 1)
+        .await;
+    client.disconnect().await;
+}
+
+pub(super) async fn retained(cluster: &Cluster, topic: &str) -> Option<String> {
+    let response = http::get(cluster.admin(1), &format!("/api/v1/retained/{topic}")).await?;
+    let json: serde_json::Value = serde_json::from_str(&response.1).ok()?;
+    json["payload"].as_str().map(str::to_owned)
+}
+
+async fn wait_for(cluster: &Cluster, topic: &str, payload: &str) {
+    wait_until(&format!("{topic} is {payload}"), IN_TIME, async || {
+        retained(cluster, topic).await.as_deref() == Some(payload)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn retained_messages_converge_after_an_outage() {
+    let name = "retained_messages_converge_after_an_outage";
+    let (hub, link) = (Cluster::start(name, single()).await, Link::default());
+    let proxy = Proxy::start(hub.mqtt(1), &link);
+    let topics = ["up/# out 2", "down/# in 1", "both/# both 2"];
+    let site = bridged(name, proxy.address(), &topics, "").await;
+    wait_routed(&hub, "both/x", true).await;
+    wait_state(&site, "connected").await;
+    retain(&site, "both/hub", "old", Qos::AtLeastOnce).await;
+    wait_for(&hub, "both/hub", "old").await;
+    link.refuse(true);
+    link.cut();
+    wait_state(&site, "disconnected").await;
+
+    retain(&site, "up/x", "queued", Qos::ExactlyOnce).await;
+    retain(&site, "up/x", "not queued", Qos::AtMostOnce).await;
+    retain(&hub, "down/x", "not queued", Qos::AtMostOnce).await;
+    retain(&hub, "both/hub", "new", Qos::AtLeastOnce).await;
+    retain(&site, "both/conflict", "site", Qos::ExactlyOnce).await;
+    retain(&hub, "both/conflict", "hub", Qos::ExactlyOnce).await;
+    link.refuse(false);
+    for (topic, payload) in [
+        ("both/conflict", "site"),
+        ("up/x", "not queued"),
+        ("down/x", "not queued"),
+        ("both/hub", "new"),
+    ] {
+        wait_for(&hub, topic, payload).await;
+        wait_for(&site, topic, payload).await;
+    }
+}
+
+#[tokio::test]
+async fn a_remote_broker_that_restarts_empty_gets_all_retained_messages() {
+    let name = "a_remote_broker_that_restarts_empty_gets_all_retained_messages";
+    let (hub, port) = (Cluster::start(name, single()).await, Port::reserve());
+    let keys = format!("fallback_urls = [\"mqtt://{}\"]", port.address());
+    let site = bridged(name, hub.mqtt(1), &["t/# both 1"], &keys).await;
+    retain(&site, "t/site", "1", Qos::AtLeastOnce).await;
+    retain(&hub, "t/hub", "2", Qos::AtLeastOnce).await;
+    wait_for(&hub, "t/site", "1").await;
+    wait_for(&site, "t/hub", "2").await;
+    drop(hub);
+    let empty = Cluster::start(name, single()).await;
+    let _proxy = Proxy::start_at(port.address(), empty.mqtt(1), |_| Some(Link::default()));
+    wait_for(&empty, "t/site", "1").await;
+    wait_for(&empty, "t/hub", "2").await;
+}
+
+#[tokio::test]
+async fn a_3_1_1_bridge_keeps_the_session_of_its_first_connection() {
+    let name = "a_3_1_1_bridge_keeps_the_session_of_its_first_connection";
+    let (hub, link) = (Cluster::start(name, single()).await, Link::default());
+    let proxy = Proxy::start(hub.mqtt(1), &link);
+    let site = bridged(
+        name,
+        proxy.address(),
+        &["t/# both 2"],
+        "version = \"3.1.1\"",
+    )
+    .await;
+    let mut inside = client(site.mqtt(1), "inside").await;
+    inside.subscribe("t/#", Qos::AtLeastOnce).await;
+    wait_routed(&hub, "t/x", true).await;
+    link.refuse(true);
+    link.cut();
+    client(hub.mqtt(1), "outside")
+        .await
+        .publish_qos1(1, "t/x", "queued")
+        .await;
+    link.refuse(false);
+    assert_eq!(inside.take_message().await.payload, "queued");
+}
+
+#[tokio::test]
+async fn a_3_1_1_bridge_preserves_the_retain_flag_of_incoming_messages() {
+    let name = "a_3_1_1_bridge_preserves_the_retain_flag_of_incoming_messages";
+    let hub = Cluster::start(name, single()).await;
+    let site = bridged(name, hub.mqtt(1), &["t/# in 1"], "version = \"3.1.1\"").await;
+    for payload in ["stored", "live"] {
+        retain(&hub, "t/x", payload, Qos::AtLeastOnce).await;
+        wait_for(&site, "t/x", payload).await;
+    }
+}
