@@ -1316,6 +1316,7 @@ paths:
             type: string
             minLength: 1
             pattern: ^([a-z0-9 ]+|\+)(/([a-z0-9 ]+|\+))*(/#)?$
+        - $ref: '#/components/parameters/cursor'
       responses:
         '200':
           description: The messages were deleted.
@@ -1329,6 +1330,9 @@ paths:
                   more:
                     type: boolean
                     description: Whether more messages match. If so, repeat the request.
+                  next_cursor:
+                    type: string
+                    description: Pass it as `cursor` to continue.
                 required: [cleared, more]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -1387,6 +1391,9 @@ paths:
                   more:
                     type: boolean
                     description: Whether more messages match. If so, repeat the request.
+                  next_cursor:
+                    type: string
+                    description: Pass it as `cursor` to continue.
                 required: [cleared, more]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -1959,6 +1966,11 @@ paths:
                 properties:
                   rules:
                     type: integer
+                  warnings:
+                    type: array
+                    description: Topics of the rules that probably match less than intended, each with the fix.
+                    items:
+                      type: string
                 required: [rules]
         '400':
           $ref: '#/components/responses/BadRequest'
@@ -2347,6 +2359,11 @@ components:
     RulesPreview:
       type: object
       properties:
+        warnings:
+          type: array
+          description: Topics of the rules that probably match less than intended, each with the fix.
+          items:
+            type: string
         allows_everything:
           type: boolean
           description: Whether the change removes the last ACL rule of a node that then allows everything.

@@ -4,4 +4,5 @@ mod access_changes;
 mod command_tls;
 pub(crate) mod commands;
 mod escaping;
+mod input;
 mod tls_check;

@@ -61,6 +61,7 @@ function Effects({ preview }) {
     ${clients.length > 0 && html`<p>Restricted clients include: ${clients}</p>`}
     ${preview.queued_messages > 0 && html`<p>${kept}</p>`}
     ${preview.clients_restricted > 0 && html`<p>${lost}</p>`}
+    ${preview.warnings?.map((warning) => html`<p class="warn">Warning: ${warning}.</p>`)}
     ${preview.is_estimate && html`<p class="warn">The counts are estimates.</p>`}
     ${unreachable.length > 0 && html`<p class="warn">${omitted}</p>`}`;
 }

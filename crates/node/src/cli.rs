@@ -154,8 +154,7 @@ enum Command {
     /// Verify that all replicas hold the same data.
     ///
     /// Each node reads and hashes all of its data, at about 32 MiB/s. Exits with 1 if the replicas
-    /// differ. A member that was not compared, such as an unreachable one, is named in a warning on
-    /// standard error; this does not change the exit code.
+    /// differ, or if a member was not compared, such as an unreachable one.
     Compare(compare::CompareArguments),
     /// Recover from a permanent loss of quorum, using the data of one node.
     ///

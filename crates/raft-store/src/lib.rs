@@ -108,7 +108,8 @@ pub use propose::proposer_core::ProposerCore;
 
 #[cfg(feature = "raft")]
 pub use maintenance::backup::{
-    BackupDamage, BackupError, Contents, Manifest, read_backup_manifest, verify_backup,
+    BackupDamage, BackupError, Contents, Manifest, UnknownRows, read_backup_manifest,
+    verify_backup, verify_backup_with,
 };
 #[cfg(feature = "raft")]
 pub use maintenance::restore::{Recovered, recover, restore};

@@ -364,6 +364,19 @@ async fn a_change_to_a_user_in_the_password_file_reports_its_limit() {
 }
 
 #[tokio::test]
+async fn an_unknown_user_stops_no_other_removal_and_gets_no_secret() {
+    let name = "an_unknown_user_stops_no_other_removal_and_gets_no_secret";
+    let cluster = cluster(name, 1, ANONYMOUS.to_owned()).await;
+    import(&cluster, &[("ann", "a"), ("bob", "b")]).await;
+    let removed = in_script(&cluster, "users remove gone ann lost bob").await;
+    assert_ran(&removed, 1, &["\"gone\"", "\"lost\""]);
+    assert_eq!(users(&cluster).await, json!([]));
+    let generated = in_script(&cluster, "users password gone --generate").await;
+    assert_ran(&generated, 1, &["does not exist"]);
+    assert_eq!(generated.out, "");
+}
+
+#[tokio::test]
 async fn a_terminal_prompts_before_the_last_user_is_removed() {
     let name = "a_terminal_prompts_before_the_last_user_is_removed";
     let cluster = cluster(name, 1, ANONYMOUS.to_owned()).await;

@@ -175,14 +175,12 @@ async fn a_node_says_whether_it_may_be_stopped() {
     let admin = format!("http://{}", cluster.admin(1));
     let compare = async || run(&["compare", "--url", &admin]).await;
     // A comparison cannot start while node 1 still forwards to a leader on node 3.
-    wait_until("a comparison succeeds", IN_TIME, async || {
-        compare().await.code == 0
+    wait_until("a comparison names the member", IN_TIME, async || {
+        let compared = compare().await;
+        assert_ne!(compared.code, 0, "{}", compared.out);
+        compared.code == 1 && compared.error.contains("node 3 was not compared")
     })
     .await;
-    let compared = compare().await;
-    assert_eq!(compared.code, 0, "{}", compared.error);
-    let warning = "warning: node 3 was not compared";
-    assert!(compared.error.contains(warning), "{}", compared.error);
 }
 
 /// Also as the smoke test of an installation: one node, with the handshake of each QoS.

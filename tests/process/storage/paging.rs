@@ -242,10 +242,11 @@ async fn a_node_that_finds_a_corrupt_backlog_stops_and_then_stays_idle() {
     let stopped = wait_until("node 3 has stopped", READY_WITHIN, async || {
         http::get(cluster.admin(3), "/livez").await.is_none()
     });
-    tokio::select! {
-        _ = stopped => {}
-        _ = ask(cluster.admin(1), &["compare"]) => panic!("node 3 was compared"),
-    }
+    let url = format!("http://{}", cluster.admin(1));
+    let compared = crate::cli::commands::run(&["compare", "--url", &url]).await;
+    let is_named = compared.error.contains("node 3 was not compared");
+    assert!(compared.code == 1 && is_named, "{}", compared.error);
+    stopped.await;
     cluster.kill(3);
     cluster.restart(3);
     wait_idle(cluster.admin(3), "block checksum mismatch").await;

@@ -18,7 +18,7 @@ use crate::access::rules;
 use crate::access::scram::Scram;
 use crate::access::scram_file::ScramUsers;
 use crate::access::users::{self, ClusterUser, Users};
-use crate::config::{AclRule, AnonymousAccess, AuthConfig};
+use crate::config::{AclRule, AnonymousAccess, AuthConfig, topic_warnings};
 use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::transport::Origin;
@@ -212,5 +212,12 @@ impl AccessPolicy {
             rules = self.acl.rules.len(),
             "{message}"
         );
+        for warning in self
+            .configured_rules()
+            .iter()
+            .flat_map(|rule| topic_warnings(&rule.topics))
+        {
+            tracing::warn!(warning, "an ACL rule may match nothing");
+        }
     }
 }

@@ -30,8 +30,9 @@ use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
-use crate::cluster::broker::Broker;
+use crate::cluster::broker::{Broker, WITH_PAGED_QUEUES};
 use crate::cluster::incarnations::apply_committed;
+use crate::cluster::upgrade;
 use crate::metrics::count;
 
 /// The size of the chunks in which the file is sent.
@@ -80,6 +81,13 @@ pub(super) async fn backup(
     Json(_): Json<Empty>,
 ) -> Result<Response, Problem> {
     let broker = Arc::clone(&state.cluster()?.broker);
+    let success = Success::requested(&headers);
+    if success == Success::Downloaded && is_outdated_cli(&headers, &broker) {
+        return Err(Problem::conflict(
+            "this holdfast command is too old to verify the backups of this cluster: upgrade it \
+             (any other program based on ureq must send its own User-Agent)",
+        ));
+    }
     let Ok(permit) = Arc::clone(&state.backups).try_acquire_owned() else {
         let detail = "a backup is already in progress on this node: wait for it to finish, or use \
                       another node";
@@ -102,7 +110,6 @@ pub(super) async fn backup(
         };
         return Err(Problem::unavailable(reason));
     }
-    let success = Success::requested(&headers);
     let end = stream::once(finish(writing, success));
     let end = end.filter_map(|finished| future::ready(finished.err().map(Err)));
     let body = Body::from_stream(ReceiverStream::new(sent).map(Ok).chain(end));
@@ -119,6 +126,14 @@ pub(super) async fn backup(
         response.headers_mut().insert("preference-applied", applied);
     }
     Ok(response)
+}
+
+/// Returns whether a request without a preference comes from a CLI that would delete the backup as
+/// damaged. That CLI is known only by the default User-Agent of its HTTP library.
+fn is_outdated_cli(headers: &HeaderMap, broker: &Broker) -> bool {
+    let agent = headers.get(header::USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"ureq/3."))
+        && upgrade::version(broker).active >= WITH_PAGED_QUEUES
 }
 
 /// Handles `POST /backup/confirm`. Any node accepts it: behind a load balancer it may reach a

@@ -133,6 +133,9 @@ impl From<ChangeError> for Problem {
         match error.kind() {
             ChangeErrorKind::NotFound => Self::not_found(detail),
             ChangeErrorKind::Conflict => Self::conflict(detail),
+            ChangeErrorKind::Unavailable if error == ChangeError::NotCurrent => {
+                Self::unavailable(detail).code(ProblemCode::NoQuorum)
+            }
             ChangeErrorKind::Unavailable => Self::unavailable(detail),
         }
     }

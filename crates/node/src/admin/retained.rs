@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicFilter, TopicName};
+use futures::future::try_join_all;
 use raft_store::{Command, Response as ShardResponse, ShardId, model::command};
 use serde::{Deserialize, Serialize};
 use session::{StoredMessage, remaining_expiry_s};
@@ -30,6 +32,10 @@ const READS_MAX: usize = 256;
 const READ_BYTES_MAX: u64 = 1024 * 1024;
 /// The maximum number of topics that one request clears.
 const CLEARED_MAX: usize = 10_000;
+/// The number of topics that are cleared together.
+const CLEAR_BATCH: usize = 500;
+/// A request starts no batch after this time, well before it would time out.
+const CLEAR_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Query of `GET /retained`: `?filter&limit&cursor`.
 #[derive(Debug, Deserialize)]
@@ -45,6 +51,7 @@ pub(super) struct ListParams {
 #[serde(deny_unknown_fields)]
 pub(super) struct ClearParams {
     filter: String,
+    cursor: Option<String>,
 }
 
 /// The next page starts after this topic.
@@ -232,6 +239,7 @@ pub(super) async fn clear_one(
     ok(Cleared {
         cleared: 1,
         more: false,
+        next_cursor: None,
     })
 }
 
@@ -242,20 +250,43 @@ pub(super) async fn clear_matching(
 ) -> Reply<Cleared> {
     let cluster = state.cluster()?;
     let filter = topic_filter(&params.filter)?;
-    let mut cleared = 0_usize;
-    let mut scan = Scan::new(&cluster.broker, &filter, None, CLEARED_MAX.min(1_000));
+    let position: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
+    let mut last = position
+        .map(|position| topic_name(&position.topic))
+        .transpose()?;
+    let mut scan = Scan::new(&cluster.broker, &filter, last.as_ref(), CLEAR_BATCH);
+    let (started, mut cleared, mut batch) = (Instant::now(), 0_usize, Vec::new());
     let more = loop {
-        match scan.next() {
-            ScanResult::End => break false,
-            ScanResult::LimitReached(_) => break true,
-            ScanResult::Message(_) if cleared == CLEARED_MAX => break true,
-            ScanResult::Message((shard, stored)) => {
-                clear(cluster, shard, stored.message.topic.clone()).await?;
-                cleared = cleared.saturating_add(1);
+        let ended = match scan.next() {
+            ScanResult::End => Some(false),
+            ScanResult::LimitReached(resume_after) => {
+                last = resume_after.or(last);
+                Some(true)
             }
+            ScanResult::Message((shard, stored)) => {
+                last = Some(stored.message.topic.clone());
+                batch.push(clear(cluster, shard, stored.message.topic.clone()));
+                if batch.len() < CLEAR_BATCH {
+                    continue;
+                }
+                None
+            }
+        };
+        cleared = cleared.saturating_add(try_join_all(std::mem::take(&mut batch)).await?.len());
+        let is_spent = cleared >= CLEARED_MAX || started.elapsed() > CLEAR_TIME_MAX;
+        if let Some(more) = ended.or_else(|| is_spent.then_some(true)) {
+            break more;
         }
     };
-    ok(Cleared { cleared, more })
+    let next_cursor = last.filter(|_| more).and_then(|topic| {
+        let topic = topic.as_str().to_owned();
+        cursor::encode(&Cursor { topic })
+    });
+    ok(Cleared {
+        cleared,
+        more,
+        next_cursor,
+    })
 }
 
 async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<(), Problem> {

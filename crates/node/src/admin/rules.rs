@@ -16,7 +16,7 @@ use crate::api::UnknownFields;
 use crate::api::rules::{NewRules, Rule, Rules, RulesPreview, RulesReplaced};
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
-use crate::config::{AclDefault, AclRule, RuleText};
+use crate::config::{AclDefault, AclRule, RuleText, topic_warnings};
 
 /// The maximum request size. All rules are stored as a single value in the cluster's log.
 const RULES_BYTES_MAX: usize = 512 * 1024;
@@ -57,6 +57,7 @@ pub(super) async fn replace(
     tracing::info!(count = new.rules.len(), "ACL rules updated");
     ok(RulesReplaced {
         rules: new.rules.len(),
+        warnings: new.warnings(),
     })
 }
 
@@ -72,6 +73,7 @@ pub(super) async fn preview(
     let peers = cluster.preview_rules(&new.value).await;
     let responded = peers.iter().filter(|(_, part)| part.is_some());
     let scope = Scope::Except(responded.map(|(node, _)| *node).collect());
+    let warnings = new.warnings();
     let total = rules_preview::scan(&cluster.broker, new.rules, scope).await;
     let mut total = total.map_err(|busy| Problem::unavailable(busy.to_string()))?;
     for (node, part) in peers {
@@ -82,7 +84,7 @@ pub(super) async fn preview(
             total.is_estimate = true;
         }
     }
-    ok(total)
+    ok(RulesPreview { warnings, ..total })
 }
 
 /// A valid request to replace the rules.
@@ -108,6 +110,13 @@ impl Validated {
                 .into(),
             version: body.version,
         })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.rules
+            .iter()
+            .flat_map(|rule| topic_warnings(&rule.topics))
+            .collect()
     }
 
     fn check_version(&self, settings: &Settings) -> Result<(), ChangeError> {

@@ -96,4 +96,7 @@ pub(crate) struct Cleared {
     pub(crate) cleared: usize,
     /// Whether the request reached its limit and must be repeated.
     pub(crate) more: bool,
+    /// Where the next request continues. Earlier releases omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
 }

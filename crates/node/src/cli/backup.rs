@@ -155,7 +155,7 @@ pub(super) async fn backup(
         }
         BackupCommand::Verify { file } => {
             let input = Input::open(file)?;
-            let verified = block_in_place(|| input.verify())?;
+            let verified = block_in_place(|| input.verify(raft_store::UnknownRows::Reject))?;
             print_line(&summary(&verified, Some(&input.name), format));
         }
         BackupCommand::Restore {

@@ -7,14 +7,18 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde::Serialize;
 
-use super::api::ApiArguments;
+use super::api::{Api, ApiArguments};
 use super::duration::seconds;
-use super::output::{OutputFormat, cell, print_diagnostic, print_result, table};
+use super::output::{OutputFormat, cell, print_result, table};
 use super::{CliError, Failure, example};
 use crate::api::Empty;
 use crate::api::shards::{ComparisonResult, ComparisonStarted, Shards};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a member may fail to respond during a comparison.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A member misses a comparison that it skips by installing a snapshot, so it is repeated.
+const ATTEMPTS_MAX: usize = 3;
 
 /// Arguments of `holdfast compare`.
 #[derive(Debug, Args)]
@@ -47,32 +51,53 @@ struct ReplicaResult {
 /// Runs `holdfast compare`.
 ///
 /// # Errors
-/// A request fails, the comparison times out, or the replicas differ.
+/// A request fails, the comparison times out, the replicas differ, or a member was not compared.
 pub(super) fn compare(arguments: &CompareArguments, format: OutputFormat) -> Result<(), CliError> {
     let api = arguments.api.api()?;
+    let deadline = Instant::now() + Duration::from_secs(arguments.wait.into());
+    let mut response = compare_once(&api, arguments.wait, deadline)?;
+    for _ in 1..ATTEMPTS_MAX {
+        if skipped_members(&response).is_empty() || !response.incomplete.is_empty() {
+            break;
+        }
+        response = compare_once(&api, arguments.wait, deadline)?;
+    }
+    let nodes: Vec<String> = skipped_members(&response)
+        .iter()
+        .map(u16::to_string)
+        .collect();
+    let results = replica_results(&response);
+    print_result(format, &Report { copies: &results }, &describe(&results));
+    verdict(&results)?;
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::NotCompared { nodes }.into())
+}
+
+/// Starts a comparison, and waits until it has finished on every member that still responds.
+fn compare_once(api: &Api, timeout_s: u32, deadline: Instant) -> Result<Shards, CliError> {
     let fetch = || api.get::<Shards>("/api/v1/shards");
-    let before = replica_results(fetch()?);
+    let mut before = replica_results(&fetch()?);
     api.post::<ComparisonStarted>("/api/v1/shards/compare", &Empty {})?;
-    let timeout_s = arguments.wait;
-    let deadline = Instant::now() + Duration::from_secs(timeout_s.into());
-    let (results, skipped) = loop {
+    let mut all_responded = Instant::now();
+    loop {
         let response = fetch()?;
-        let skipped = skipped_members(&response);
-        let results = replica_results(response);
+        let results = replica_results(&response);
+        let responds = |old: &ReplicaResult| results.iter().any(|new| new.node == old.node);
+        if before.iter().all(responds) {
+            all_responded = Instant::now();
+        } else if all_responded.elapsed() > SILENCE_MAX {
+            before.retain(responds);
+        }
         if is_complete(&before, &results) {
-            break (results, skipped);
+            return Ok(response);
         }
         if Instant::now() >= deadline {
             return Err(Failure::ComparisonTimeout { timeout_s }.into());
         }
         sleep(POLL_INTERVAL);
-    };
-    print_result(format, &Report { copies: &results }, &describe(&results));
-    for node in skipped {
-        let warning = format!("node {node} was not compared: check it with `holdfast status`");
-        print_diagnostic(&format!("warning: {warning}"));
     }
-    Ok(verdict(&results)?)
 }
 
 /// Returns the members that lack a result for at least one shard, because they are unreachable or
@@ -118,14 +143,14 @@ fn verdict(results: &[ReplicaResult]) -> Result<(), Failure> {
         })
 }
 
-fn replica_results(response: Shards) -> Vec<ReplicaResult> {
+fn replica_results(response: &Shards) -> Vec<ReplicaResult> {
     let mut results = Vec::new();
-    for shard in response.shards {
+    for shard in &response.shards {
         let replicas = shard.replicas.iter();
         let indexes = replicas.filter_map(|replica| Some(replica.checked.as_ref()?.index));
         let index = indexes.max().unwrap_or(0);
-        for replica in shard.replicas {
-            let (hash, result) = match replica.checked {
+        for replica in &shard.replicas {
+            let (hash, result) = match replica.checked.clone() {
                 Some(checked) => (checked.hash, checked.result),
                 None => (None, ComparisonResult::Missed),
             };

@@ -92,6 +92,13 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             }
             peer_security(config, &TlsStore::load(config)?)?;
             collector(config)?;
+            for warning in config
+                .acl
+                .iter()
+                .flat_map(|rule| crate::config::topic_warnings(&rule.topics))
+            {
+                super::confirm::warn(&warning);
+            }
             let kind = if config.cluster.is_single_node() {
                 "a single node".to_owned()
             } else {

@@ -139,6 +139,11 @@ pub(crate) enum UsageError {
          characters"
     )]
     InvalidListedUser { line: usize },
+    #[error(
+        "line {line} has a quote, a comma, a semicolon or a comment: list only the username, or add \
+         a user with such a name by `holdfast users add NAME`"
+    )]
+    AmbiguousListedUser { line: usize },
     #[error("duplicate username {name:?} on line {line}: list each user once")]
     DuplicateListedUser { line: usize, name: String },
     #[error("no usernames in the input of --from: expected one per line")]
@@ -204,6 +209,8 @@ pub(crate) enum Failure {
     SecretsDiscarded,
     #[error("user {name:?} already exists, so no user was added: omit it, or use --replace")]
     UserExists { name: String },
+    #[error("user {name:?} does not exist in the cluster")]
+    UnknownUser { name: String },
     #[error("the drain of node {node} was canceled")]
     DrainCanceled { node: u16 },
     #[error("timed out waiting for node {node} to drain (stage: {stage})")]
@@ -229,6 +236,8 @@ pub(crate) enum Failure {
     ComparisonTimeout { timeout_s: u32 },
     #[error("the replicas differ: run `holdfast alerts` to see the affected shards and nodes")]
     ReplicasDiffer,
+    #[error("node {} was not compared: check it with `holdfast status`", .nodes.join(" and node "))]
+    NotCompared { nodes: Vec<String> },
     #[error("unknown comparison result {result:?}: use the same version of holdfast as the nodes")]
     UnknownComparisonResult { result: String },
     #[error("failed to {action} {}; last error: {client_id}: {source}", counted(.failed, "client"))]

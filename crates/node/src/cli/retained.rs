@@ -5,7 +5,9 @@ use serde::Serialize;
 
 use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::list::{List, ListArguments, Page, Remainder};
-use super::output::{OutputFormat, cell, counted, print_exact, print_json, print_result};
+use super::output::{
+    OutputFormat, cell, counted, print_exact, print_json, print_result, print_to_stderr,
+};
 use super::{CliError, example};
 use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
 
@@ -126,12 +128,19 @@ pub(super) fn retained(
 
 /// Repeats a `DELETE` until no matching message is left, and returns the number deleted.
 fn delete_all(api: &Api, path: &str) -> Result<usize, CliError> {
-    let mut total = 0_usize;
+    let (mut total, mut next) = (0_usize, path.to_owned());
     loop {
-        let Cleared { cleared, more } = api.delete(path)?;
+        let Cleared {
+            cleared,
+            more,
+            next_cursor,
+        } = api.delete(&next)?;
         total = total.saturating_add(cleared);
-        if !more || cleared == 0 {
-            return Ok(total);
+        match next_cursor {
+            Some(cursor) if more => next = format!("{path}&cursor={}", escaped(&cursor)),
+            None if more && cleared > 0 => {}
+            Some(_) | None => return Ok(total),
         }
+        print_to_stderr(&format!("deleted {total} so far"));
     }
 }

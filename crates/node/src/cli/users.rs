@@ -192,7 +192,7 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
             if confirm.is_interactive() {
                 confirm_if_last(&api, names)?;
             }
-            names.iter().try_for_each(|name| remove(&api, name, format))
+            remove_all(&api, names, format)
         }
         UsersCommand::Password {
             api,
@@ -241,6 +241,25 @@ fn confirm_if_last(api: &Api, names: &[String]) -> Result<(), CliError> {
          credentials are then no longer checked where anonymous access is allowed",
     );
     confirm("Remove the last user?")
+}
+
+/// Continues after an unknown name, so that a typo leaves no other user able to log in. Returns the
+/// last error, and prints the others.
+fn remove_all(api: &Api, names: &[String], format: OutputFormat) -> Result<(), CliError> {
+    let mut result = Ok(());
+    for name in names {
+        let Err(error) = remove(api, name, format) else {
+            continue;
+        };
+        let affects_all = !matches!(&error, CliError::Rejected(it) if it.status == 404);
+        if let Err(earlier) = std::mem::replace(&mut result, Err(error)) {
+            warn(&earlier.to_string());
+        }
+        if affects_all {
+            break;
+        }
+    }
+    result
 }
 
 fn remove(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {

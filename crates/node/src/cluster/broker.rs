@@ -39,7 +39,7 @@ use crate::error::StartError;
 use crate::transport::TlsStore;
 
 /// The cluster version from which the queues of hosted sessions are on disk.
-const WITH_PAGED_QUEUES: u32 = 6;
+pub(crate) const WITH_PAGED_QUEUES: u32 = 6;
 /// How long the applied index that a peer has reported counts.
 const APPLIED_AGE_MAX: Duration = Duration::from_secs(1);
 

@@ -301,6 +301,26 @@ fn who(text: &str) -> Option<Who> {
     }
 }
 
+/// Returns a warning for each topic of an ACL rule that is valid, but probably matches less than its
+/// author meant.
+pub(crate) fn topic_warnings<T: AsRef<str>>(topics: &[T]) -> impl Iterator<Item = String> {
+    topics.iter().map(AsRef::as_ref).filter_map(|topic| {
+        let is_placeholder = |text: &str| topic.to_ascii_lowercase().contains(text);
+        let problem = if ["${", "{username}", "{clientid}", "{client_id}"]
+            .into_iter()
+            .any(is_placeholder)
+            || ["%U", "%C"].iter().any(|text| topic.contains(text))
+        {
+            "has text that is not substituted: use %u for the username and %c for the client ID"
+        } else if topic.trim() != topic {
+            "matches only topics that have the same space: remove it from the start or the end"
+        } else {
+            return None;
+        };
+        Some(format!("the ACL topic {} {problem}", quote(topic)))
+    })
+}
+
 /// Checks that `text` is a valid topic filter once `%u` and `%c` are replaced.
 fn topic(text: &str) -> Result<Box<str>, TopicError> {
     let example = text.replace("%u", "u").replace("%c", "c");

@@ -29,7 +29,7 @@ use crate::storage::error::StoreError;
 mod read;
 mod write;
 
-pub use read::{Contents, read_backup_manifest, verify_backup};
+pub use read::{Contents, UnknownRows, read_backup_manifest, verify_backup, verify_backup_with};
 pub(crate) use read::{read, read_head};
 
 /// Version of the file layout. Incremented when an older broker could no longer read it.
@@ -146,7 +146,7 @@ pub enum BackupDamage {
     #[error("invalid shard header: {0}")]
     Head(EntryError),
     /// A key or value cannot be decoded.
-    #[error("invalid row: {0}")]
+    #[error("invalid row, unless a later release wrote it: {0}")]
     Row(EncodingError),
     /// The chunks of a shard failed verification.
     #[error("{0}")]

@@ -227,6 +227,9 @@ async fn a_node_without_a_quorum_reports_no_leader_and_stops_promptly() {
             .out
             .contains("no quorum on node 1")
     );
+    for list in ["users list", "rules list"] {
+        assert_eq!(command(&cluster, 1, list).await.code, 4, "{list}");
+    }
     cluster.terminate_and_wait(1).await;
     assert!(!whole_log(&cluster, 1).contains("drain_timeout expired"));
 }

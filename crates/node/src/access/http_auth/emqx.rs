@@ -45,6 +45,7 @@ pub(super) fn admission(
     login: Login<'_>,
     syntax: Syntax,
 ) -> Result<Admission, Unsupported> {
+    fields.skip_if("is_superuser", "");
     let is_superuser = fields.take_bool("is_superuser")? == Some(true);
     let expires_at = fields.take("expire_at").as_ref().map(expiry).transpose()?;
     let attributes = fields.take("client_attrs").map(attributes).transpose()?;

@@ -46,15 +46,22 @@ impl Fields {
         self.0.remove(name).filter(|value| !value.is_null())
     }
 
-    /// Removes a field that must be a Boolean if it is set.
+    /// Removes a field that must be a Boolean if it is set. As in EMQX, it may be 0 or 1, and in quotes.
     ///
     /// # Errors
-    /// The value has another type.
+    /// The field has another value.
     pub(super) fn take_bool(&mut self, name: &'static str) -> Result<Option<bool>, Unsupported> {
-        match self.take(name) {
-            None => Ok(None),
-            Some(Value::Bool(value)) => Ok(Some(value)),
-            Some(_) => Err(Unsupported::value(name, "true or false")),
+        let Some(value) = self.take(name) else {
+            return Ok(None);
+        };
+        match value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
+            .as_str()
+        {
+            "true" | "1" => Ok(Some(true)),
+            "false" | "0" => Ok(Some(false)),
+            _ => Err(Unsupported::value(name, "true or false")),
         }
     }
 

@@ -83,8 +83,8 @@ impl<'a> RuleReader<'a> {
         Ok(rules)
     }
 
-    /// Returns `None` for an allow rule that does not apply to this client.
-    fn rule(&mut self, mut fields: Fields) -> Result<Option<ClientRule>, Unsupported> {
+    /// Returns a rule for each topic, except for those of an allow rule that do not apply to this client.
+    fn rule(&mut self, mut fields: Fields) -> Result<Vec<ClientRule>, Unsupported> {
         let permission = match fields.take_string("permission")?.as_str() {
             "allow" => Permission::Allow,
             "deny" => Permission::Deny,
@@ -98,21 +98,30 @@ impl<'a> RuleReader<'a> {
             _ => return Err(Unsupported::value("action", "publish, subscribe or all")),
         };
         let qos = fields.take("qos").as_ref().map(qos_set).transpose()?;
+        fields.skip_if("retain", "all");
         let retain = fields.take_bool("retain")?;
-        let topic = fields.take_string("topic")?;
-        fields.finish("an ACL rule")?;
-        let topic = match topic.strip_prefix("eq ") {
-            Some(exact) if is_filter(exact) => Some(RuleTopic::Exact(exact.into())),
-            Some(_) => return Err(INVALID_TOPIC),
-            None => self.filter(&topic, permission)?.map(RuleTopic::Filter),
+        let topics: Vec<String> = match fields.take("topics") {
+            Some(topics) => serde_json::from_value(topics)
+                .map_err(|_type| Unsupported::value("topics", "a list of strings"))?,
+            None => vec![fields.take_string("topic")?],
         };
-        Ok(topic.map(|topic| ClientRule {
-            permission,
-            actions: Actions { publish, subscribe },
-            topic,
-            qos: qos.unwrap_or(QosSet::ALL),
-            retain,
-        }))
+        fields.finish("an ACL rule")?;
+        let mut rules = Vec::new();
+        for topic in topics {
+            let topic = match topic.strip_prefix("eq ") {
+                Some(exact) if is_filter(exact) => Some(RuleTopic::Exact(exact.into())),
+                Some(_) => return Err(INVALID_TOPIC),
+                None => self.filter(&topic, permission)?.map(RuleTopic::Filter),
+            };
+            rules.extend(topic.map(|topic| ClientRule {
+                permission,
+                actions: Actions { publish, subscribe },
+                topic,
+                qos: qos.unwrap_or(QosSet::ALL),
+                retain,
+            }));
+        }
+        Ok(rules)
     }
 
     /// Substitutes the placeholders of a topic filter.
@@ -250,13 +259,19 @@ fn matching_nothing() -> ClientRule {
     }
 }
 
-/// Reads one QoS level or a list of them. An empty list could mean all levels or none.
+/// Reads one QoS level, or several in a list or separated by commas. An empty list could mean all
+/// levels or none.
 fn qos_set(value: &Value) -> Result<QosSet, Unsupported> {
-    let levels = match value.as_array() {
-        Some(levels) => levels.as_slice(),
-        None => std::slice::from_ref(value),
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
     };
-    let qos = |level: &Value| Qos::try_from(u8::try_from(level.as_u64()?).ok()?).ok();
+    let levels: Vec<String> = match value.as_array() {
+        Some(levels) => levels.iter().map(text).collect(),
+        None => text(value).split(',').map(str::to_owned).collect(),
+    };
+    let qos = |level: &String| Qos::try_from(level.parse::<u8>().ok()?).ok();
     let set: Option<QosSet> = levels.iter().map(qos).collect();
     set.filter(|_| !levels.is_empty())
         .ok_or(Unsupported::value("qos", "a list of 0, 1 and 2"))

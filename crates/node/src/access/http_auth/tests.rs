@@ -166,7 +166,7 @@ fn a_field_that_cannot_be_applied_rejects_the_login() {
         r#""clientid_override":"c2""#,
         r#""client_attrs":{"tns":"tenant"}"#,
         r#""client_attrs":{"site":1}"#,
-        r#""is_superuser":"false""#,
+        r#""is_superuser":"yes""#,
         r#""expire_at":0"#,
         r#""expire_at":-1"#,
         r#""expire_at":"4102444800""#,
@@ -184,14 +184,31 @@ fn a_field_that_cannot_be_applied_rejects_the_login() {
 }
 
 #[test]
+fn the_other_spellings_of_emqx_are_accepted() {
+    let body = r#"{"result":"allow","is_superuser":0,"acl":[
+        {"permission":"allow","action":"all","topics":["a","eq b"],"retain":"all","qos":"0,1"}]}"#;
+    let admission = interpret(Emqx, "c1", (200, body)).unwrap();
+    let qos = [codec::Qos::AtMostOnce, codec::Qos::AtLeastOnce]
+        .into_iter()
+        .collect();
+    assert_eq!(admission.rules.len(), 2);
+    assert!(
+        admission
+            .rules
+            .iter()
+            .all(|rule| rule.qos == qos && rule.retain.is_none())
+    );
+}
+
+#[test]
 fn a_rule_that_cannot_be_applied_rejects_the_login() {
     for fields in [
-        r#""topics":["a"]"#,
+        r#""topics":["a"],"topic":"b""#,
         r#""topic":"a","ipaddr":"192.0.2.0/24""#,
         r#""topic":"a","qos":[]"#,
         r#""topic":"a","qos":[3]"#,
-        r#""topic":"a","qos":"0,1""#,
-        r#""topic":"a","retain":"false""#,
+        r#""topic":"a","qos":"0,3""#,
+        r#""topic":"a","retain":"never""#,
         r#""topic":"a/#/b""#,
         r#""topic":"$share/g/a""#,
         r#""topic":"eq ""#,

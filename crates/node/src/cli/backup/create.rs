@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use raft_store::UnknownRows;
 use raft_store::storage::directory_sync::sync_parent;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
@@ -43,6 +44,12 @@ pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, CliErro
         Location::File(path) => block_in_place(|| to_file(api, path))?,
         Location::Standard => to_stdout(api).await?,
     };
+    if verified.contents.unknown_rows > 0 {
+        print_diagnostic(
+            "warning: the backup is complete, but its counts are not: the cluster runs a later \
+             release, which is also needed to restore it",
+        );
+    }
     if confirmation == Confirmation::Expected
         && let Err(error) =
             block_in_place(|| api.post::<BackupConfirmed>("/api/v1/backup/confirm", &Empty {}))
@@ -74,7 +81,8 @@ fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), CliError>
     let file = options.open(&unfinished).map_err(failed)?;
     let created = download(api, &file, &name).and_then(|(_, confirmation)| {
         file.sync_all().map_err(failed)?;
-        let verified = Input::open(&Location::File(unfinished.clone()))?.verify()?;
+        let verified =
+            Input::open(&Location::File(unfinished.clone()))?.verify(UnknownRows::Count)?;
         fs::rename(&unfinished, path).map_err(failed)?;
         sync_parent(path).map_err(failed)?;
         Ok((verified, confirmation))
@@ -135,7 +143,7 @@ fn download(api: &Api, to: &File, name: &str) -> Result<(Verified, Confirmation)
         name,
         failure: None,
     };
-    let verified = input::verify(&mut tee);
+    let verified = input::verify(&mut tee, UnknownRows::Count);
     if let Some(failure) = tee.failure {
         return Err(failure);
     }

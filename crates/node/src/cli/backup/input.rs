@@ -6,7 +6,9 @@ use std::fs::File;
 use std::io::{self, BufReader, Cursor, IsTerminal as _, Read, Seek as _, SeekFrom};
 use std::os::fd::AsFd as _;
 
-use raft_store::{BackupError, Contents, Manifest, read_backup_manifest, verify_backup};
+use raft_store::{
+    BackupError, Contents, Manifest, UnknownRows, read_backup_manifest, verify_backup_with,
+};
 
 use super::Location;
 use crate::cli::{CliError, Failure, UsageError};
@@ -23,10 +25,10 @@ pub(super) struct Verified {
 }
 
 /// Reads a backup to its end and verifies it. Blocks.
-pub(super) fn verify(from: impl Read) -> Result<Verified, BackupError> {
+pub(super) fn verify(from: impl Read, unknown: UnknownRows) -> Result<Verified, BackupError> {
     // The limit counts the bytes.
     let mut counted = from.take(u64::MAX);
-    let contents = verify_backup(BufReader::new(&mut counted))?;
+    let contents = verify_backup_with(BufReader::new(&mut counted), unknown)?;
     Ok(Verified {
         contents,
         size_bytes: u64::MAX - counted.limit(),
@@ -59,9 +61,9 @@ impl Input {
     }
 
     /// Reads the rest of the input and verifies it.
-    pub(super) fn verify(&self) -> Result<Verified, CliError> {
+    pub(super) fn verify(&self, unknown: UnknownRows) -> Result<Verified, CliError> {
         let head = self.head()?;
-        verify(head.chain(&self.file)).map_err(|error| self.invalid(error))
+        verify(head.chain(&self.file), unknown).map_err(|error| self.invalid(error))
     }
 
     /// Returns the manifest and a reader of the whole backup. A regular file is verified first, so
@@ -71,7 +73,7 @@ impl Input {
         let unreadable = |error| self.unreadable(error);
         if file.metadata().map_err(unreadable)?.is_file() {
             let start = file.stream_position().map_err(unreadable)?;
-            self.verify()?;
+            self.verify(UnknownRows::Reject)?;
             file.seek(SeekFrom::Start(start)).map_err(unreadable)?;
         }
         let head = self.head()?;

@@ -13,6 +13,7 @@ use crate::cli::api::{Api, ApiArguments, Document};
 use crate::cli::confirm::{ConfirmArguments, confirm, warn};
 use crate::cli::output::{OutputFormat, counted, print_result, print_to_stderr, table};
 use crate::cli::shell::print_undo;
+use crate::config::topic_warnings;
 
 /// The options of the commands that change the ACL rules.
 #[derive(Debug, Args)]
@@ -51,6 +52,14 @@ impl ChangeArguments {
         let change = Change { current, request };
         for warning in change.warnings() {
             warn(warning);
+        }
+        let added = change
+            .request
+            .rules
+            .iter()
+            .filter(|rule| !change.current.rules.contains(rule));
+        for warning in added.flat_map(|rule| topic_warnings(&rule.topics)) {
+            warn(&warning);
         }
         if self.dry_run {
             let preview = preview::request(&api, &change.request)?;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use super::{PATH, all_users, described, is_earlier_release, merge_warnings, path};
+use super::{PATH, all_users, described, find, is_earlier_release, merge_warnings, path};
 use crate::access::secrets::{CLUSTER_VERSION, GeneratedSecret};
 use crate::access::users::ClusterUser;
 use crate::api::cluster::ClusterVersion;
@@ -104,6 +104,10 @@ pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Res
 pub(super) fn set_password(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
     check_output()?;
     check_version(api)?;
+    if find(api, name)?.is_none() {
+        let name = name.to_owned();
+        return Err(Failure::UnknownUser { name }.into());
+    }
     let GeneratedSecret { secret, hash } = GeneratedSecret::generate();
     print_durably(&line(Names::One(name), name, &secret, format))?;
     let change = UserChange {
@@ -225,6 +229,10 @@ fn parse_names(text: &str) -> Result<Vec<String>, UsageError> {
         if ClusterUser::new_setting(name).is_none() || name.contains(char::is_control) {
             return Err(UsageError::InvalidListedUser { line });
         }
+        // Probably a spreadsheet export or an annotated list.
+        if name.contains(['"', ',', ';']) || text_file::without_comment(name) != name {
+            return Err(UsageError::AmbiguousListedUser { line });
+        }
         let is_new = seen.insert(name);
         let name = name.to_owned();
         if !is_new {
@@ -249,6 +257,9 @@ mod tests {
             ("a\nb\tc\n", "line 2"),
             (&"a".repeat(1_001), "line 1"),
             ("a\nb\na\n", "duplicate username \"a\" on line 3"),
+            ("a\nmeter-1  # kitchen\n", "line 2 has"),
+            ("\"meter-1\"\n", "line 1 has"),
+            ("meter-1,Berlin\n", "line 1 has"),
             ("# none\n", "no usernames"),
         ] {
             let error = parse_names(text).unwrap_err().to_string();

@@ -29,6 +29,17 @@ pub struct Contents {
     pub deliveries: u64,
     /// Topics with a retained message.
     pub retained: u64,
+    /// Rows with a valid checksum that this release cannot decode. They are not in the counts above.
+    pub unknown_rows: u64,
+}
+
+/// What to do with a row that has a valid checksum, but cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnknownRows {
+    /// Fail, because the backup cannot be restored with this release.
+    Reject,
+    /// Count it: the cluster that wrote the backup may run a later release.
+    Count,
 }
 
 /// Reads and verifies a whole backup without storing it. Blocks.
@@ -36,7 +47,15 @@ pub struct Contents {
 /// # Errors
 /// [`BackupError`]: the backup cannot be read, or is damaged.
 pub fn verify_backup(from: impl Read) -> Result<Contents, BackupError> {
-    read(from, |_, _| Ok(()))
+    verify_backup_with(from, UnknownRows::Reject)
+}
+
+/// Like [`verify_backup`], with a choice for the rows that this release cannot decode.
+///
+/// # Errors
+/// [`BackupError`]: the backup cannot be read, or is damaged.
+pub fn verify_backup_with(from: impl Read, unknown: UnknownRows) -> Result<Contents, BackupError> {
+    read(from, unknown, |_, _| Ok(()))
 }
 
 /// Reads only the manifest, for which the start of a backup is enough. Blocks.
@@ -50,12 +69,20 @@ pub fn read_backup_manifest(from: impl Read) -> Result<Manifest, BackupError> {
 
 impl Contents {
     /// Verifies a part and counts its rows. `verifier` covers the preceding parts of its shard.
-    fn check(&mut self, part: &Part, verifier: &mut ChunkVerifier) -> Result<(), BackupError> {
+    fn check(
+        &mut self,
+        part: &Part,
+        verifier: &mut ChunkVerifier,
+        unknown: UnknownRows,
+    ) -> Result<(), BackupError> {
         match part {
             Part::Head(head) => drop(read_head(head.clone())?),
             Part::Chunk(chunk) => {
                 for (key, value) in verifier.add(chunk)? {
-                    self.count_row(key, value)?;
+                    match (self.count_row(key, value), unknown) {
+                        (Err(_), UnknownRows::Count) => self.unknown_rows += 1,
+                        (result, _) => result?,
+                    }
                 }
             }
             Part::End(end) => std::mem::take(verifier).finish(end)?,
@@ -94,6 +121,7 @@ pub(crate) fn read_head(head: wire::SnapshotHead) -> Result<SnapshotHead, Backup
 /// Reads a backup sequentially, and passes each part to `visit` once it is verified. Blocks.
 pub(crate) fn read(
     from: impl Read,
+    unknown: UnknownRows,
     mut visit: impl FnMut(ShardId, Part) -> Result<(), BackupError>,
 ) -> Result<Contents, BackupError> {
     let mut archive = open_archive(from)?;
@@ -103,6 +131,7 @@ pub(crate) fn read(
         sessions: 0,
         deliveries: 0,
         retained: 0,
+        unknown_rows: 0,
     };
     let shards = contents.manifest.shards;
     let mut order = Order::default();
@@ -118,7 +147,7 @@ pub(crate) fn read(
         };
         let shard = order.next(&part, shards);
         let shard = shard.ok_or(BackupDamage::PartOutOfOrder { name })?;
-        contents.check(&part, &mut verifier)?;
+        contents.check(&part, &mut verifier, unknown)?;
         visit(shard, part)?;
     }
     // The checksum of the whole file follows the last part.

@@ -1,0 +1,122 @@
+//! Commands with mistaken or large input, and the commands of earlier releases.
+
+use codec::{ProtocolVersion, Qos};
+use testkit::Cluster;
+
+use super::commands::{ask, run};
+use crate::harness::access::Files;
+use crate::harness::exchange::Sent;
+use crate::harness::scene::{options, publisher, sharded};
+use crate::upgrade::rolling_upgrade::{PREVIOUS, VERSION_5};
+
+#[tokio::test]
+async fn an_acl_topic_that_matches_nothing_gets_a_warning() {
+    let cluster = Cluster::start(
+        "an_acl_topic_that_matches_nothing_gets_a_warning",
+        options(),
+    )
+    .await;
+    let (files, url) = (Files::new(), format!("http://{}", cluster.admin(1)));
+    for (topic, fix) in [
+        ("secret/${username}/#", "use %u"),
+        (" secret/#", "remove it"),
+    ] {
+        let added = run(&[
+            "rules", "add", "--who", "all", "--deny", "publish", topic, "--url", &url,
+        ])
+        .await;
+        files.write(
+            "acl.toml",
+            &format!("[[acl]]\nwho = \"all\"\ndeny = [\"publish\"]\ntopics = [{topic:?}]\n"),
+        );
+        let checked = run(&[
+            "config",
+            "check",
+            "--config",
+            files.path("acl.toml").to_str().unwrap(),
+        ])
+        .await;
+        for ran in [added, checked] {
+            assert!(ran.code == 0 && ran.error.contains(fix), "{}", ran.error);
+        }
+    }
+}
+
+#[tokio::test]
+async fn retained_messages_are_deleted_in_batches() {
+    let cluster = Cluster::start("retained_messages_are_deleted_in_batches", sharded()).await;
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    for round in 0..240 {
+        for id in 1..=50 {
+            let sent = Sent::new(&format!("r/{round}/{id}"), "x", Qos::AtLeastOnce).retained();
+            source.send(&sent.packet(id, false)).await;
+        }
+        for id in 1..=50 {
+            source.expect_puback(id).await;
+        }
+    }
+    Sent::new("s", "x", Qos::AtLeastOnce)
+        .retained()
+        .publish(&mut source, 1)
+        .await;
+    let url = format!("http://{}", cluster.admin(1));
+    let ran = run(&["retained", "delete", "--filter", "r/#", "--url", &url]).await;
+    assert_eq!(
+        ran.out.trim(),
+        "deleted 12000 retained messages",
+        "{}",
+        ran.error
+    );
+    assert!(ran.error.contains("so far"), "{}", ran.error);
+    let rest = ask(cluster.admin(1), &["retained", "list"]).await;
+    assert_eq!(rest.lines().count(), 2, "{rest}");
+}
+
+#[tokio::test]
+async fn released_clis_store_a_backup_or_are_told_to_upgrade() {
+    let name = "released_clis_store_a_backup_or_are_told_to_upgrade";
+    let (Some(old), Some(previous)) = (VERSION_5.binary(name), PREVIOUS.binary(name)) else {
+        return;
+    };
+    let cluster = Cluster::start(name, options()).await;
+    let (files, url) = (Files::new(), format!("http://{}", cluster.admin(1)));
+    let file = files.path("backup.tar.zst");
+    let run = async |binary: &std::path::Path, words: &[&str]| {
+        let mut command = tokio::process::Command::new(binary);
+        let output = command
+            .args(words)
+            .args(["--url", &url])
+            .output()
+            .await
+            .unwrap();
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+    let last_success = async || {
+        let samples = cluster.metrics(1).await.into_iter();
+        let samples =
+            samples.filter(|it| it.name == "holdfast_backup_last_success_timestamp_seconds");
+        samples.map(|it| it.value).sum::<f64>()
+    };
+    for words in [
+        "status",
+        "sessions list",
+        "users list",
+        "rules list",
+        "retained list",
+    ] {
+        for binary in [&old, &previous] {
+            let (is_success, error) = run(binary, &words.split(' ').collect::<Vec<_>>()).await;
+            assert!(is_success, "{words}: {error}");
+        }
+    }
+    let create = ["backup", "create", file.to_str().unwrap()];
+    let (is_success, error) = run(&old, &create).await;
+    assert!(!is_success && error.contains("upgrade it"), "{error}");
+    assert!(last_success().await < 1.0);
+    let (is_success, error) = run(&previous, &create).await;
+    assert!(is_success && file.exists(), "{error}");
+    assert!(last_success().await > 1.0);
+}
