@@ -8,7 +8,7 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
-use raft_store::storage::db::{self, Budget, Owner};
+use raft_store::storage::db::{self, Owner, StorageSizes};
 use raft_store::storage::entry::{EncodedBatch, Proposal};
 use raft_store::storage::log_store::LogStore;
 use raft_store::storage::log_writer::LogWriter;
@@ -33,7 +33,7 @@ pub(crate) fn run(harness: &Harness) {
         shards: 1,
     };
     let (log, _state) =
-        db::open(directory.path(), Budget::new(1 << 20), &owner).expect("a database");
+        db::open(directory.path(), StorageSizes::new(1 << 20), &owner).expect("a database");
     let log = Arc::new(log);
     let (writer, thread) = LogWriter::start(Arc::clone(&log)).expect("a thread");
     let store = LogStore::open(ShardId::ZERO, log, writer.clone(), None).expect("a log");

@@ -79,7 +79,7 @@ use crate::connection::shared_member::UnsettledShared;
 use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{InboundAliases, OutboundAliases};
 use crate::connection::wire::Wire;
-use crate::delivery::connect_order::Turn;
+use crate::delivery::connect_order::Ticket;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mailbox::{Mail, Mailbox, with_deferred_wakeups};
@@ -159,7 +159,7 @@ pub(crate) struct Connection {
     is_packet_incomplete: bool,
     /// Makes later CONNECTs of this client wait until the packets that arrived with this CONNECT
     /// have been processed.
-    turn: Option<Turn>,
+    ticket: Option<Ticket>,
     /// Mail taken from the mailbox but not processed because the output buffer was full.
     mail: VecDeque<Mail>,
     /// Unsent live messages in `mail` and in the session's queue.
@@ -224,7 +224,7 @@ impl Connection {
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
             is_packet_incomplete: false,
-            turn: None,
+            ticket: None,
             mail: VecDeque::new(),
             unsent: Unsent::default(),
             outputs: Vec::new(),

@@ -93,9 +93,9 @@ pub use machine::{
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{
-    Acknowledgement, CloseReason, Command, Connect, Effect, Ending, Lane, OutboxItem, OutboxTarget,
-    Recover, Refusal, Response, Responses, RetainedCopy, RetainedLimits, RetainedRest, RouteTarget,
-    SetMembers, SettingChange, WaitingItem,
+    Acknowledgement, CloseReason, Command, Connect, Effect, Ending, OutboxItem, OutboxProgress,
+    OutboxTarget, Recover, Refusal, Response, Responses, RetainedCopy, RetainedLimits,
+    RetainedRest, RouteTarget, SetMembers, SettingChange, WaitingItem,
 };
 pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};

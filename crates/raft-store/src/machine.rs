@@ -116,7 +116,7 @@ use retained_read::RetainedRead;
 use retained_store::RetainedMessages;
 use segments::Segments;
 use shared::SharedMembers;
-use steps::Budget;
+use steps::WorkBudget;
 use wills::Wills;
 
 /// One shard's replicated state.
@@ -128,7 +128,7 @@ pub struct Machine {
     time: Timestamp,
     next_epoch: u64,
     next_version: u64,
-    next_turn: u64,
+    next_rotation: u64,
     /// The newest batch format that every member reads; 0 if it is below 4.
     cluster_version: u32,
     /// Nodes whose replica is not their original one.
@@ -155,7 +155,7 @@ pub struct Machine {
     unfilled: BTreeSet<ClientId>,
     /// Likewise, once there is a layout, every session with queued deliveries outside the segments.
     unpaged: BTreeSet<ClientId>,
-    budget: Budget,
+    budget: WorkBudget,
     fences: BTreeMap<ClientId, Epoch>,
     outbox: Outbox,
     wills: Wills,
@@ -231,7 +231,7 @@ impl Machine {
             time: Timestamp::ZERO,
             next_epoch: 1,
             next_version: 1,
-            next_turn: 0,
+            next_rotation: 0,
             cluster_version: 0,
             replicas: BTreeMap::new(),
             members: Arc::default(),
@@ -249,7 +249,7 @@ impl Machine {
             fan_outs: FanOuts::default(),
             unfilled: BTreeSet::new(),
             unpaged: BTreeSet::new(),
-            budget: Budget::UNLIMITED,
+            budget: WorkBudget::UNLIMITED,
             fences: BTreeMap::new(),
             outbox: Outbox::default(),
             wills: Wills::default(),
@@ -275,7 +275,7 @@ impl Machine {
         if self.paging.is_some() {
             self.changes.insert(StateKey::Paging);
         }
-        self.budget = Budget::of(self.paging.as_ref());
+        self.budget = WorkBudget::of(self.paging.as_ref());
         self.purge_retained();
         let mut effects = self.announce();
         let mut effects_after = Vec::new();

@@ -22,7 +22,7 @@ use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use raft_store::storage::db::{Budget, Owner};
+use raft_store::storage::db::{Owner, StorageSizes};
 use raft_store::storage::log_store::LogStore;
 use raft_store::storage::type_config::{LeaderId, TypeConfig, Vote};
 use raft_store::{NodeId, StoreError};
@@ -203,7 +203,7 @@ async fn the_disk_space_of_a_log_that_is_cut_off_levels_off_and_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_can_be_read_while_it_is_cut_off() {
     let directory = tempfile::tempdir().unwrap();
-    let budget = Budget {
+    let budget = StorageSizes {
         log_tail_bytes: 0,
         ..small()
     };

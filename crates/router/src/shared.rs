@@ -230,21 +230,21 @@ impl<'a, K: Ord, V> Members<'a, K, V> {
     }
 }
 
-/// Maps `turn` to an index in a list of `count` items; `None` if the list is empty.
+/// Maps `rotation` to an index in a list of `count` items; `None` if the list is empty.
 ///
-/// The function is pure, so all replicas make the same choice. The turn is hashed first, so that
-/// each index is chosen about equally often for any sequence of turns. A plain remainder would need
+/// The function is pure, so all replicas make the same choice. The rotation is hashed first, so that
+/// each index is chosen about equally often for any sequence of rotations. A plain remainder would need
 /// a counter per group: with one shared counter, two groups of two members that match the same
-/// topics would see only even and only odd turns, and use one member each.
+/// topics would see only even and only odd rotations, and use one member each.
 #[must_use]
-pub fn choose(count: usize, turn: u64) -> Option<usize> {
+pub fn choose(count: usize, rotation: u64) -> Option<usize> {
     let count = u64::try_from(count).ok().filter(|count| *count > 0)?;
-    usize::try_from(mix(turn) % count).ok()
+    usize::try_from(mix(rotation) % count).ok()
 }
 
 /// A bijective mix of 64 bits (the SplitMix64 finalizer).
-pub(crate) const fn mix(turn: u64) -> u64 {
-    let spread = turn.wrapping_add(0x9e37_79b9_7f4a_7c15);
+pub(crate) const fn mix(rotation: u64) -> u64 {
+    let spread = rotation.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let once = (spread ^ (spread >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let twice = (once ^ (once >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     twice ^ (twice >> 31)
@@ -412,8 +412,8 @@ mod tests {
         assert_eq!(choose(0, 5), None);
         for (count, stride) in [(1, 1), (2, 1), (2, 2), (3, 3), (4, 2), (7, 14), (16, 16)] {
             let mut chosen = vec![0_u32; count];
-            for turn in 0..1_000 * count as u64 {
-                chosen[choose(count, turn * stride).unwrap()] += 1;
+            for rotation in 0..1_000 * count as u64 {
+                chosen[choose(count, rotation * stride).unwrap()] += 1;
             }
             for times in chosen {
                 assert!((850..1_150).contains(&times), "{count} {stride}: {times}");

@@ -74,7 +74,7 @@ impl Drop for UnresolvedMiss<'_> {
 }
 
 /// The right to compute one hash.
-pub(crate) struct Turn {
+pub(crate) struct HashPermit {
     _core: OwnedSemaphorePermit,
     _memory: OwnedSemaphorePermit,
 }
@@ -128,10 +128,10 @@ impl Logins {
     ///
     /// # Errors
     /// Never, because the semaphores are not closed.
-    pub(crate) async fn turn(&self, memory_kib: u32) -> Result<Turn, AcquireError> {
+    pub(crate) async fn permit(&self, memory_kib: u32) -> Result<HashPermit, AcquireError> {
         let memory_kib = memory_kib.min(self.hashing_kib_max);
         let memory = Arc::clone(&self.hashing_memory);
-        Ok(Turn {
+        Ok(HashPermit {
             _core: Arc::clone(&self.hashing).acquire_owned().await?,
             _memory: memory.acquire_many_owned(memory_kib).await?,
         })
@@ -162,7 +162,7 @@ impl Logins {
         })
     }
 
-    /// Returns whether a login has succeeded on any node. Without a [`Turn`], use
+    /// Returns whether a login has succeeded on any node. Without a [`HashPermit`], use
     /// [`Self::look_up`].
     pub(crate) fn has(&self, key: CacheKey) -> bool {
         self.accepted.has(&key.digest) || self.verifications.has(key.verification)
@@ -225,9 +225,9 @@ mod tests {
     fn concurrent_hashes_are_limited_by_cores_and_by_memory() {
         let concurrent = |cores, memory_mib: u64, hash_kib| {
             let logins = Logins::for_machine(cores, memory_mib << 20);
-            let turns = std::iter::from_fn(|| logins.turn(hash_kib).now_or_never());
-            // The turns must be held concurrently.
-            let held: Vec<_> = turns.map(Result::unwrap).collect();
+            let permits = std::iter::from_fn(|| logins.permit(hash_kib).now_or_never());
+            // The permits must be held concurrently.
+            let held: Vec<_> = permits.map(Result::unwrap).collect();
             let count = held.len();
             drop(held);
             count

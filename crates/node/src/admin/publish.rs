@@ -180,7 +180,7 @@ async fn forward(
     let publisher = ClientId::new(&name)
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
     let route = || local.routes.route(&publisher, message);
-    // Routing advances the turn of a shared subscription, so the result is reused.
+    // Routing advances the rotation of a shared subscription, so the result is reused.
     let mut routes = None;
     if let Err(resource) = broker.admit_message(message, || is_stored(routes.insert(route()))) {
         let detail = format!("the message was not published: {}", resource.advice());

@@ -135,7 +135,7 @@ impl Drain {
 
     /// Assigns a connection its disconnect time. Times are spaced to match `shutdown.close_rate`
     /// connections per second.
-    pub(crate) fn turn(&self, since: Instant) -> Instant {
+    pub(crate) fn close_time(&self, since: Instant) -> Instant {
         let before = self.scheduled.fetch_add(1, Ordering::Relaxed);
         let rate = u64::from(self.config.close_rate).max(1);
         since + Duration::from_micros(before.saturating_mul(1_000_000) / rate)

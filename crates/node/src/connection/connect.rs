@@ -33,7 +33,7 @@ use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, SessionOutcome};
 use crate::transport::{Origin, Transport};
 
-pub(super) use load::wait_for_turn;
+pub(super) use load::wait_for_slot;
 
 /// Accepts a client whose CONNECT must arrive by `deadline`. Returns `None` if the client was
 /// rejected or has disconnected.
@@ -311,8 +311,8 @@ async fn begin(
         negotiated,
         arrival,
     } = request;
-    let turns = &local.registry.turns;
-    turns.record_opened(client.client_id.clone(), client.epoch);
+    let tickets = &local.registry.tickets;
+    tickets.record_opened(client.client_id.clone(), client.epoch);
     if opened.formers {
         client.fence_former_connections(&local);
     }
@@ -353,7 +353,7 @@ async fn begin(
     // CONNECT is no longer needed. It holds the password and pins the read buffer.
     drop((connect, negotiated));
     let mut connection = Connection::new(broker, local, wire, client, mailbox, session_store);
-    connection.turn = arrival.turn;
+    connection.ticket = arrival.ticket;
     connection.former_wills = former_wills;
     connection.subscriptions.discarded = discarded.unwrap_or(0);
     Some(connection)

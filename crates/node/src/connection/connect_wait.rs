@@ -18,9 +18,9 @@ use crate::access::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
-use crate::connection::connect::wait_for_turn;
+use crate::connection::connect::wait_for_slot;
 use crate::connection::wire::Wire;
-use crate::delivery::connect_order::Turn;
+use crate::delivery::connect_order::Ticket;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::RejectCause;
@@ -51,7 +51,7 @@ pub(super) struct Arrival {
     /// Epoch of the newest connection in the client's shard that may predate this one.
     newest: Epoch,
     /// Makes later connections of the client wait for this one.
-    pub(super) turn: Option<Turn>,
+    pub(super) ticket: Option<Ticket>,
 }
 
 impl Arrival {
@@ -69,7 +69,7 @@ impl Arrival {
             accepted,
             is_old: newest.is_some(),
             newest: newest.unwrap_or_else(|| newest_epoch(broker.shards.shard(shard))),
-            turn: None,
+            ticket: None,
         }
     }
 
@@ -106,8 +106,8 @@ impl Arrival {
     ) -> Result<Arc<LocalIncarnation>, Refused> {
         let local = self.served(broker).await?;
         if let Some(client_id) = client_id {
-            self.turn = Some(Turn::take(&local, client_id).await);
-            wait_for_turn(broker, client_id, self.deadline).await?;
+            self.ticket = Some(Ticket::take(&local, client_id).await);
+            wait_for_slot(broker, client_id, self.deadline).await?;
             if wire.read_available() && self.is_overtaken(broker, &local, client_id).await {
                 return Err(OVERTAKEN);
             }
@@ -165,7 +165,7 @@ impl Arrival {
         let Some(view) = view.filter(|view| view.epoch > self.newest) else {
             return false;
         };
-        if local.registry.turns.opened(client_id) != Some(view.epoch) {
+        if local.registry.tickets.opened(client_id) != Some(view.epoch) {
             return true;
         }
         let facts = view.holder.map(|h| local.registry.facts(h.connection));

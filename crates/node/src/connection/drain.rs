@@ -55,7 +55,7 @@ impl DrainState {
             // only on a new connection.
             (Self::Finishing(_) | Self::Over, _) => self,
             (_, Stage::Serving | Stage::Announced | Stage::Closed) => Self::No,
-            (Self::No, Stage::Leaving { since }) => Self::At(drain.turn(since)),
+            (Self::No, Stage::Leaving { since }) => Self::At(drain.close_time(since)),
             (Self::At(_), Stage::Leaving { .. }) => self,
         }
     }
@@ -168,8 +168,8 @@ mod tests {
         let drain = Drain::new(Config::default().shutdown, TaskTracker::new());
         let (_sender, mut stages) = watch::channel(Stage::Serving);
         let now = Instant::now();
-        let turn = DrainState::At(now).next(&drain, &mut stages).await;
-        assert!(matches!(turn, DrainState::Finishing(until) if until >= now + FINISH_TIMEOUT));
+        let state = DrainState::At(now).next(&drain, &mut stages).await;
+        assert!(matches!(state, DrainState::Finishing(until) if until >= now + FINISH_TIMEOUT));
         let over = DrainState::Finishing(now).next(&drain, &mut stages).await;
         assert_eq!(over, DrainState::Over);
     }

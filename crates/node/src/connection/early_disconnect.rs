@@ -67,7 +67,7 @@ impl Connection {
             return Some(End::ClientGone);
         }
         // A newer connection of this client can no longer overtake any input.
-        self.turn = None;
+        self.ticket = None;
         None
     }
 

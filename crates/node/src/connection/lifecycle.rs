@@ -47,13 +47,13 @@ impl Connection {
             }
         }
         self.send_final_acks(&end).await;
-        self.wait_for_turn_to_close().await;
+        self.wait_for_slot_to_close().await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
         recent_disconnects::note(self.client.client_id.as_str(), end.cause());
         // No task can find this connection's mailbox after this.
         self.local.registry.close(self.client.holder.connection);
-        self.turn = None;
+        self.ticket = None;
         self.return_shared();
         self.mailbox.abandon();
         let recorded_end = self.recorded_end(&end);

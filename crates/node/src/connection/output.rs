@@ -12,7 +12,7 @@ use codec::{
     EncodeError, Message, ProtocolVersion, PublishHeader, encode_publish, encode_publish_head,
 };
 
-use crate::delivery::budget::{Budget, SharedPayload};
+use crate::delivery::budget::{BufferBudget, SharedPayload};
 use crate::transport::Writer;
 
 /// Size from which a payload is shared instead of copied.
@@ -82,7 +82,7 @@ impl Output {
         header: &PublishHeader<'_>,
         message: &Message,
         version: ProtocolVersion,
-        budget: &Arc<Budget>,
+        budget: &Arc<BufferBudget>,
     ) -> Result<(), EncodeError> {
         if message.payload.len() < SHARED_BYTES_MIN {
             return encode_publish(header, message, version, self.end());
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn slices_add_up_to_the_packets() {
-        let budget = Budget::new(usize::MAX);
+        let budget = BufferBudget::new(usize::MAX);
         let (mut output, mut expected) = (Output::default(), BytesMut::new());
         for bytes in [9, SHARED_BYTES_MIN, SLICE_BYTES, 7, 200_001, 20_000, 5] {
             let (message, version) = (message(bytes), ProtocolVersion::V5);
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn equal_payloads_are_counted_once() {
-        let budget = Budget::new(usize::MAX);
+        let budget = BufferBudget::new(usize::MAX);
         let outputs = [100_000, 100_000, 50_000].map(|bytes| {
             let (mut output, version) = (Output::default(), ProtocolVersion::V311);
             let published = output.publish(&HEADER, &message(bytes), version, &budget);

@@ -55,7 +55,7 @@ impl Connection {
             return Ok(());
         }
         trace::received(self.client.client_id.as_str(), packet_id, &message);
-        // Routing advances the turn of a shared subscription, so the result is reused.
+        // Routing advances the rotation of a shared subscription, so the result is reused.
         let mut routes = None;
         let is_queued = || is_stored(routes.insert(self.route(&message)));
         if let Err(resource) = self.broker.admit_message(&message, is_queued) {

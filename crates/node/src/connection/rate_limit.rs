@@ -19,12 +19,12 @@ const SLICES_PER_SECOND: u64 = 20;
 
 /// Bytes of a SUBSCRIBE or UNSUBSCRIBE that count as one subscription before it is decoded.
 const BYTES_PER_SUBSCRIPTION: usize = 16;
-/// How long the end of a connection may wait for its turn, which also delays its will.
+/// How long the end of a connection may wait for its slot, which also delays its will.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The turn of the next packet, if it is a large SUBSCRIBE or UNSUBSCRIBE.
+/// The slot of the next packet, if it is a large SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum SubscribeTurn {
+pub(super) enum SubscribeSlot {
     #[default]
     None,
     StartsAt(Instant),
@@ -92,9 +92,9 @@ const SLICE_BYTES_MAX: u64 = 64 * 1024;
 impl Connection {
     /// Returns when reading resumes if the client has exceeded a rate limit.
     pub(super) fn paused_until(&mut self) -> Option<Instant> {
-        if let SubscribeTurn::StartsAt(start) = self.subscriptions.turn {
+        if let SubscribeSlot::StartsAt(start) = self.subscriptions.slot {
             if start <= Instant::now() {
-                self.subscriptions.turn = SubscribeTurn::Started;
+                self.subscriptions.slot = SubscribeSlot::Started;
             }
             return Some(start);
         }
@@ -104,34 +104,34 @@ impl Connection {
     }
 
     /// Returns whether the next packet is a PUBLISH that would exceed the publish rate, or must wait
-    /// for its turn. Otherwise the caller must process it.
+    /// for its slot. Otherwise the caller must process it.
     pub(super) fn is_packet_early(&mut self) -> bool {
         let next = self.wire.peek().packet_type();
         if matches!(next, Some(PacketType::Subscribe | PacketType::Unsubscribe)) {
-            return self.waits_for_turn();
+            return self.waits_for_slot();
         }
         let rates = self.rates.as_mut();
         rates.is_some_and(|rates| rates.publish_at(next, Instant::now()).is_some())
     }
 
-    fn waits_for_turn(&mut self) -> bool {
-        let start = match self.subscriptions.turn {
-            SubscribeTurn::None => {
+    fn waits_for_slot(&mut self) -> bool {
+        let start = match self.subscriptions.slot {
+            SubscribeSlot::None => {
                 let count = self.wire.peek().packet_bytes().unwrap_or(0) / BYTES_PER_SUBSCRIPTION;
                 self.broker
                     .overload
                     .subscriptions
                     .reserve(Paced::Change, count)
             }
-            SubscribeTurn::StartsAt(start) => Some(start).filter(|at| *at > Instant::now()),
-            SubscribeTurn::Started => None,
+            SubscribeSlot::StartsAt(start) => Some(start).filter(|at| *at > Instant::now()),
+            SubscribeSlot::Started => None,
         };
-        self.subscriptions.turn = start.map_or(SubscribeTurn::None, SubscribeTurn::StartsAt);
+        self.subscriptions.slot = start.map_or(SubscribeSlot::None, SubscribeSlot::StartsAt);
         start.is_some()
     }
 
-    /// Waits for a turn if ending the connection removes many subscriptions from the live plane.
-    pub(super) async fn wait_for_turn_to_close(&self) {
+    /// Waits for a slot if ending the connection removes many subscriptions from the live plane.
+    pub(super) async fn wait_for_slot_to_close(&self) {
         let count = self.session_store.subscription_count();
         if let Some(start) = self
             .broker

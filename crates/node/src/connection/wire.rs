@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
 use crate::connection::output::Output;
-use crate::delivery::budget::{Budget, Share};
+use crate::delivery::budget::{BufferBudget, Share};
 use crate::metrics::count::{self, PacketCounts};
 use crate::transport::{Reader, Transport, Writer, discard};
 
@@ -82,7 +82,7 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(transport: Transport, decoder: Decoder, budget: &Arc<Budget>) -> Self {
+    pub(super) fn new(transport: Transport, decoder: Decoder, budget: &Arc<BufferBudget>) -> Self {
         let (reader, writer) = transport.into_split();
         Self {
             reader,

@@ -32,7 +32,7 @@ const CONCURRENT_TURNS_MAX: usize = 32;
 
 /// The limit and current usage of a node's buffer memory.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct BufferBudget {
     max: AtomicUsize,
     used: AtomicUsize,
     /// The payloads that connections are writing, each under two keys.
@@ -41,7 +41,7 @@ pub(crate) struct Budget {
     turns: Semaphore,
 }
 
-impl Budget {
+impl BufferBudget {
     /// Creates a budget of `max` bytes.
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -143,7 +143,7 @@ impl Budget {
 pub(crate) struct SharedPayload {
     pub(crate) bytes: Bytes,
     keys: [PayloadKey; 2],
-    budget: Arc<Budget>,
+    budget: Arc<BufferBudget>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -179,7 +179,7 @@ impl Drop for SharedPayload {
 struct Kept {
     content: Vec<u8>,
     size: usize,
-    budget: Arc<Budget>,
+    budget: Arc<BufferBudget>,
 }
 
 impl AsRef<[u8]> for Kept {
@@ -197,13 +197,13 @@ impl Drop for Kept {
 /// One connection's part of the budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct Share {
-    budget: Arc<Budget>,
+    budget: Arc<BufferBudget>,
     counted: usize,
 }
 
 impl Share {
     /// Creates a share of 0 bytes.
-    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
+    pub(crate) fn new(budget: &Arc<BufferBudget>) -> Self {
         Self {
             budget: Arc::clone(budget),
             counted: 0,
@@ -211,7 +211,7 @@ impl Share {
     }
 
     /// Returns the budget that this share belongs to.
-    pub(crate) fn budget(&self) -> &Arc<Budget> {
+    pub(crate) fn budget(&self) -> &Arc<BufferBudget> {
         &self.budget
     }
 
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn content_counts_once_until_its_last_reference_is_dropped() {
-        let budget = Budget::new(1 << 20);
+        let budget = BufferBudget::new(1 << 20);
         let kept = budget.keep(vec![7; 5_000], 5_100);
         let copies: Vec<Bytes> = (0..100).map(|at| kept.slice(at..)).collect();
         assert_eq!(budget.used(), 5_100);
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_share_changes_in_steps_and_is_released_on_drop() {
-        let budget = Budget::new(1 << 20);
+        let budget = BufferBudget::new(1 << 20);
         let mut share = Share::new(&budget);
         for (held, counted) in [
             (0, 0),
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn the_thresholds_are_75_100_and_125_percent() {
-        let budget = Budget::new(1_000);
+        let budget = BufferBudget::new(1_000);
         for (used, expected) in [
             (749, (false, false, false)),
             (750, (true, false, false)),

@@ -26,13 +26,13 @@ const OPENED_MAX: NonZeroUsize = NonZeroUsize::new(16_384).expect("not 0");
 
 /// The connections recently opened on this node, and those that later ones must wait for.
 #[derive(Debug)]
-pub(crate) struct Turns {
-    /// For each client, the newest connection that still holds its turn.
+pub(crate) struct Tickets {
+    /// For each client, the newest connection that still holds its ticket.
     newest: DashMap<ClientId, watch::Receiver<()>>,
     opened: Mutex<LruCache<ClientId, Epoch>>,
 }
 
-impl Default for Turns {
+impl Default for Tickets {
     fn default() -> Self {
         Self {
             newest: DashMap::new(),
@@ -41,7 +41,7 @@ impl Default for Turns {
     }
 }
 
-impl Turns {
+impl Tickets {
     /// Records that a connection of this client was opened on this node.
     pub(crate) fn record_opened(&self, client_id: ClientId, epoch: Epoch) {
         let mut opened = self.opened.lock();
@@ -55,25 +55,25 @@ impl Turns {
     }
 }
 
-/// The turn of one connection, which ends on drop.
+/// The ticket of one connection, which ends on drop.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct Ticket {
     local: Arc<LocalIncarnation>,
     client_id: ClientId,
     /// Never sends a value; waiters are woken when it is dropped.
     over: watch::Sender<()>,
 }
 
-impl Turn {
-    /// Waits for the previous connection of the same client, then takes the turn.
+impl Ticket {
+    /// Waits for the previous connection of the same client, then takes the ticket.
     pub(crate) async fn take(local: &Arc<LocalIncarnation>, client_id: &ClientId) -> Self {
         let (over, ending) = watch::channel(());
         let before = local
             .registry
-            .turns
+            .tickets
             .newest
             .insert(client_id.clone(), ending);
-        let turn = Self {
+        let ticket = Self {
             local: Arc::clone(local),
             client_id: client_id.clone(),
             over,
@@ -81,14 +81,14 @@ impl Turn {
         if let Some(mut before) = before {
             drop(timeout(WAIT_MAX, before.changed()).await);
         }
-        turn
+        ticket
     }
 }
 
-impl Drop for Turn {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let own = self.over.subscribe();
-        let newest = &self.local.registry.turns.newest;
+        let newest = &self.local.registry.tickets.newest;
         newest.remove_if(&self.client_id, |_, newest| newest.same_channel(&own));
     }
 }

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{Announcement, AnnouncementSnapshot, LivePublish, NodeFence};
-use crate::delivery::budget::Budget;
+use crate::delivery::budget::BufferBudget;
 use crate::delivery::former_wills::FormerWills;
 use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
@@ -94,7 +94,7 @@ impl LocalIncarnation {
         routes: &Arc<RouteMap>,
         (shards, cluster): (u16, &str),
         forwarder: &Arc<Forwarder>,
-        budget: &Arc<Budget>,
+        budget: &Arc<BufferBudget>,
     ) -> Arc<Self> {
         let proposer_id = ProposerId::Node {
             node: id.node,

@@ -5,14 +5,14 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::delivery::budget::Budget;
+use crate::delivery::budget::BufferBudget;
 use crate::delivery::mailbox::Mailbox;
 
 /// State shared by all connections of one node.
 #[derive(Debug)]
 pub(crate) struct Pressure {
     /// The memory budget for data in transit to and from clients.
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budget: Arc<BufferBudget>,
     /// Connections that are delaying acknowledgements, at most one entry each.
     slow: Mutex<Vec<Weak<Mailbox>>>,
 }
@@ -21,7 +21,7 @@ impl Pressure {
     /// Creates the state with a budget of `budget_bytes`.
     pub(crate) fn new(budget_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
-            budget: Budget::new(budget_bytes),
+            budget: BufferBudget::new(budget_bytes),
             slow: Mutex::new(Vec::new()),
         })
     }

@@ -14,8 +14,8 @@ use router::{Affinity, Router, SharedTable};
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
-use crate::delivery::budget::{Budget, LARGE_BYTES};
-use crate::delivery::connect_order::Turns;
+use crate::delivery::budget::{BufferBudget, LARGE_BYTES};
+use crate::delivery::connect_order::Tickets;
 use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::fan_out::FanOut;
 use crate::delivery::mailbox::{LiveOutcome, Mailbox, SharedDelivery};
@@ -33,14 +33,14 @@ pub(crate) struct Registry {
     facts: DashMap<ConnectionId, ConnectionDetails>,
     live: RwLock<LiveTable>,
     /// Round-robin counter for shared subscriptions; also provides the ids of their messages.
-    turn: AtomicU64,
+    rotation: AtomicU64,
     /// Orders the CONNECTs of each client.
-    pub(crate) turns: Turns,
+    pub(crate) tickets: Tickets,
     /// Broadcasts that have not reached all of their recipients.
     pub(crate) fan_out: FanOut,
     /// The publishers whose messages wait here without an acknowledgement to delay.
     pub(crate) debts: Arc<Debts>,
-    budget: Arc<Budget>,
+    budget: Arc<BufferBudget>,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
     /// Number of fences. Every message checks it, and it is almost always 0.
     fence_count: AtomicUsize,
@@ -89,7 +89,7 @@ pub(crate) struct LiveMessage<'a> {
 impl LiveMessage<'_> {
     /// Creates the single copy that all local connections share. A large one is charged to the
     /// budget.
-    fn stored(&self, id: u64, budget: &Arc<Budget>) -> StoredMessage {
+    fn stored(&self, id: u64, budget: &Arc<BufferBudget>) -> StoredMessage {
         let size = self.message.size();
         let message = if size < LARGE_BYTES {
             self.message.detached()
@@ -108,14 +108,14 @@ impl LiveMessage<'_> {
 
 impl Registry {
     /// Creates an empty registry for connections that share `budget`.
-    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
+    pub(crate) fn new(budget: &Arc<BufferBudget>) -> Self {
         Self {
             next_connection: AtomicU64::default(),
             mailboxes: DashMap::default(),
             facts: DashMap::default(),
             live: RwLock::default(),
-            turn: AtomicU64::default(),
-            turns: Turns::default(),
+            rotation: AtomicU64::default(),
+            tickets: Tickets::default(),
             fan_out: FanOut::default(),
             debts: Arc::default(),
             budget: Arc::clone(budget),
@@ -287,12 +287,12 @@ impl Registry {
         origin: Option<SharedOrigin>,
         affinity: Option<Affinity>,
     ) -> SharedTaken {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
         let live = self.live.read();
         let members = live.shared.members(filter);
         let first = match affinity {
             Some(affinity) => affinity.choose(members.iter().map(|(id, _)| id.0.to_be_bytes())),
-            None => router::choose(members.len(), turn),
+            None => router::choose(members.len(), rotation),
         };
         let Some(first) = first else {
             return SharedTaken::NoMember;
@@ -300,8 +300,8 @@ impl Registry {
         let mut body = None;
         let mut outcome = SharedTaken::NoMember;
         // Try each member once, starting with the chosen one.
-        let turns = members.iter().skip(first).chain(members.iter().take(first));
-        for (member, subscription) in turns {
+        let candidates = members.iter().skip(first).chain(members.iter().take(first));
+        for (member, subscription) in candidates {
             let Some(connection) = live.connections.get(member) else {
                 continue;
             };
@@ -312,7 +312,7 @@ impl Registry {
             let body = body.get_or_insert_with(|| {
                 let budget = &connection.mailbox.pressure().budget;
                 Body::Here(Arc::new(
-                    live_message.stored(turn.saturating_add(1), budget),
+                    live_message.stored(rotation.saturating_add(1), budget),
                 ))
             });
             let delivery = Delivery {

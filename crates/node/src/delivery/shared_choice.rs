@@ -32,7 +32,7 @@ pub(crate) struct SharedRoute {
 /// How to choose among the eligible targets.
 #[derive(Clone, Copy)]
 enum Choice {
-    Turn(u64),
+    Rotation(u64),
     Sticky(Affinity),
 }
 
@@ -40,7 +40,7 @@ enum Choice {
 #[derive(Debug, Default)]
 pub(crate) struct SharedRoutes {
     table: SharedTable<RouteTarget, u32>,
-    turn: AtomicU64,
+    rotation: AtomicU64,
 }
 
 impl SharedRoutes {
@@ -94,8 +94,8 @@ impl SharedRoutes {
     }
 
     fn choice(&self, affinity: Option<Affinity>) -> Choice {
-        let next_turn = || Choice::Turn(self.turn.fetch_add(1, Ordering::Relaxed));
-        affinity.map_or_else(next_turn, Choice::Sticky)
+        let next_rotation = || Choice::Rotation(self.rotation.fetch_add(1, Ordering::Relaxed));
+        affinity.map_or_else(next_rotation, Choice::Sticky)
     }
 }
 
@@ -149,7 +149,9 @@ fn pick_weighted(
         Some((*target, usize::try_from(*count).unwrap_or(usize::MAX)))
     });
     let mut left = match choice {
-        Choice::Turn(turn) => choose(candidates.clone().map(|(_, count)| count).sum(), turn),
+        Choice::Rotation(rotation) => {
+            choose(candidates.clone().map(|(_, count)| count).sum(), rotation)
+        }
         Choice::Sticky(affinity) => affinity.choose(candidates.clone().flat_map(seats)),
     }?;
     for (target, count) in candidates {
@@ -190,8 +192,8 @@ mod tests {
         tried: &[GroupTarget],
     ) -> BTreeMap<GroupTarget, u32> {
         let mut counts = BTreeMap::new();
-        for turn in 0..1200 {
-            if let Some(place) = pick(members, qos, tried, Choice::Turn(turn)) {
+        for rotation in 0..1200 {
+            if let Some(place) = pick(members, qos, tried, Choice::Rotation(rotation)) {
                 *counts.entry(place).or_insert(0) += 1;
             }
         }

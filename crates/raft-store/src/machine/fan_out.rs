@@ -1,6 +1,6 @@
 //! PURE. Messages with more subscribers than one entry may serve (decision 0062).
 //!
-//! Each publisher's pending messages form a *lane*, and lanes take turns. A *pass* delivers the
+//! Each publisher's pending messages form a *lane*, and each lane gets a quantum of work in rotation. A *pass* delivers the
 //! oldest messages of a lane to the matching sessions, in client ID order.
 //!
 //! Invariants:
@@ -27,7 +27,7 @@ use crate::model::state::StateKey;
 /// window takes one pass.
 const PASS_MESSAGES_MAX: usize = 128;
 /// Maximum number of lanes that share a step; the others get later steps.
-const TURNS_MAX: usize = 8;
+const QUANTA_MAX: usize = 8;
 /// Memory of a fan-out beyond its topic and client ID.
 const OVERHEAD_BYTES: usize = 320;
 
@@ -224,10 +224,10 @@ impl Machine {
         Some(number)
     }
 
-    /// Step: gives the next lanes a turn each, until the budget is spent.
+    /// Step: gives the next lanes a quantum each, until the budget is spent.
     pub(super) fn advance_fan_outs(&mut self, effects: &mut Vec<Effect>) {
-        let turns = units(self.fan_outs.lanes.len().clamp(1, TURNS_MAX));
-        let turn = self.budget.left.div_ceil(turns);
+        let lanes_served = units(self.fan_outs.lanes.len().clamp(1, QUANTA_MAX));
+        let quantum = self.budget.left.div_ceil(lanes_served);
         while self.budget.left > 0
             && let Some(paging) = &mut self.paging
         {
@@ -243,21 +243,21 @@ impl Machine {
             let messages = self.fan_outs.messages_of_pass(lane);
             self.budget.spend(units(messages.len()).max(1));
             if !messages.is_empty() {
-                let turn = turn.min(self.budget.left);
-                self.advance_pass(&publisher, &messages, turn, effects);
+                let quantum = quantum.min(self.budget.left);
+                self.advance_pass(&publisher, &messages, quantum, effects);
             }
         }
     }
 
-    /// Delivers the messages of a pass to as many further sessions as `turn` units allow.
+    /// Delivers the messages of a pass to as many further sessions as `quantum` units allow.
     fn advance_pass(
         &mut self,
         publisher: &ClientId,
         messages: &[(u64, Pending)],
-        turn: u64,
+        quantum: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let (runs, upto) = self.next_subscribers(publisher, messages, turn);
+        let (runs, upto) = self.next_subscribers(publisher, messages, quantum);
         for Run { messages, matches } in runs {
             self.budget
                 .spend(units(matches.len()).saturating_mul(SESSION_COST));
@@ -290,13 +290,13 @@ impl Machine {
         &self,
         publisher: &ClientId,
         messages: &'a [(u64, Pending)],
-        turn: u64,
+        quantum: u64,
     ) -> (Vec<Run<'a>>, Option<ClientId>) {
         let after = self.fan_outs.pass(publisher).map(|pass| &pass.after);
         let by_topic = || messages.chunk_by(|(_, a), (_, b)| a.fan_out.topic == b.fan_out.topic);
         let per_session = units(by_topic().count()).saturating_mul(SESSION_COST);
         let per_session = per_session.saturating_add(units(messages.len())).max(1);
-        let sessions_max = usize::try_from((turn / per_session).max(1)).unwrap_or(usize::MAX);
+        let sessions_max = usize::try_from((quantum / per_session).max(1)).unwrap_or(usize::MAX);
         let mut upto: Option<ClientId> = None;
         let mut runs = Vec::new();
         for messages in by_topic() {

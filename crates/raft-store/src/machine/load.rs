@@ -140,7 +140,7 @@ impl Machine {
                     next_epoch,
                     next_body,
                     next_version,
-                    next_turn,
+                    next_rotation,
                 },
             ) => {
                 self.time = time;
@@ -149,7 +149,7 @@ impl Machine {
                 self.set_tables(&loading.tables);
                 self.next_version = next_version;
                 self.retained.mark_saved(next_version);
-                self.next_turn = next_turn;
+                self.next_rotation = next_rotation;
             }
             (StateKey::ClusterVersion, StateRecord::ClusterVersion(version)) => {
                 self.cluster_version = version;

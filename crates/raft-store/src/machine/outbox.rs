@@ -12,7 +12,7 @@ use codec::{ClientId, TopicFilter};
 use session::BodyRef;
 
 use super::Machine;
-use crate::model::command::{Lane, OutboxTarget};
+use crate::model::command::{OutboxProgress, OutboxTarget};
 use crate::model::ids::{Incarnation, NodeId, ShardId};
 
 /// The outbox queues of all targets.
@@ -76,10 +76,10 @@ impl Machine {
 
     /// Returns the outbox progress between this shard and `other`, for the recovery of `other`.
     #[must_use]
-    pub fn lane(&self, other: ShardId) -> Lane {
+    pub fn lane(&self, other: ShardId) -> OutboxProgress {
         let taken = self.taken.get(&other);
         let refused = taken.map(|taken| taken.refused.iter().copied().collect());
-        Lane {
+        OutboxProgress {
             taken: self.taken_from(other),
             refused: refused.unwrap_or_default(),
             settled: self.outbox_settled(OutboxTarget::Shard(other)),

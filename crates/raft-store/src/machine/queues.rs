@@ -17,8 +17,8 @@ use crate::model::state::StateKey;
 const UNPLACED_MAX: usize = 4096;
 /// Deleting queues also pauses at this size of the outbox, well before a full one pauses clients.
 const OUTBOX_BYTES_MAX: u64 = 16 << 20;
-/// Units of work that one session gets in a step before the next one has its turn.
-const FILL_TURN: u64 = 256;
+/// Units of work that one session gets in a step before the next one has its quantum.
+const FILL_QUANTUM: u64 = 256;
 
 /// The paged queue of one session during one command.
 struct SessionBacklog<'a> {
@@ -199,7 +199,7 @@ impl Machine {
         }));
     }
 
-    /// Returns the session whose window is filled next. Sessions take turns.
+    /// Returns the session whose window is filled next. Sessions are served in rotation.
     pub(super) fn next_unfilled(&mut self) -> Option<ClientId> {
         loop {
             let last = self.paging.as_ref()?.last_filled.as_ref();
@@ -222,12 +222,12 @@ impl Machine {
         while self.budget.left > 0
             && let Some(client_id) = self.next_unfilled()
         {
-            let turn = self.budget.left.min(FILL_TURN);
-            let rest = self.budget.left.saturating_sub(turn);
-            self.budget.left = turn;
+            let quantum = self.budget.left.min(FILL_QUANTUM);
+            let rest = self.budget.left.saturating_sub(quantum);
+            self.budget.left = quantum;
             self.apply_inputs(&client_id, [], &mut outputs);
-            // A turn costs at least one unit, even if a read failed.
-            self.budget.left = rest.saturating_add(self.budget.left.min(turn.saturating_sub(1)));
+            // A quantum costs at least one unit, even if a read failed.
+            self.budget.left = rest.saturating_add(self.budget.left.min(quantum.saturating_sub(1)));
             self.process_outputs(&client_id, &mut outputs, effects);
             self.report_if_emptied(&client_id, effects);
             if let Some(paging) = &mut self.paging {

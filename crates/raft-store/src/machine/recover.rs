@@ -10,8 +10,8 @@ use session::{DeliveryPhase, Session, SessionParts};
 
 use super::Machine;
 use super::handover::TakenFrom;
-use super::steps::Budget;
-use crate::model::command::{Effect, Lane, OutboxTarget, Recover, Response};
+use super::steps::StorageSizes;
+use crate::model::command::{Effect, OutboxProgress, OutboxTarget, Recover, Response};
 use crate::model::ids::{NodeId, ShardId};
 use crate::model::state::StateKey;
 
@@ -25,7 +25,7 @@ impl Machine {
     /// Recovers this shard for a cluster of only the given members.
     pub(super) fn recover(&mut self, recover: Recover, effects: &mut Vec<Effect>) -> Response {
         // Recovery must leave no connection open, and no client is waiting.
-        self.budget = Budget::UNLIMITED;
+        self.budget = StorageSizes::UNLIMITED;
         self.close_ended_connections(effects);
         let live = self.nodes.iter().filter(|(_, known)| !known.down);
         let live = live.map(|(node, known)| (*node, known.incarnation));
@@ -63,7 +63,7 @@ impl Machine {
     /// Reconciles the outboxes of two shards, one of which may have lost more entries. Items
     /// already taken are not resent, items that the source no longer has are not awaited, and no
     /// number is reused.
-    fn join_lanes(&mut self, other: ShardId, lane: &Lane, effects: &mut Vec<Effect>) {
+    fn join_lanes(&mut self, other: ShardId, lane: &OutboxProgress, effects: &mut Vec<Effect>) {
         let target = OutboxTarget::Shard(other);
         self.outbox_taken(target, lane.taken, &lane.refused, effects);
         self.outbox.number_after(target, lane.taken);

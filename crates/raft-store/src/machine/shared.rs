@@ -111,8 +111,8 @@ impl SharedMembers {
         self.groups.contains_key(filter)
     }
 
-    /// Returns the next member to try in this `turn`, after `tried` unsuccessful attempts.
-    fn candidate(&self, copy: &SharedCopy<'_>, turn: u64, tried: usize) -> Option<&ClientId> {
+    /// Returns the next member to try in this `rotation`, after `tried` unsuccessful attempts.
+    fn candidate(&self, copy: &SharedCopy<'_>, rotation: u64, tried: usize) -> Option<&ClientId> {
         let group = self.groups.get(&**copy.share)?;
         let (list, place) = match tried.checked_sub(group.connected.len()) {
             None => (&group.connected, tried),
@@ -123,7 +123,7 @@ impl SharedMembers {
         }
         let first = match copy.affinity {
             Some(affinity) => affinity.choose(list.iter().map(ClientId::as_str)),
-            None => router::choose(list.len(), turn),
+            None => router::choose(list.len(), rotation),
         };
         let at = first?.saturating_add(place);
         list.get(at.checked_rem(list.len())?)
@@ -202,12 +202,12 @@ impl Machine {
     }
 
     fn deliver_shared(&mut self, copy: &SharedCopy<'_>, effects: &mut Vec<Effect>) -> SharedReach {
-        let turn = self.next_turn;
-        self.next_turn = turn.wrapping_add(1);
+        let rotation = self.next_rotation;
+        self.next_rotation = rotation.wrapping_add(1);
         let mut reach = SharedReach::NoMember;
         let mut last_full = None;
         for tried in 0..ATTEMPTS_MAX {
-            let Some(member) = self.shared.candidate(copy, turn, tried) else {
+            let Some(member) = self.shared.candidate(copy, rotation, tried) else {
                 break;
             };
             let member = member.clone();

@@ -13,12 +13,12 @@ pub(super) const SESSION_COST: u64 = 3;
 
 /// The units of work that the current batch may still use.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Budget {
+pub(super) struct WorkBudget {
     pub(super) left: u64,
     minimum: u64,
 }
 
-impl Budget {
+impl WorkBudget {
     pub(super) const UNLIMITED: Self = Self {
         left: u64::MAX,
         minimum: u64::MAX,

@@ -136,7 +136,7 @@ impl Machine {
                 next_epoch: self.next_epoch,
                 next_body: self.bodies.next,
                 next_version: self.next_version,
-                next_turn: self.next_turn,
+                next_rotation: self.next_rotation,
             }),
             StateKey::ClusterVersion => self.version_record(),
             StateKey::Replica(node) => self.replica_record(*node),

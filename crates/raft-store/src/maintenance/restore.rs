@@ -18,7 +18,7 @@ use prost::Message;
 use crate::machine::Machine;
 use crate::maintenance::backup::{self, BackupDamage, BackupError};
 use crate::model::batch::{Batch, ProposerId};
-use crate::model::command::{Command, Lane, Recover};
+use crate::model::command::{Command, OutboxProgress, Recover};
 use crate::model::encoding::{BATCH_FORMAT, encode_command};
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::model::member_table::Member;
@@ -228,7 +228,7 @@ fn apply_rest(log: &LogDb, shard: ShardId, replica: &Replica) -> Result<Option<L
 }
 
 /// Returns the outbox lanes between a shard and each other shard.
-fn lanes(shard: ShardId, replicas: &[&Arc<Replica>]) -> BTreeMap<ShardId, Lane> {
+fn lanes(shard: ShardId, replicas: &[&Arc<Replica>]) -> BTreeMap<ShardId, OutboxProgress> {
     let others = (0..).map(ShardId).zip(replicas);
     let others = others.filter(|(other, _)| *other != shard);
     others

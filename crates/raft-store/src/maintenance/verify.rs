@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::model::ids::ShardId;
 use crate::replica::{SlotTables, check_log, load_machine};
-use crate::storage::db::{self, Budget, Live, LogDb, Owner, StateDb};
+use crate::storage::db::{self, Live, LogDb, Owner, StateDb, StorageSizes};
 use crate::storage::error::StoreError;
 use crate::storage::log_store::Ends;
 
@@ -43,7 +43,7 @@ pub struct VerifiedShard {
 /// # Errors
 /// The first [`StoreError`] found.
 pub fn verify(data_dir: &Path, owner: &Owner) -> Result<Vec<VerifiedShard>, StoreError> {
-    let (log, state) = db::open(data_dir, Budget::new(CACHE_BYTES), owner)?;
+    let (log, state) = db::open(data_dir, StorageSizes::new(CACHE_BYTES), owner)?;
     let state = Arc::new(state);
     let shards = (0..owner.shards).map(ShardId);
     let verified = shards

@@ -347,7 +347,7 @@ pub enum Response {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recover {
     /// Outbox progress between this shard and each other shard, according to that node's data.
-    pub lanes: BTreeMap<ShardId, Lane>,
+    pub lanes: BTreeMap<ShardId, OutboxProgress>,
     /// The new members in shard 0; empty in other shards.
     pub members: BTreeMap<NodeId, Member>,
     /// Unix time of the recovery, in seconds.
@@ -356,7 +356,7 @@ pub struct Recover {
 
 /// Outbox progress between this shard and another, as recorded by the other shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lane {
+pub struct OutboxProgress {
     /// The last item that the other shard has taken from this shard's outbox.
     pub taken: u64,
     /// Items up to `taken` that it refused, which may still be waiting here.

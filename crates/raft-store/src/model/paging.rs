@@ -62,9 +62,9 @@ pub struct Paging {
     pub first_body: u64,
     /// The number of bodies with an expiry time.
     pub expiring_bodies: u64,
-    /// The publisher whose fan-outs had the last turn.
+    /// The publisher whose fan-outs had the last quantum of work.
     pub last_publisher: Option<ClientId>,
-    /// The session whose window had the last turn.
+    /// The session whose window had the last quantum of work.
     pub last_filled: Option<ClientId>,
     /// The queue limits that the log last set.
     pub queue_limits: Option<QueueLimits>,

@@ -85,7 +85,7 @@ pub enum StateRecord {
         /// The version for the next retained message.
         next_version: u64,
         /// The round-robin counter for shared subscriptions.
-        next_turn: u64,
+        next_rotation: u64,
     },
     /// The newest batch format that every member reads.
     ClusterVersion(u32),

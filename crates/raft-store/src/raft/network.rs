@@ -39,7 +39,7 @@ use crate::storage::entry::{
 use crate::storage::history::Lineage;
 use crate::storage::type_config::{PeerAddress, TypeConfig, Vote};
 use crate::transport::cancellation::{CancelGuard, cancel_on_drop};
-use crate::transport::connections::{Connections, Lane, Peer, RpcError};
+use crate::transport::connections::{Connections, Peer, RpcError, StreamControl};
 use crate::transport::local_history::LocalHistory;
 
 /// Maximum appends in flight on one stream; matches what openraft accepts on the receiver.
@@ -262,7 +262,7 @@ struct AppendStream<S> {
     peer: Arc<Peer>,
     responses: Streaming<wire::AppendResponse>,
     flow: Arc<Flow>,
-    lane: Arc<Lane>,
+    lane: Arc<StreamControl>,
     _cancel_guard: CancelGuard<S>,
 }
 

@@ -364,7 +364,7 @@ impl Shards {
 
     /// Initializes the membership of a shard on first start, unless another node has done so.
     ///
-    /// All nodes would set the same members, so any of them may do it. They take turns, starting
+    /// All nodes would set the same members, so any of them may do it. They try one after another, starting
     /// with the preferred leader, so that they do not compete for votes and each leads its own
     /// shards from the start.
     async fn form(&self, shard: &Shard) {
@@ -380,17 +380,17 @@ impl Shards {
             .collect();
         let nodes = members.keys().copied().collect();
         let first = preferred_leader(shard.id(), &nodes);
-        let turns = members
+        let ranked = members
             .keys()
             .cycle()
             .skip_while(|node| Some(**node) != first);
-        let turn = turns
+        let rank = ranked
             .take(members.len())
             .position(|node| *node == u64::from(self.config.node.0));
-        let turn = turn.and_then(|turn| u32::try_from(turn).ok()).unwrap_or(0);
+        let rank = rank.and_then(|rank| u32::try_from(rank).ok()).unwrap_or(0);
         tokio::select! {
             () = self.stop.cancelled() => return,
-            () = tokio::time::sleep(self.config.election_timeout.1 * turn) => {}
+            () = tokio::time::sleep(self.config.election_timeout.1 * rank) => {}
         }
         if matches!(shard.raft().is_initialized().await, Ok(false)) {
             tracing::info!(

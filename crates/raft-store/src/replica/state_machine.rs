@@ -112,7 +112,7 @@ pub(crate) mod tests {
         Reception, ReceptionError, SnapshotHead, head_from_wire,
     };
     use crate::replica::snapshot::outgoing::read_live;
-    use crate::storage::db::{self, Budget, Owner, StateDb};
+    use crate::storage::db::{self, Owner, StateDb, StorageSizes};
     use crate::storage::entry::{AppliedState, EncodedBatch, Proposal, Slot, encode_entry};
     use crate::storage::error::StoreError;
     use crate::storage::log_store::LogStore;
@@ -149,7 +149,7 @@ pub(crate) mod tests {
     }
 
     fn open(directory: &Path) -> Storage {
-        let (log, state) = db::open(directory, Budget::new(1 << 20), &owner()).unwrap();
+        let (log, state) = db::open(directory, StorageSizes::new(1 << 20), &owner()).unwrap();
         let log_db = Arc::new(log);
         let (writer, thread) = LogWriter::start(Arc::clone(&log_db)).unwrap();
         let applied = state.applied(SHARD).unwrap().map(|saved| saved.applied);

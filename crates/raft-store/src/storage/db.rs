@@ -64,7 +64,7 @@ const COMPACTION_THREADS: i32 = 3;
 
 /// Memory limits and file sizes of the databases.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
+pub struct StorageSizes {
     /// Cache of table blocks, shared by both databases.
     pub block_cache_bytes: u64,
     /// Cached segments, bodies and retained messages of all shards.
@@ -82,7 +82,7 @@ pub struct Budget {
 /// Size of level 1 in files, beyond which files are compacted into the next level.
 const FILES_OF_A_LEVEL: u64 = 4;
 
-impl Budget {
+impl StorageSizes {
     /// Returns the default budget with the given block cache size.
     ///
     /// - Write buffers of 16 MiB: flushes are rare, both databases together use less than 130 MiB,
@@ -138,7 +138,7 @@ pub struct Owner {
 /// See [`StoreError`]. A corrupt log is rejected, whereas a torn final write is truncated.
 pub fn open(
     data_dir: &Path,
-    budget: Budget,
+    budget: StorageSizes,
     owner: &Owner,
 ) -> Result<(LogDb, StateDb), StoreError> {
     let cache =
@@ -179,7 +179,7 @@ fn filtered_blocks(cache: &Cache) -> BlockBasedOptions {
     blocks
 }
 
-fn options(budget: Budget, env: &Env, blocks: &BlockBasedOptions) -> Options {
+fn options(budget: StorageSizes, env: &Env, blocks: &BlockBasedOptions) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.set_env(env);

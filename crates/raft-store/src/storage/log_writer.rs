@@ -339,7 +339,7 @@ mod tests {
 
     use super::*;
     use crate::model::ids::NodeId;
-    use crate::storage::db::{Budget, Owner};
+    use crate::storage::db::{Owner, StorageSizes};
     use crate::storage::type_config::LeaderId;
 
     fn open(directory: &std::path::Path) -> Arc<LogDb> {
@@ -349,7 +349,7 @@ mod tests {
             shards: 4,
         };
         Arc::new(
-            crate::storage::db::open(directory, Budget::new(1 << 20), &owner)
+            crate::storage::db::open(directory, StorageSizes::new(1 << 20), &owner)
                 .unwrap()
                 .0,
         )

@@ -8,7 +8,7 @@ use openraft::vote::RaftLeaderId as _;
 use tempfile::TempDir;
 
 use crate::model::ids::{NodeId, ShardId};
-use crate::storage::db::{self, Budget, LogBatch, LogDb, Owner};
+use crate::storage::db::{self, LogBatch, LogDb, Owner, StorageSizes};
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{LeaderId, Vote};
 use crate::storage::wal;
@@ -24,9 +24,9 @@ fn open(directory: &Path) -> Result<LogDb, StoreError> {
         node: NodeId(1),
         shards: 1,
     };
-    let budget = Budget {
+    let budget = StorageSizes {
         write_buffer_bytes: 64 << 10,
-        ..Budget::new(1 << 20)
+        ..StorageSizes::new(1 << 20)
     };
     db::open(directory, budget, &owner).map(|(log, _)| log)
 }

@@ -51,11 +51,11 @@ pub(crate) struct Peer {
     /// The applied index that the peer reported for each shard, and when.
     applied: Mutex<BTreeMap<ShardId, (u64, Instant)>>,
     /// The replication lane of each shard.
-    lanes: Mutex<BTreeMap<ShardId, Arc<Lane>>>,
+    lanes: Mutex<BTreeMap<ShardId, Arc<StreamControl>>>,
 }
 
 /// Controls the replication stream of one shard to one peer.
-pub(crate) struct Lane {
+pub(crate) struct StreamControl {
     /// Ends the stream to a follower that lags so far behind that it needs a snapshot.
     pub(crate) interrupt: Notify,
     /// A single permit: the next stream waits until the transport has released the previous one.
@@ -63,7 +63,7 @@ pub(crate) struct Lane {
     pub(crate) free: Arc<Semaphore>,
 }
 
-impl Default for Lane {
+impl Default for StreamControl {
     fn default() -> Self {
         Self {
             interrupt: Notify::new(),
@@ -154,7 +154,7 @@ impl Peer {
     }
 
     /// Returns the replication lane of a shard.
-    pub(crate) fn lane(&self, shard: ShardId) -> Arc<Lane> {
+    pub(crate) fn lane(&self, shard: ShardId) -> Arc<StreamControl> {
         let mut lanes = self.lanes.lock();
         Arc::clone(lanes.entry(shard).or_default())
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use codec::Timestamp;
-use raft_store::storage::db::{self, Budget, Owner};
+use raft_store::storage::db::{self, Owner, StorageSizes};
 use raft_store::{
     Applied, Batch, Effect, NodeId, OnApplied, PeerSecurity, ProposalService, ProposerId,
     RaftService, Responses, RouteTarget, Shard, ShardId, Shards, StoreConfig, StoreError,
@@ -185,7 +185,7 @@ impl Cluster {
             shards: config.shards,
         };
         wait_until("the databases are closed", || {
-            db::open(&config.data_dir, Budget::new(1 << 20), &owner).is_ok()
+            db::open(&config.data_dir, StorageSizes::new(1 << 20), &owner).is_ok()
         })
         .await;
     }

@@ -9,7 +9,7 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use raft_store::storage::db::{self, Budget, LogDb, Owner};
+use raft_store::storage::db::{self, LogDb, Owner, StorageSizes};
 use raft_store::storage::entry::{EncodedBatch, Proposal};
 use raft_store::storage::log_store::LogStore;
 use raft_store::storage::log_writer::{LogWriter, LogWriterThread};
@@ -42,8 +42,8 @@ pub(crate) fn owner() -> Owner {
 }
 
 /// Small write buffers, so that a few megabytes go through several write-ahead log files.
-pub(crate) fn small() -> Budget {
-    Budget {
+pub(crate) fn small() -> StorageSizes {
+    StorageSizes {
         block_cache_bytes: 1 << 20,
         state_cache_bytes: 0,
         write_buffer_bytes: 256 << 10,
@@ -55,12 +55,12 @@ pub(crate) fn small() -> Budget {
 
 impl Storage {
     pub(crate) fn open(directory: &Path) -> Result<Self, StoreError> {
-        Self::open_with(directory, Budget::new(1 << 20), &owner())
+        Self::open_with(directory, StorageSizes::new(1 << 20), &owner())
     }
 
     pub(crate) fn open_with(
         directory: &Path,
-        budget: Budget,
+        budget: StorageSizes,
         owner: &Owner,
     ) -> Result<Self, StoreError> {
         let (log, _) = db::open(directory, budget, owner)?;

@@ -1,5 +1,5 @@
 //! Paces requests whose cost grows with a number of subscriptions: a large SUBSCRIBE or UNSUBSCRIBE,
-//! and the start and end of a connection whose session has many. They take turns, so that the node
+//! and the start and end of a connection whose session has many. Each gets a time slot, so that the node
 //! keeps time for everything else. Other requests never wait.
 
 use std::time::Duration;
@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 /// A request with fewer subscriptions is not paced.
 const SUBSCRIPTIONS_MIN: usize = 64;
-/// Length of a turn per subscription: a few times what it costs a replica.
-const TURN_PER_SUBSCRIPTION: Duration = Duration::from_micros(20);
+/// Length of a slot per subscription: a few times what it costs a replica.
+const SLOT_PER_SUBSCRIPTION: Duration = Duration::from_micros(20);
 /// Requests with at least this many subscriptions have their own lane, so that they delay no
 /// smaller ones.
 const LARGE_MIN: usize = 1024;
-/// How early a turn to close may start. A late close delays a will, so only a storm is paced.
+/// How early a slot to close may start. A late close delays a will, so only a storm is paced.
 const CLOSE_BURST: Duration = Duration::from_millis(500);
 
 /// A kind of paced request. Each has its own lane.
@@ -26,7 +26,7 @@ pub(crate) enum Paced {
     Close,
 }
 
-/// When the last reserved turn of each lane ends.
+/// When the last reserved slot of each lane ends.
 #[derive(Debug, Default)]
 pub(crate) struct SubscriptionPace(Mutex<Lanes>);
 
@@ -38,20 +38,20 @@ struct Lanes {
     large: Option<Instant>,
 }
 
-/// The next free turn starts too late.
+/// The next free slot starts too late.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TooLate;
 
 impl SubscriptionPace {
-    /// Reserves a turn, and returns its start if the request must wait.
+    /// Reserves a slot, and returns its start if the request must wait.
     pub(crate) fn reserve(&self, kind: Paced, subscriptions: usize) -> Option<Instant> {
         self.reserve_by(kind, subscriptions, None).ok().flatten()
     }
 
-    /// Like [`Self::reserve`], for a turn that must start by `deadline`.
+    /// Like [`Self::reserve`], for a slot that must start by `deadline`.
     ///
     /// # Errors
-    /// No such turn is free. Nothing was reserved.
+    /// No such slot is free. Nothing was reserved.
     pub(crate) fn reserve_by(
         &self,
         kind: Paced,
@@ -69,13 +69,13 @@ impl SubscriptionPace {
             Paced::Connect => (&mut lanes.connects, Duration::ZERO),
             Paced::Close => (&mut lanes.closes, CLOSE_BURST),
         };
-        let turn = free_at.map_or(now, |free_at| free_at.max(now));
-        let start = turn.checked_sub(burst).filter(|start| *start > now);
+        let slot = free_at.map_or(now, |free_at| free_at.max(now));
+        let start = slot.checked_sub(burst).filter(|start| *start > now);
         if deadline.is_some() && start > deadline {
             return Err(TooLate);
         }
         let subscriptions = u32::try_from(subscriptions).unwrap_or(u32::MAX);
-        *free_at = Some(turn + TURN_PER_SUBSCRIPTION * subscriptions);
+        *free_at = Some(slot + SLOT_PER_SUBSCRIPTION * subscriptions);
         Ok(start)
     }
 }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_requests_take_turns_and_delay_no_smaller_ones() {
+    fn large_requests_get_slots_and_delay_no_smaller_ones() {
         let (pace, began) = (SubscriptionPace::default(), Instant::now());
         assert_eq!(pace.reserve(Change, 5_000_000), None);
         assert_eq!(pace.reserve_by(Connect, 50_000, Some(began)), Err(TooLate));

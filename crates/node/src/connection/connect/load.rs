@@ -50,11 +50,11 @@ pub(super) async fn wait_for_rate(
     }
 }
 
-/// Waits for a turn if the client's session has many subscriptions.
+/// Waits for a slot if the client's session has many subscriptions.
 ///
 /// # Errors
-/// No turn is free before `deadline`.
-pub(in crate::connection) async fn wait_for_turn(
+/// No slot is free before `deadline`.
+pub(in crate::connection) async fn wait_for_slot(
     broker: &Broker,
     client_id: &ClientId,
     deadline: Instant,

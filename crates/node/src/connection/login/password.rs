@@ -63,9 +63,9 @@ impl Login<'_> {
                     }
                     Lookup::Miss(unresolved) => {
                         miss = Some(unresolved);
-                        self.check_in_turn(key).await?
+                        self.check_with_permit(key).await?
                     }
-                    Lookup::Deferred => self.check_in_turn(key).await?,
+                    Lookup::Deferred => self.check_with_permit(key).await?,
                 };
                 if let Some(key) = key.filter(|_| is_correct) {
                     logins.add(key);
@@ -92,7 +92,7 @@ impl Login<'_> {
     }
 
     /// Waits for a hashing permit, then returns whether the password is correct.
-    async fn check_in_turn(self, key: Option<CacheKey>) -> Result<bool, Failure> {
+    async fn check_with_permit(self, key: Option<CacheKey>) -> Result<bool, Failure> {
         let Self {
             broker,
             policy,
@@ -104,8 +104,8 @@ impl Login<'_> {
         // overload, clients that wait too long are rejected and the others are admitted at the full
         // rate.
         let max_wait = broker.config.mqtt.connect_timeout / 2;
-        let turn = broker.logins.turn(policy.users.hash_memory_kib(user));
-        let turn = timeout(max_wait, turn)
+        let permit = broker.logins.permit(policy.users.hash_memory_kib(user));
+        let permit = timeout(max_wait, permit)
             .await
             .map_err(|_elapsed| Failure::refused(RejectCause::LoginQueue))?
             .map_err(|_closed| Failure::refused(RejectCause::Internal))?;
@@ -121,7 +121,7 @@ impl Login<'_> {
         let computed = tokio::task::spawn_blocking(move || {
             let matches = users.matches(&user, &password);
             // Hold the permit until the hash is done, even if the caller has stopped waiting.
-            drop(turn);
+            drop(permit);
             matches.is_some()
         });
         computed.await.map_err(|error| {

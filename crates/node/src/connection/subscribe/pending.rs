@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use codec::{PacketId, ReasonCode, TopicFilter};
 use session::Subscription;
 
-use crate::connection::rate_limit::SubscribeTurn;
+use crate::connection::rate_limit::SubscribeSlot;
 use crate::connection::retained::FilterRead;
 
 /// Requests waiting for a SUBACK or UNSUBACK, by tag.
@@ -15,7 +15,7 @@ pub(crate) struct PendingSubscriptions {
     /// The number of subscriptions that Clean Start discarded. The session may have that many even
     /// while memory or disk space is short.
     pub(in crate::connection) discarded: usize,
-    pub(in crate::connection) turn: SubscribeTurn,
+    pub(in crate::connection) slot: SubscribeSlot,
 }
 
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::model::command::{Lane, Recover};
+use crate::model::command::{OutboxProgress, Recover};
 use crate::model::member_table::Member;
 
 const OTHER: ShardId = ShardId(2);
@@ -24,7 +24,7 @@ impl Tested {
         }))
     }
 
-    fn recover(&mut self, lane: Lane) {
+    fn recover(&mut self, lane: OutboxProgress) {
         let answer = self.answer(&Command::Recover(Recover {
             lanes: BTreeMap::from([(OTHER, lane)]),
             members: BTreeMap::new(),
@@ -63,7 +63,7 @@ fn packet_ids_that_only_the_client_knows_do_no_harm() {
     assert_eq!(shard.receive(epoch, 9), Response::Received { first: false });
     shard.publish(message("s", "a", Qos::ExactlyOnce), None);
     shard.publish(message("s", "b", Qos::AtLeastOnce), None);
-    shard.recover(Lane::default());
+    shard.recover(OutboxProgress::default());
 
     let (epoch, is_present, ids) = shard.resume();
     assert!(!is_present, "the client is to forget its ids");
@@ -84,7 +84,7 @@ fn two_shards_go_on_whichever_of_them_lacks_more() {
         waiting.map(|(number, _)| number).collect()
     };
     // The other one has taken a part, and nothing is left of what it had for this one.
-    shard.recover(Lane {
+    shard.recover(OutboxProgress {
         taken: 2,
         refused: vec![],
         settled: 5,
@@ -92,7 +92,7 @@ fn two_shards_go_on_whichever_of_them_lacks_more() {
     assert_eq!(numbers(&shard), [3]);
     assert_eq!(shard.machine.taken_from(OTHER), 5);
     // The other shard has taken more items than this one has a record of sending.
-    shard.recover(Lane {
+    shard.recover(OutboxProgress {
         taken: 9,
         refused: vec![],
         settled: 0,

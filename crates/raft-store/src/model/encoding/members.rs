@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::field::{node_from_proto, shard_from_proto};
 use super::{EncodingError, proto};
-use crate::model::command::{Command, Lane, Recover, SetMembers};
+use crate::model::command::{Command, OutboxProgress, Recover, SetMembers};
 use crate::model::ids::{NodeId, ReplicaId};
 use crate::model::member_table::{Member, MemberTable};
 use crate::model::state::StateRecord;
@@ -115,7 +115,7 @@ pub(super) fn recover_to_proto(recover: &Recover) -> proto::Recover {
 
 pub(super) fn recover_from_proto(recover: proto::Recover) -> Result<Command, EncodingError> {
     let lanes = recover.lanes.into_iter().map(|row| {
-        let lane = Lane {
+        let lane = OutboxProgress {
             taken: row.taken,
             refused: row.refused,
             settled: row.settled,

@@ -44,13 +44,13 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             next_epoch,
             next_body,
             next_version,
-            next_turn,
+            next_rotation,
         } => proto::CountersRecord {
             time_ms: time.as_millis(),
             next_epoch: *next_epoch,
             next_body: *next_body,
             next_version: *next_version,
-            next_turn: *next_turn,
+            next_rotation: *next_rotation,
         }
         .encode_to_vec(),
         StateRecord::ClusterVersion(version) => {
@@ -265,7 +265,7 @@ fn counters_from_proto(counters: proto::CountersRecord) -> StateRecord {
         next_epoch: counters.next_epoch,
         next_body: counters.next_body,
         next_version: counters.next_version,
-        next_turn: counters.next_turn,
+        next_rotation: counters.next_rotation,
     }
 }
 

@@ -348,7 +348,7 @@ fn what_has_grown_since_the_first_release_reads_and_writes_its_bytes_as_before()
         next_epoch: 2,
         next_body: 3,
         next_version: 4,
-        next_turn: 5,
+        next_rotation: 5,
     };
     let bytes = Bytes::from_static(b"\x08\xac\x02\x10\x02\x18\x03\x20\x04\x28\x05");
     assert_eq!(encode_record(&counters), bytes);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
-use crate::storage::db::{self, Budget, LogDb, Owner, StateDb};
+use crate::storage::db::{self, LogDb, Owner, StateDb, StorageSizes};
 use crate::storage::error::StoreError;
 use crate::storage::history::{Activity, DirectoryId, History, HistoryReport, Origin, Provenance};
 use crate::transport::dialer::Dialer;
@@ -46,10 +46,11 @@ impl Store {
             node: config.node,
             shards: config.shards,
         };
-        let budget = Budget {
+        let budget = StorageSizes {
             state_cache_bytes: config.state_cache_bytes,
             log_tail_bytes: usize::try_from(config.log_tail_bytes).unwrap_or(usize::MAX),
-            ..Budget::new(config.block_cache_bytes).with_write_buffer(config.write_buffer_bytes)
+            ..StorageSizes::new(config.block_cache_bytes)
+                .with_write_buffer(config.write_buffer_bytes)
         };
         let (log, state) = db::open(&config.data_dir, budget, &owner)?;
         let (log, state) = (Arc::new(log), Arc::new(state));

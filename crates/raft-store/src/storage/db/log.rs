@@ -10,7 +10,8 @@ use rocksdb::{
 };
 
 use super::{
-    Budget, Item, Owner, WritePressure, create_directory, open_error, size_property, write_pressure,
+    Item, Owner, StorageSizes, WritePressure, create_directory, open_error, size_property,
+    write_pressure,
 };
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
@@ -97,7 +98,7 @@ impl LogDb {
     pub(super) fn open(
         path: PathBuf,
         options: &Options,
-        budget: Budget,
+        budget: StorageSizes,
         owner: &Owner,
     ) -> Result<Self, StoreError> {
         create_directory(&path)?;
@@ -425,11 +426,11 @@ mod tests {
             node: NodeId(1),
             shards: 1,
         };
-        let budget = Budget {
+        let budget = StorageSizes {
             write_buffer_bytes: 64 << 10,
             table_file_bytes: 32 << 10,
             log_files_before_merge: 4,
-            ..Budget::new(1 << 20)
+            ..StorageSizes::new(1 << 20)
         };
         let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
         for index in 0..100 {
@@ -462,7 +463,7 @@ mod tests {
             node: NodeId(1),
             shards: 1,
         };
-        let budget = Budget::new(1 << 20);
+        let budget = StorageSizes::new(1 << 20);
         let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
         for index in 0..10 {
             let mut batch = LogBatch::default();

@@ -84,7 +84,7 @@ mod tests {
 
     use super::*;
     use crate::model::ids::NodeId;
-    use crate::storage::db::{self, Budget, LogBatch, Owner};
+    use crate::storage::db::{self, LogBatch, Owner, StorageSizes};
     use crate::storage::entry::encode_entry;
     use crate::storage::type_config::{Entry, LeaderId};
 
@@ -106,7 +106,7 @@ mod tests {
             node: NodeId(1),
             shards: 3,
         };
-        let (db, _) = db::open(directory.path(), Budget::new(1 << 20), &owner).unwrap();
+        let (db, _) = db::open(directory.path(), StorageSizes::new(1 << 20), &owner).unwrap();
         let mut batch = LogBatch::default();
         batch.purge(SHARD, &id(1, 4));
         let mut put = |shard, index| {

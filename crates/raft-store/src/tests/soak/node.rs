@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::model::ids::{NodeId, ShardId};
 use crate::raft::shards::{self, Opened};
 use crate::replica::{OnApplied, Replica};
-use crate::storage::db::{self, Budget, Owner};
+use crate::storage::db::{self, Owner, StorageSizes};
 use crate::storage::error::StoreError;
 use crate::storage::log_store::LogStore;
 use crate::storage::wal;
@@ -23,7 +23,7 @@ pub(super) const SHARDS: u16 = 3;
 const SECTOR_BYTES: usize = 512;
 
 /// Small buffers and files, so that a short run exercises what a node does in months.
-const BUDGET: Budget = Budget {
+const BUDGET: StorageSizes = StorageSizes {
     block_cache_bytes: 1 << 20,
     state_cache_bytes: 0,
     write_buffer_bytes: 64 << 10,

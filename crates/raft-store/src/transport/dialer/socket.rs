@@ -60,10 +60,10 @@ async fn connect(address: &HostPort, at: Option<SocketAddr>) -> io::Result<TcpSt
         return TcpStream::connect(at).await;
     }
     let resolved = lookup_host((address.host.as_str(), address.port)).await?;
-    let attempt = |(turn, at): (u32, SocketAddr)| {
+    let attempt = |(index, at): (u32, SocketAddr)| {
         Box::pin(async move {
-            if turn > 0 {
-                sleep(STAGGER * turn).await;
+            if index > 0 {
+                sleep(STAGGER * index).await;
             }
             TcpStream::connect(at).await
         })

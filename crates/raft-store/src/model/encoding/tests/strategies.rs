@@ -19,8 +19,8 @@ use session::{
 
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{
-    self, Acknowledgement, Command, Connect, Ending, Lane, OutboxItem, OutboxTarget, Recover,
-    Refusal, Response, Responses, RetainedCopy, RetainedLimits, RetainedRest, SetMembers,
+    self, Acknowledgement, Command, Connect, Ending, OutboxItem, OutboxProgress, OutboxTarget,
+    Recover, Refusal, Response, Responses, RetainedCopy, RetainedLimits, RetainedRest, SetMembers,
     SettingChange,
 };
 use crate::model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
@@ -514,7 +514,7 @@ fn cluster_command() -> BoxedStrategy<Command> {
             Command::Recover(Recover {
                 lanes: BTreeMap::from([(
                     ShardId(1),
-                    Lane {
+                    OutboxProgress {
                         taken: upto,
                         refused: vec![upto],
                         settled: 7,
@@ -820,12 +820,12 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
 
 fn counters() -> impl Strategy<Value = StateRecord> {
     (timestamp(), any::<[u64; 4]>()).prop_map(
-        |(time, [next_epoch, next_body, next_version, next_turn])| StateRecord::Counters {
+        |(time, [next_epoch, next_body, next_version, next_rotation])| StateRecord::Counters {
             time,
             next_epoch,
             next_body,
             next_version,
-            next_turn,
+            next_rotation,
         },
     )
 }
