@@ -1,6 +1,6 @@
 //! The fleet benchmark: many sessions, long queues, broadcasts and mass reconnections.
 //!
-//! Each row starts its own three nodes, uses MQTT 5.0 at QoS 1, and verifies what it measures.
+//! Each row starts its own three nodes, uses QoS 1 and normally MQTT 5.0, and verifies what it measures.
 //! Every wait has a timeout, and a failure is part of the row's [`Outcome`].
 
 mod backlog;
@@ -13,6 +13,7 @@ mod reconnect;
 mod stored;
 mod stream;
 mod users;
+mod zones;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -83,6 +84,18 @@ pub enum FleetRow {
     /// 200 messages to 5,000 connected transient subscribers.
     #[value(name = "fleet-10")]
     TransientBurst,
+    /// Across zones, an MQTT 3.1.1 consumer drains 200,000 messages.
+    #[value(name = "zones-drain")]
+    ZonesDrain,
+    /// Across zones, a consumer with Receive Maximum 20 drains 100,000 messages.
+    #[value(name = "zones-window")]
+    ZonesWindow,
+    /// Across zones, 99 publishers send 200,000 messages to one consumer.
+    #[value(name = "zones-fan-in")]
+    ZonesFanIn,
+    /// Across zones, 30 persistent publishers send 1,000 messages per second.
+    #[value(name = "zones-latency")]
+    ZonesLatency,
 }
 
 /// One row on one binary.
@@ -155,6 +168,10 @@ impl Trial<'_> {
             FleetRow::Passwords => reconnect::passwords(self, measured).await,
             FleetRow::Secrets => reconnect::secrets(self, measured).await,
             FleetRow::Devices => reconnect::devices(self, measured).await,
+            FleetRow::ZonesDrain => zones::drain(self, measured).await,
+            FleetRow::ZonesWindow => zones::small_window(self, measured).await,
+            FleetRow::ZonesFanIn => zones::fan_in(self, measured).await,
+            FleetRow::ZonesLatency => zones::latency(self, measured).await,
             FleetRow::PersistentBurst => {
                 broadcast::connected(self, client::persistent, measured).await
             }

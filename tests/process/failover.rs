@@ -3,6 +3,7 @@
 mod full_restart;
 mod kill_points;
 mod leader_loss;
+mod lookahead;
 mod offline_queue;
 mod publisher_failover;
 mod resume_qos1;

@@ -41,7 +41,7 @@ pub struct Figure {
     pub value: f64,
     /// The unit of the value and the target.
     pub unit: Unit,
-    /// The upper bound of the value at full scale.
+    /// The bound of the value at full scale.
     pub target: Target,
 }
 
@@ -57,9 +57,15 @@ pub enum Unit {
     Bytes,
     /// Millions of bytes.
     Megabytes,
+    /// Messages per second.
+    PerSecond,
+    /// Milliseconds.
+    Milliseconds,
+    /// A multiple of another figure.
+    Ratio,
 }
 
-/// The upper bound of a figure.
+/// The bound of a figure; an upper one, except for `AtLeast`.
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
@@ -67,6 +73,8 @@ pub enum Target {
     None,
     /// An acceptance threshold, which `--check` enforces.
     Must(f64),
+    /// An acceptance threshold that is a lower bound.
+    AtLeast(f64),
     /// A goal.
     Aim(f64),
 }
@@ -181,13 +189,15 @@ impl fmt::Display for Measured {
 impl Figure {
     fn has_missed(&self) -> bool {
         matches!(self.target, Target::Must(bound) if self.value > bound)
+            || matches!(self.target, Target::AtLeast(bound) if self.value < bound)
     }
 
     fn status(&self) -> &'static str {
         match self.target {
             Target::None => "",
             Target::Must(bound) | Target::Aim(bound) if self.value <= bound => "met",
-            Target::Must(_) => "**missed**",
+            Target::AtLeast(bound) if self.value >= bound => "met",
+            Target::Must(_) | Target::AtLeast(_) => "**missed**",
             Target::Aim(_) => "not met",
         }
     }
@@ -195,7 +205,7 @@ impl Figure {
     fn target_text(&self) -> String {
         match self.target {
             Target::None => String::new(),
-            Target::Must(bound) => self.unit.show(bound),
+            Target::Must(bound) | Target::AtLeast(bound) => self.unit.show(bound),
             Target::Aim(bound) => format!("{} (aim)", self.unit.show(bound)),
         }
     }
@@ -207,6 +217,9 @@ impl Unit {
             Self::Count => format!("{value:.0}"),
             Self::Seconds => format!("{} s", number(value)),
             Self::Bytes => format!("{} bytes", number(value)),
+            Self::PerSecond => format!("{}/s", number(value)),
+            Self::Milliseconds => format!("{} ms", number(value)),
+            Self::Ratio => format!("{value:.2}x"),
             Self::Megabytes => format!("{} MB", number(value)),
         }
     }

@@ -44,6 +44,7 @@ mod session_store;
 mod shared_member;
 mod subscribe;
 mod topic_aliases;
+mod window;
 mod wire;
 mod withheld;
 
@@ -304,7 +305,7 @@ impl Connection {
             let reads = blocked.is_none() && !self.wire.has_ended;
             let read_bytes_max = self.read_bytes_max();
             let suback_by = self.retained.suback_by();
-            let withheld_until = self.withheld_until().filter(|_| held);
+            let window_review_at = self.window_review_at().filter(|_| held);
             tokio::select! {
                 () = self.local.ended.cancelled() => return End::IncarnationOver,
                 written = self.wire.output.write(&mut self.wire.writer),
@@ -322,7 +323,7 @@ impl Connection {
                 () = self.mailbox.closing(), if !wants_mail => {}
                 () = tokio::task::yield_now(), if can_continue => {}
                 () = wait_until(suback_by), if held && suback_by.is_some() => self.acknowledge_unread(),
-                () = wait_until(withheld_until), if withheld_until.is_some() => {}
+                () = wait_until(window_review_at), if window_review_at.is_some() => {}
                 // A lease that expired and was renewed immediately sends no notification, and neither
                 // does the end of a fan-out.
                 () = async { sleep(blocked::POLL_INTERVAL).await }, if !held || self.retained.waits_for_fan_out() => {}
@@ -365,6 +366,7 @@ impl Connection {
         }
         self.read_retained()?;
         if held {
+            self.review_lookahead();
             self.advance_withheld();
         }
         self.complete_discarded()?;

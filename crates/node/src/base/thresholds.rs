@@ -28,10 +28,12 @@ pub(crate) enum Threshold {
     SentVersions,
     /// Retained QoS 0 messages held behind a queue, at which superseded ones are dropped.
     HeldMessages,
+    /// PUBACKs within half a second from which a waiting consumer gets packet IDs assigned ahead.
+    LookaheadAcks,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 8] = [
+const TABLE: [(Threshold, &str, usize); 9] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 64),
     (Threshold::PassMessages, "pass_messages", 32),
@@ -40,6 +42,7 @@ const TABLE: [(Threshold, &str, usize); 8] = [
     (Threshold::ReplayPageMessages, "replay_page_messages", 64),
     (Threshold::SentVersions, "sent_versions", 128),
     (Threshold::HeldMessages, "held_messages", 4096),
+    (Threshold::LookaheadAcks, "lookahead_acks", 128),
 ];
 
 type Values = [usize; TABLE.len()];

@@ -17,6 +17,9 @@ impl Connection {
     pub(super) fn on_puback(&mut self, ack: &Ack) -> Result<(), End> {
         self.owed.received(PacketType::Puback, ack)?;
         self.tally.delivered(Qos::AtLeastOnce);
+        if let SessionStore::Hosted(hosted) = &mut self.session_store {
+            hosted.lookahead.acknowledged(self.arrived);
+        }
         self.acknowledge(Acknowledgement::Puback(ack.packet_id))
     }
 

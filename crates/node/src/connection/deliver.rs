@@ -129,8 +129,11 @@ impl Connection {
     pub(super) fn on_send(&mut self, position: u64, packet_id: PacketId, delivery: &Delivery) {
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.sent_position = hosted.sent_position.max(position);
+            hosted.lookahead.assigned(delivery);
             if hosted.is_paced {
-                let delivery = if hosted.resend.is_empty() {
+                // The lookahead is limited in bytes, but the window for withheld messages is not.
+                let is_bounded = hosted.lookahead.is_active() && hosted.withheld.is_none();
+                let delivery = if hosted.resend.is_empty() || is_bounded {
                     delivery.clone()
                 } else {
                     by_reference(delivery)

@@ -8,6 +8,7 @@ use session::{Resend, Session};
 
 use crate::connection::ack_delay::AckDelay;
 use crate::connection::capabilities::Stall;
+use crate::connection::window::Lookahead;
 use crate::connection::withheld::Withheld;
 use crate::delivery::incarnation::LocalIncarnation;
 
@@ -33,6 +34,10 @@ pub(super) struct HostedSession {
     pub(super) window: u16,
     /// Whether the shard's window may exceed `window`. Every message then passes through `resend`.
     pub(super) is_paced: bool,
+    /// By how much the shard's window exceeds `window`.
+    pub(super) extra_window: u16,
+    /// The packet IDs that the shard assigns ahead for a fast consumer.
+    pub(super) lookahead: Lookahead,
     /// The backlog that an ACL change has denied.
     pub(super) withheld: Option<Box<Withheld>>,
     /// The highest position that an earlier connection may have sent.

@@ -9,12 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codec::{PacketId, Qos, TopicName};
-use raft_store::{Acknowledgement, Command, Machine, ShardId, model::command};
+use raft_store::Acknowledgement;
 use session::{Body, Delivery, DropCause, Resend};
 use tokio::time::Instant;
 
 use crate::access::acl::{EarlierRights, Withholding};
-use crate::cluster::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::session_store::{HostedSession, SessionStore};
@@ -41,8 +40,8 @@ pub(super) struct Withheld {
     messages: BTreeMap<PacketId, WithheldMessage>,
     /// The end of the grace period of each of `messages`.
     deadlines: BTreeSet<(Instant, PacketId)>,
-    /// By how much the shard's window was widened.
-    extra_window: usize,
+    /// By how much the shard's window was widened for `messages`.
+    pub(super) extra_window: usize,
     /// The number of `messages` that are withheld without a known change.
     assumed: usize,
     search: QueueSearch,
@@ -73,6 +72,10 @@ impl Withheld {
         })
     }
 
+    pub(super) fn has_messages(&self) -> bool {
+        !self.messages.is_empty()
+    }
+
     /// Forgets a message that the client acknowledges, having received it on an earlier connection.
     pub(super) fn acknowledged(&mut self, acknowledgement: Acknowledgement) {
         let (packet_id, qos) = match acknowledgement {
@@ -91,7 +94,7 @@ impl Withheld {
 
     /// Returns the extra window that lets allowed messages pass the withheld ones. It runs ahead of
     /// their number, so that a long backlog takes few log entries.
-    fn wanted_extra_window(&self) -> usize {
+    pub(super) fn wanted_extra_window(&self) -> usize {
         let withheld = self.messages.len();
         if withheld > 0 && withheld <= self.extra_window {
             return self.extra_window;
@@ -155,11 +158,11 @@ impl Connection {
             is_assumed,
         };
         withheld.assumed = withheld.assumed.saturating_add(usize::from(is_assumed));
+        let is_first = !withheld.has_messages();
         withheld.messages.insert(packet_id, message);
         withheld.deadlines.insert((until, packet_id));
-        if !hosted.is_paced {
-            hosted.is_paced = true;
-            hosted.resent.extend(self.owed.packet_ids());
+        hosted.pace(self.owed.packet_ids());
+        if is_first {
             tracing::info!(
                 client_id = client.client_id.as_str(),
                 "withholding queued messages denied by an ACL change"
@@ -204,14 +207,19 @@ impl Connection {
             });
     }
 
-    /// Returns when [`Self::advance_withheld`] is next due.
-    pub(super) fn withheld_until(&self) -> Option<Instant> {
+    /// Returns when [`Self::advance_withheld`] or [`Self::review_lookahead`] is next due.
+    pub(super) fn window_review_at(&self) -> Option<Instant> {
         let SessionStore::Hosted(hosted) = &self.session_store else {
             return None;
         };
-        let withheld = hosted.withheld.as_ref()?;
-        let (until, _) = *withheld.deadlines.first()?;
-        Some(withheld.search.resume_at.map_or(until, |at| at.min(until)))
+        let for_withheld = hosted.withheld.as_ref().and_then(|withheld| {
+            let (until, _) = *withheld.deadlines.first()?;
+            Some(withheld.search.resume_at.map_or(until, |at| at.min(until)))
+        });
+        for_withheld
+            .into_iter()
+            .chain(hosted.lookahead.review_at())
+            .min()
     }
 
     /// Sends restored messages, drops those whose grace period has ended, and adjusts the window.
@@ -239,34 +247,6 @@ impl Connection {
             .first()
             .filter(|(until, _)| *until <= self.arrived)?;
         Some((packet_id, withheld.remove(packet_id)?))
-    }
-
-    fn adjust_window(&mut self) {
-        let SessionStore::Hosted(HostedSession {
-            withheld: Some(withheld),
-            window,
-            ..
-        }) = &mut self.session_store
-        else {
-            return;
-        };
-        // If nothing is allowed, the backlog may as well stay in the queue.
-        let wanted = if self.client.rights.may_receive_some() {
-            withheld.wanted_extra_window()
-        } else {
-            0
-        };
-        if wanted == withheld.extra_window || !sets_windows(&self.broker, self.client.shard) {
-            return;
-        }
-        withheld.extra_window = wanted;
-        let command = Command::SetWindow(command::SetWindow {
-            client_id: self.client.client_id.clone(),
-            epoch: self.client.epoch,
-            window: window.saturating_add(u16::try_from(wanted).unwrap_or(u16::MAX)),
-        });
-        let tag = self.tag();
-        self.command(self.client.shard, tag, &command);
     }
 
     /// Drops a message that has expired before it was sent, and returns whether it has
@@ -299,12 +279,6 @@ impl Connection {
             withheld.earlier(&self.client).denied(&stored.message.topic)
         }
     }
-}
-
-/// Returns whether the cluster version allows widening a window.
-fn sets_windows(broker: &Broker, shard: ShardId) -> bool {
-    let shard = broker.shards.shard(shard);
-    shard.is_some_and(|shard| shard.with_machine(Machine::sets_windows))
 }
 
 /// Returns a copy that does not keep the message in memory.

@@ -10,9 +10,10 @@ use std::time::Duration;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use super::{Withheld, sets_windows};
+use super::Withheld;
 use crate::connection::Connection;
 use crate::connection::session_store::{HostedSession, SessionStore};
+use crate::connection::window::sets_windows;
 use crate::metrics::causes::LossCause;
 
 /// The number of queued messages that are examined before yielding to other tasks.
