@@ -76,6 +76,7 @@ impl Broker {
                 self.lease.is_held() && !self.is_impaired() && self.drain.stage() == Stage::Serving
             } else {
                 !self.heard.reachable_for(*node).is_zero()
+                    && self.shards.dialer().failing_for(*node).is_none()
                     && !leaving.contains(node)
                     && !self.reports.is_starting(*node)
                     && !self.reports.is_impaired(*node)

@@ -1,10 +1,11 @@
 //! The gauges of one shard.
 
 use super::{Shard, node_of};
+use crate::transport::dialer::Dialer;
 
 impl Shard {
     /// Updates the gauges of this shard.
-    pub(crate) fn report(&self) {
+    pub(crate) fn report(&self, dialer: &Dialer) {
         let shard = self.id.to_string();
         let gauge = |name: &'static str, value: u64| {
             #[expect(clippy::cast_precision_loss, reason = "a gauge; exact below 2^53")]
@@ -29,10 +30,9 @@ impl Shard {
             metrics::gauge!("holdfast_pending_work", "shard" => shard.clone(), "kind" => kind)
                 .set(pending as f64);
         }
-        gauge(
-            "holdfast_raft_has_leader",
-            u64::from(self.has_working_leader()),
-        );
+        // A follower also hears from a leader that has lost its quorum.
+        let has_leader = self.has_working_leader() && self.connects_to_quorum(dialer);
+        gauge("holdfast_raft_has_leader", u64::from(has_leader));
     }
 
     /// Updates the gauges for the snapshot index and, on the leader, for the lag of each follower.

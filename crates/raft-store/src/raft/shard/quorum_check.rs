@@ -74,7 +74,7 @@ impl Shard {
         }
     }
 
-    fn connects_to_quorum(&self, dialer: &Dialer) -> bool {
+    pub(super) fn connects_to_quorum(&self, dialer: &Dialer) -> bool {
         let connects =
             |voter: &&ReplicaId| **voter == self.own || dialer.failing_for(voter.node()).is_none();
         let is_quorum = |voters: &BTreeSet<ReplicaId>| {

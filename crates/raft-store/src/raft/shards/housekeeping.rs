@@ -86,7 +86,7 @@ impl Housekeeping {
             shards.adopt_committed_history().await;
             self.free_disk_space().await;
             for shard in shards.iter() {
-                shard.report();
+                shard.report(shards.dialer());
                 self.balancer.check(shard, &shards).await;
                 self.compact_log(shard).await;
             }
