@@ -31,7 +31,7 @@ async fn with_backlog(cluster: &Cluster, filter: &str, qos: Qos, count: u64) -> 
 
 async fn in_flight(cluster: &Cluster) -> u64 {
     let session = ask_json(cluster.admin(2), &["sessions", "show", "backend"]).await;
-    session["session"]["in_flight"]
+    session["client"]["session"]["in_flight"]
         .as_u64()
         .unwrap_or_else(|| panic!("{session}"))
 }

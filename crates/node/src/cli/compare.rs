@@ -202,7 +202,7 @@ mod tests {
 
     fn shard(index: u64, results: &[&str]) -> Vec<ReplicaResult> {
         let checked = |result| json!({ "index": index, "hash": null, "result": result });
-        replica_results(response(results.iter().map(checked)).unwrap())
+        replica_results(&response(results.iter().map(checked)).unwrap())
     }
 
     #[test]

@@ -95,7 +95,7 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             for warning in config
                 .acl
                 .iter()
-                .flat_map(|rule| crate::config::topic_warnings(&rule.topics))
+                .flat_map(|rule| config::topic_warnings(&rule.topics))
             {
                 super::confirm::warn(&warning);
             }

@@ -37,7 +37,7 @@ pub(super) struct HostedSession {
     /// By how much the shard's window exceeds `window`.
     pub(super) extra_window: u16,
     /// The packet IDs that the shard assigns ahead for a fast consumer.
-    pub(super) lookahead: Lookahead,
+    pub(super) lookahead: Box<Lookahead>,
     /// The backlog that an ACL change has denied.
     pub(super) withheld: Option<Box<Withheld>>,
     /// The highest position that an earlier connection may have sent.

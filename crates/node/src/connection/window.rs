@@ -143,7 +143,7 @@ impl Connection {
             && !filters().iter().any(TopicFilter::is_shared)
         {
             lookahead.size = grown.min(LOOKAHEAD_BYTES_MAX / average_bytes.max(1));
-            count::threshold_reached(Threshold::LookaheadAcks);
+            count::reached(Threshold::LookaheadAcks);
             hosted.pace(self.owed.packet_ids());
         }
     }

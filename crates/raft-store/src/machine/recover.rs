@@ -10,7 +10,7 @@ use session::{DeliveryPhase, Session, SessionParts};
 
 use super::Machine;
 use super::handover::TakenFrom;
-use super::steps::StorageSizes;
+use super::steps::WorkBudget;
 use crate::model::command::{Effect, OutboxProgress, OutboxTarget, Recover, Response};
 use crate::model::ids::{NodeId, ShardId};
 use crate::model::state::StateKey;
@@ -25,7 +25,7 @@ impl Machine {
     /// Recovers this shard for a cluster of only the given members.
     pub(super) fn recover(&mut self, recover: Recover, effects: &mut Vec<Effect>) -> Response {
         // Recovery must leave no connection open, and no client is waiting.
-        self.budget = StorageSizes::UNLIMITED;
+        self.budget = WorkBudget::UNLIMITED;
         self.close_ended_connections(effects);
         let live = self.nodes.iter().filter(|(_, known)| !known.down);
         let live = live.map(|(node, known)| (*node, known.incarnation));

@@ -235,6 +235,32 @@ async fn a_node_without_a_quorum_reports_no_leader_and_stops_promptly() {
 }
 
 #[tokio::test]
+async fn a_follower_reports_no_leader_if_only_a_minority_remains() {
+    let name = "a_follower_reports_no_leader_if_only_a_minority_remains";
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            nodes: 5,
+            ..options()
+        },
+    )
+    .await;
+    balance_leaders(&cluster).await;
+    for node in [3, 4, 5] {
+        cluster.kill(node);
+    }
+    for node in [1, 2] {
+        wait_until("the shard has no leader", READY_WITHIN, async || {
+            cluster
+                .reported(node, "holdfast_raft_has_leader", ("shard", "0"))
+                .await
+                == Some(0.0)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_secret_that_only_some_nodes_have_is_reported_before_a_restart() {
     let name = "a_secret_that_only_some_nodes_have_is_reported_before_a_restart";
     let directory = tempfile::tempdir().unwrap();

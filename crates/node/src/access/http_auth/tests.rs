@@ -188,9 +188,7 @@ fn the_other_spellings_of_emqx_are_accepted() {
     let body = r#"{"result":"allow","is_superuser":0,"acl":[
         {"permission":"allow","action":"all","topics":["a","eq b"],"retain":"all","qos":"0,1"}]}"#;
     let admission = interpret(Emqx, "c1", (200, body)).unwrap();
-    let qos = [codec::Qos::AtMostOnce, codec::Qos::AtLeastOnce]
-        .into_iter()
-        .collect();
+    let qos = [Qos::AtMostOnce, Qos::AtLeastOnce].into_iter().collect();
     assert_eq!(admission.rules.len(), 2);
     assert!(
         admission
