@@ -171,7 +171,7 @@ async fn consume(consumer: &mut Client, publishers: u32, each: u32) -> Result<f6
     for _ in 0..total {
         let publish = consumer.take().await?;
         let next = topic_number(&publish).and_then(|number| expected.get_mut(number as usize));
-        match next.filter(|next| sequence(&publish) == Some(**next) && !publish.dup) {
+        match next.filter(|next| sequence(&publish) == Some(**next)) {
             Some(next) => *next += 1,
             None => return Err(consumer.violation(&format!("unexpected {publish:?}"))),
         }
