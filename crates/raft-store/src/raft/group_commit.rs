@@ -2,8 +2,8 @@
 //! the next entry.
 //!
 //! An entry costs about a hundred times as much as a command in it: replication to each follower, a
-//! share of an fsync on each node, and task wake-ups. So each shard has at most two entries in
-//! flight, and the batches of all proposers share the next one. A single batch is sent immediately;
+//! share of an fsync on each node, and task wake-ups. So each shard has one entry in flight at a
+//! time, and the batches of all proposers share the next one. A single batch is sent immediately;
 //! after a large entry, the next one waits until it has grown ([`Linger`]).
 //!
 //! The queue is bounded: each proposer has one batch in flight, and a batch whose sender has

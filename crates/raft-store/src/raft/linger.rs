@@ -24,10 +24,6 @@ const LARGE: usize = 64;
 const LINGER_MAX: Duration = Duration::from_millis(8);
 /// Interval between entries while several nodes contribute to each: two or three commits.
 const GAP: Duration = Duration::from_millis(3);
-/// Entries overlap only if even the fastest recent one took this long, which load alone rarely causes.
-const OVERLAP_FROM: Duration = Duration::from_millis(3);
-/// The fastest duration rises by this fraction of the difference to each slower one.
-const FASTEST_RISE_DIVISOR: u32 = 64;
 
 /// The size of an actual or prospective entry.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,14 +34,12 @@ pub(crate) struct Load {
     pub(crate) sources: usize,
 }
 
-/// The batching state of one sequence of batches.
+/// The batching state of one sequence of batches, of which one is in flight at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Linger {
     /// The larger weight of the last two batches.
     recent_weight: usize,
     last: Load,
-    /// The shortest recent duration of a batch.
-    fastest: Duration,
     /// The deadlines for waiting for more sources, and for more weight.
     until: Option<(Instant, Instant)>,
 }
@@ -60,8 +54,6 @@ impl Linger {
         // The steps of QoS 2 alternate between heavy and light ones.
         self.recent_weight = self.last.weight.max(load.weight);
         self.last = load;
-        let rise = took.saturating_sub(self.fastest).min(2 * OVERLAP_FROM) / FASTEST_RISE_DIVISOR;
-        self.fastest = took.min(self.fastest + rise);
         let sources_until = now + GAP.saturating_sub(took);
         self.until = Some((sources_until, now + took.min(LINGER_MAX)));
     }
@@ -78,11 +70,6 @@ impl Linger {
         let sources = (lacks_sources && now < sources_until).then_some(sources_until);
         let weight = (lacks_weight && now < weight_until).then_some(weight_until);
         sources.max(weight)
-    }
-
-    /// Returns how long after one entry the next may be sent without waiting for it, if at all.
-    pub(crate) fn spacing(&self) -> Option<Duration> {
-        (self.fastest >= OVERLAP_FROM).then_some(self.fastest / 3)
     }
 
     /// Returns the weight that ends a wait.
@@ -105,7 +92,6 @@ impl Linger {
         Self {
             recent_weight: weight,
             last: Load { weight, sources: 1 },
-            fastest: Duration::ZERO,
             until: Some((until, until)),
         }
     }
@@ -157,19 +143,5 @@ mod tests {
         // After an entry from a single node, there is no wait for other nodes.
         linger.record_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
-    }
-
-    #[test]
-    fn entries_overlap_only_while_every_commit_is_slow() {
-        let mut linger = Linger::default();
-        let mut spacing_after = |times_ms: &[u64]| {
-            for took_ms in times_ms.repeat(100) {
-                linger.record(Load::default(), Duration::from_millis(took_ms));
-            }
-            linger.spacing()
-        };
-        assert_eq!(spacing_after(&[1, 50, 50, 50, 50]), None);
-        assert!(spacing_after(&[6]).is_some_and(|it| it <= Duration::from_millis(2)));
-        assert_eq!(spacing_after(&[1]), None);
     }
 }
