@@ -14,7 +14,10 @@ use crate::delivery::incarnation::LocalIncarnation;
 
 /// The session of one connection.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "one per connection, and read for every message")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one per connection, and read for every message"
+)]
 pub(super) enum SessionStore {
     /// Replicated in the client's shard.
     Hosted(HostedSession),
