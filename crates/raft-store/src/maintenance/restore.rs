@@ -76,7 +76,7 @@ pub async fn restore(
 /// Installs the contents of a backup as the state of the shards.
 fn fill(opened: &Opened, backup: impl Read) -> Result<(), BackupError> {
     let mut reception = None;
-    backup::read(backup, crate::UnknownRows::Reject, |shard, part| {
+    backup::read(backup, backup::UnknownRows::Reject, |shard, part| {
         let replica = opened.replicas.get(usize::from(shard.0));
         let (_, replica) = replica.ok_or(BackupDamage::UnexpectedShard(shard))?;
         match (part, &mut reception) {

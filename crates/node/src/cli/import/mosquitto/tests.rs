@@ -118,10 +118,10 @@ fn a_tls_bridge_is_converted() {
 #[test]
 fn a_bridge_keeps_its_addresses_version_and_limits() {
     let (loaded, _, _) = converted(
-        "connection c\naddresses a:1 b\ntopic \"living room/#\" both\nbridge_alpn x\nbridge_max_packet_size 900\nbridge_outgoing_retain false",
+        "connection c\naddresses a:1 example.com\ntopic \"living room/#\" both\nbridge_alpn x\nbridge_max_packet_size 900\nbridge_outgoing_retain false",
     );
     let bridge = &loaded.config.bridges[0];
-    assert_eq!(bridge.fallback_urls[0].expose(), "mqtt://b:1883");
+    assert_eq!(bridge.fallback_urls[0].expose(), "mqtt://example.com:1883");
     assert_eq!(bridge.topics[0].filter, "living room/#");
     assert_eq!(bridge.version, codec::ProtocolVersion::V311);
     let limits = (
@@ -167,8 +167,8 @@ fn values_are_read_as_mosquitto_reads_them() {
         ),
         ("max_queued_bytes 10", "queue_max_bytes = 1048576"),
         (
-            "connection c\naddress h:1 # hub\nbridge_capath /etc/ssl\ntopic # out 1 # all",
-            "mqtts://h:1",
+            "connection c\naddress example.com:1 # hub\nbridge_capath /etc/ssl\ntopic # out 1 # all",
+            "mqtts://example.com:1",
         ),
     ] {
         let (_, toml, _) = converted(text);
