@@ -5,7 +5,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos};
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, skip};
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, skip, wait_until,
+};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::task::JoinSet;
@@ -41,6 +43,17 @@ async fn fill(cluster: &Cluster) {
             .await;
         client.disconnect().await;
     }
+    // Until a disconnection is committed, new messages are in flight instead of queued.
+    wait_until("all sessions are offline", STEP_TIMEOUT, async || {
+        let mut offline = 0.0;
+        for node in cluster.ids() {
+            offline += cluster
+                .metric(node, "holdfast_sessions", ("state", "disconnected"))
+                .await;
+        }
+        offline > 59.5
+    })
+    .await;
     let mut source = publisher(cluster, 3, "source", ProtocolVersion::V5).await;
     let few = payloads("m", 0..3);
     publish_all(&mut source, Qos::AtLeastOnce, "for/markup", &few).await;

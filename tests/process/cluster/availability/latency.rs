@@ -221,12 +221,11 @@ async fn a_node_without_a_quorum_reports_no_leader_and_stops_promptly() {
             == Some(0.0)
     })
     .await;
-    assert!(
-        command(&cluster, 1, "status")
-            .await
-            .out
-            .contains("no quorum on node 1")
-    );
+    wait_until("the status reports it", READY_WITHIN, async || {
+        let status = command(&cluster, 1, "status").await;
+        status.out.contains("no quorum on node 1")
+    })
+    .await;
     for list in ["users list", "rules list"] {
         assert_eq!(command(&cluster, 1, list).await.code, 4, "{list}");
     }
