@@ -1,5 +1,5 @@
 //! The session of a bridge in this cluster. It queues outgoing messages even if the remote broker
-//! has never been reached, and does not expire while the bridge is configured.
+//! has never been reached, and each connection attempt restarts its expiry interval.
 
 use std::convert::Infallible;
 use std::sync::Arc;
