@@ -658,6 +658,29 @@ tests:
       - eval_time: 20m
         alertname: HoldfastLinkSlow
         exp_alerts: []
+  - name: HoldfastMemberStalled (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_shared_members_stalled{job="holdfast",instance="n1:8080"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastMemberStalled
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
+            exp_annotations:
+              summary: 'A member of a shared subscription on n1:8080 has stopped acknowledging'
+              description: 'The messages that it has received wait until it responds or is disconnected.'
+              runbook: docs/operations/alerts.md#holdfastmemberstalled
+  - name: HoldfastMemberStalled (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_shared_members_stalled{job="holdfast",instance="n1:8080"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastMemberStalled
+        exp_alerts: []
   - name: HoldfastBridgeDown (warning) fires
     interval: 1m
     input_series:

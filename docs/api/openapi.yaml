@@ -1685,6 +1685,136 @@ paths:
           $ref: '#/components/responses/Unavailable'
         '504':
           $ref: '#/components/responses/TimedOut'
+  /api/v1/groups:
+    get:
+      operationId: listGroups
+      tags: [sessions]
+      summary: List the shared subscriptions with their backlogs and members
+      description: Requires the `viewer` role.
+      parameters:
+        - name: filter
+          in: query
+          description: Only the group with exactly this filter.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: The groups, ordered by filter.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  groups:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/Group'
+                  incomplete:
+                    $ref: '#/components/schemas/Incomplete'
+                  next_cursor:
+                    type: string
+                required: [groups, incomplete]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+    post:
+      operationId: declareGroup
+      tags: [sessions]
+      summary: Declare a group, or change the limits of its queue
+      description: Requires the `admin` role.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                filter:
+                  type: string
+                  description: A shared subscription, with its `$share/` prefix.
+                  pattern: ^\$share/[a-z]{1,8}/[a-z]{1,8}(/#)?$
+                max_messages:
+                  type: [integer, 'null']
+                  minimum: 1
+                  maximum: 4294967295
+                max_bytes:
+                  type: [integer, 'null']
+                  minimum: 1
+                  maximum: 9007199254740991
+              required: [filter]
+              additionalProperties: false
+      responses:
+        '200':
+          description: The change is in effect.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  declared:
+                    type: boolean
+                required: [declared]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/NotJson'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+    delete:
+      operationId: removeGroup
+      tags: [sessions]
+      summary: Remove the declaration of a group
+      description: Its queued messages go to the members, or are dropped if there are none. Requires the `admin` role.
+      parameters:
+        - name: filter
+          in: query
+          required: true
+          description: A shared subscription, with its `$share/` prefix.
+          schema:
+            type: string
+            pattern: ^\$share/[a-z]{1,8}/[a-z]{1,8}(/#)?$
+      responses:
+        '200':
+          description: The change is in effect.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  declared:
+                    type: boolean
+                required: [declared]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
   /api/v1/bridges:
     get:
       operationId: listBridges
@@ -2905,6 +3035,11 @@ components:
           type: object
           additionalProperties:
             type: string
+        group_members:
+          description: The node's members of shared subscriptions that have a clean session or are stalled.
+          type: array
+          items:
+            $ref: '#/components/schemas/GroupMember'
         bridges:
           description: The bridges in the node's configuration.
           type: array
@@ -3257,6 +3392,52 @@ components:
                     maxItems: 2
               required: [message_expiry_interval_s, content_type, response_topic, correlation_data_base64, user_properties]
           required: [properties]
+    Group:
+      type: object
+      properties:
+        filter:
+          type: string
+        declared:
+          type: [object, 'null']
+          description: The limits of the group's queue. Null unless it is declared.
+          properties:
+            max_messages:
+              type: [integer, 'null']
+            max_bytes:
+              type: [integer, 'null']
+          required: [max_messages, max_bytes]
+        messages:
+          type: integer
+          description: The messages that no member has acknowledged.
+        oldest_age_s:
+          type: [integer, 'null']
+          description: The age of the oldest stored message, at most the uptime of the responding node.
+        members:
+          type: array
+          description: Up to 100 members. Stalled ones come first, then those with the most messages.
+          items:
+            $ref: '#/components/schemas/GroupMember'
+        members_connected:
+          type: integer
+      required: [filter, declared, messages, oldest_age_s, members, members_connected]
+    GroupMember:
+      type: object
+      properties:
+        group:
+          type: string
+        client_id:
+          type: string
+        state:
+          type: string
+          enum: [connected, stalled, offline]
+        node:
+          type: [integer, 'null']
+        is_persistent:
+          type: boolean
+        messages:
+          type: integer
+          description: Its unacknowledged messages, including those of its other subscriptions.
+      required: [group, client_id, state, node, is_persistent, messages]
     Bridge:
       type: object
       properties:
@@ -3301,6 +3482,7 @@ components:
             - history_conflict
             - link_broken
             - link_slow
+            - member_stalled
             - messages_lost
             - node_down
             - node_idle

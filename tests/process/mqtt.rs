@@ -13,3 +13,4 @@ mod shared_strategy;
 pub(crate) mod smoke;
 mod visibility;
 mod wills;
+mod work_queues;

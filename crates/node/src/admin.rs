@@ -21,6 +21,7 @@ mod cursor;
 mod dashboard;
 mod events;
 pub(crate) mod gauges;
+mod groups;
 mod import;
 mod listener;
 mod members;

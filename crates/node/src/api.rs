@@ -51,6 +51,9 @@
 //! | `GET /sessions/{id}/subscriptions` | | [`sessions::SubscriptionPage`] |
 //! | `GET /subscriptions` | | [`sessions::SubscriptionPage`] |
 //! | `GET /topics/match` | | [`sessions::SubscriptionPage`] |
+//! | `GET /groups` | | [`groups::GroupPage`] |
+//! | `POST /groups` | [`groups::NewGroup`] | [`groups::GroupChanged`] |
+//! | `DELETE /groups` | | [`groups::GroupChanged`] |
 //! | `POST /publish` | [`messages::NewMessage`] | [`messages::Published`] |
 //! | `GET /retained` | | [`messages::RetainedPage`] |
 //! | `GET /retained/{topic}` | | [`messages::RetainedMessage`] |
@@ -78,6 +81,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod events;
+pub(crate) mod groups;
 pub(crate) mod messages;
 pub(crate) mod nodes;
 pub(crate) mod probes;

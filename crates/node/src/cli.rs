@@ -10,6 +10,7 @@ mod drain;
 mod duration;
 mod error;
 mod execute;
+mod groups;
 mod hash_password;
 mod import;
 mod list;
@@ -123,6 +124,8 @@ enum Command {
     Sessions(sessions::SessionsArguments),
     /// List the subscriptions of all clients.
     Subscriptions(sessions::SubscriptionsArguments),
+    /// Show the backlogs of shared subscriptions, and declare groups.
+    Groups(groups::GroupsArguments),
     /// Find the subscriptions that match a topic.
     Topics(sessions::TopicsArguments),
     /// List, show or delete retained messages.

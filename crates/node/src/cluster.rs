@@ -13,6 +13,7 @@ pub(crate) mod fault_tolerance;
 pub(crate) mod fences;
 pub(crate) mod former_wills;
 pub(crate) mod gossip;
+pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod heartbeat;
 pub(crate) mod histories;

@@ -357,6 +357,7 @@ impl Connection {
         self.arrived = Instant::now();
         let held = self.broker.lease.is_held();
         self.refresh_policy()?;
+        self.return_unsent_shared()?;
         if self.wants_mail(held) {
             self.take_mail()?;
         }

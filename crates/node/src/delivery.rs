@@ -11,6 +11,7 @@ pub(crate) mod former_wills;
 pub(crate) mod incarnation;
 pub(crate) mod mail;
 pub(crate) mod mailbox;
+pub(crate) mod member_load;
 pub(crate) mod paused_publishers;
 pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;

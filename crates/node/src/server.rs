@@ -39,6 +39,7 @@ use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
 use crate::cluster::epochs::{Epochs, record_epochs};
+use crate::cluster::groups::{Groups, mover, stalls};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::heartbeat;
 use crate::cluster::histories::{self, Histories};
@@ -325,14 +326,14 @@ impl Server {
             }
         }
         for shard in shards() {
-            self.tasks
-                .spawn(outbox::place_unplaced(Arc::clone(broker), shard));
+            self.tasks.spawn(mover::run(Arc::clone(broker), shard));
             self.tasks
                 .spawn(wills::publish_due(Arc::clone(broker), shard));
             self.tasks.spawn(steps::run(Arc::clone(broker), shard));
             self.tasks
                 .spawn(message_expiry::run(Arc::clone(broker), shard));
         }
+        self.tasks.spawn(stalls::watch(Arc::clone(broker)));
         self.tasks.spawn(outbox::report_taken(Arc::clone(broker)));
         self.tasks.spawn(outbox::watch_bound(Arc::clone(broker)));
     }
@@ -425,6 +426,7 @@ fn broker(
         partitions: Partitions::default(),
         histories: Histories::default(),
         bridges: Bridges::default(),
+        groups: Groups::default(),
         visibility: Arc::new(visibility),
         pressure: Pressure::new(buffers_max),
         limits,

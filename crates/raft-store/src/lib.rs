@@ -86,10 +86,10 @@ pub mod proto {
 }
 
 pub use machine::{
-    Applied, BodyLookup, DueSession, DueWill, ExpiryScan, FormerWill, LaterReplica, Machine,
-    OutboxMarks, Outline, PendingWork, QueueExtent, ReadError, RetainedLookup, RetainedPage,
-    SessionTally, SessionView, StateError, StoredSession, SubscriberView, Tables, VisitRow,
-    WillOrigin,
+    Applied, BodyLookup, DueSession, DueWill, ExpiryScan, FormerWill, GroupView, LaterReplica,
+    Machine, MemberView, OutboxMarks, Outline, PendingWork, QueueExtent, ReadError, RetainedLookup,
+    RetainedPage, SessionTally, SessionView, SharedItem, StateError, StoredSession, SubscriberView,
+    Tables, VisitRow, WillOrigin, group_queue_id, is_group_queue,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{

@@ -60,6 +60,7 @@ mod catch_up;
 mod digest;
 mod expiry;
 mod fan_out;
+mod groups;
 mod growth;
 mod handover;
 mod import;
@@ -97,6 +98,7 @@ pub use applied::Applied;
 pub use bodies::BodyLookup;
 pub use catch_up::Outline;
 pub use expiry::ExpiryScan;
+pub use groups::{GroupView, MemberView, SharedItem, group_queue_id, is_group_queue};
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
@@ -446,6 +448,7 @@ impl Machine {
             Command::ExpireMessages { client_id, from } => {
                 self.expire_messages(&client_id, from, effects)
             }
+            Command::MoveShared(order) => self.move_shared(&order, effects),
             Command::SetWindow(set) => self.set_window(&set, effects),
             Command::Fence { client_id, epoch } => self.fence(client_id, epoch),
             Command::FenceEnd { client_id, epoch } => self.fence_end(&client_id, epoch),

@@ -159,6 +159,11 @@ impl<K: Ord + Clone, V> SharedTable<K, V> {
             .map(|(filter, ())| filter)
     }
 
+    /// Iterates over the members of all groups, each once, in the order of `K`.
+    pub fn all_members(&self) -> impl Iterator<Item = &K> {
+        self.filters.keys()
+    }
+
     /// Returns the number of memberships across all groups. O(1).
     #[must_use]
     pub fn len(&self) -> usize {

@@ -53,6 +53,13 @@ pub struct Strategies {
 }
 
 impl Strategies {
+    /// Returns the strategy of the group `filter`.
+    #[must_use]
+    pub fn of(&self, filter: &TopicFilter) -> Strategy {
+        let own = filter.share().and_then(|(name, _)| self.by_name.get(&name));
+        *own.unwrap_or(&self.default)
+    }
+
     /// Returns the key that ties a message to one member of the group `filter`; `None` for round
     /// robin.
     #[must_use]
@@ -62,8 +69,7 @@ impl Strategies {
         publisher: &ClientId,
         topic: &TopicName,
     ) -> Option<Affinity> {
-        let own = filter.share().and_then(|(name, _)| self.by_name.get(&name));
-        match own.unwrap_or(&self.default) {
+        match self.of(filter) {
             Strategy::Turns => None,
             Strategy::Publisher => Some(Affinity(hash(publisher.as_str().as_bytes()))),
             Strategy::Topic => Some(Affinity(hash(topic.as_bytes()))),

@@ -308,6 +308,10 @@ impl Outbound {
         Some((position, self.in_flight.get_mut(&position)?))
     }
 
+    pub(crate) fn skip_positions(&mut self, count: u64) {
+        self.next_position = self.next_position.saturating_add(count);
+    }
+
     fn take_position(&mut self) -> u64 {
         let position = self.next_position;
         // 2^63 positions are never exhausted; saturating keeps replicated code from panicking.

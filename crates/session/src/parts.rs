@@ -203,7 +203,8 @@ pub enum PartsError {
 
 impl SessionMeta {
     /// Returns the maximum number of in-flight messages, or `None` if disconnected.
-    pub(crate) fn window(&self) -> Option<u16> {
+    #[must_use]
+    pub fn window(&self) -> Option<u16> {
         let window = self.limits.window(self.client_receive_maximum);
         self.connection.is_connected().then_some(window)
     }

@@ -153,6 +153,11 @@ impl Session {
         window.is_some_and(|window| self.inflight_len() < usize::from(window))
     }
 
+    /// Records that the owner has removed `count` deliveries from the front of the backlog.
+    pub fn skip_backlog(&mut self, count: u64) {
+        self.outbound.skip_positions(count);
+    }
+
     /// Removes the newest queued delivery that the session holds, and returns it with its position.
     /// The owner must put it at the front of the backlog.
     pub fn take_newest_queued(&mut self) -> Option<(u64, Delivery)> {

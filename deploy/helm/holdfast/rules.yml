@@ -208,6 +208,15 @@ groups:
           summary: 'The round trip from {{ $labels.instance }} to node {{ $labels.peer }} exceeds 100 ms'
           description: 'If another node fails, every write waits for this link.'
           runbook: docs/operations/alerts.md#holdfastlinkslow
+      - alert: HoldfastMemberStalled
+        expr: 'holdfast_shared_members_stalled{job="holdfast"} > 0'
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A member of a shared subscription on {{ $labels.instance }} has stopped acknowledging'
+          description: 'The messages that it has received wait until it responds or is disconnected.'
+          runbook: docs/operations/alerts.md#holdfastmemberstalled
       - alert: HoldfastBridgeDown
         expr: 'max by (job, cluster, bridge, direction) (holdfast_bridge_up{job="holdfast"}) == 0'
         for: 1m

@@ -5,6 +5,7 @@
 //! total. Sessions are read in small batches, so no shard is blocked for long however many there
 //! are, and a scrape does no extra work.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,16 +15,19 @@ use raft_store::{Member, MemberTable, SessionTally, Shard};
 use crate::base::ticks;
 use crate::cluster::bridges;
 use crate::cluster::broker::Broker;
-use crate::metrics::sums;
+use crate::cluster::groups::backlog;
 use crate::metrics::{
     BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
     QUEUED_BYTES, QUEUED_MESSAGES, RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS,
     SHARED_GROUP_MEMBERS, SUBSCRIPTIONS,
 };
+use crate::metrics::{count, sums};
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of sessions read while a shard is locked, which takes tens of microseconds.
 const BATCH_SESSIONS: usize = 500;
+/// The number of shared subscriptions that get series of their own.
+const GROUPS_MAX: usize = 500;
 
 /// The totals of the shards that this node leads.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,6 +45,7 @@ struct Totals {
 /// Updates the gauges periodically. Never returns.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let mut tick = ticks::every(UPDATE_INTERVAL);
+    let mut known_groups = BTreeSet::new();
     loop {
         tick.tick().await;
         let mut totals = Totals::default();
@@ -55,11 +60,29 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         set_gauges(&totals);
         set_member_gauges(&broker.members());
+        set_group_gauges(&broker, &mut known_groups);
         for bridge in bridges::report(&broker) {
             if let Some(backlog) = bridge.backlog {
                 gauge!(BRIDGE_BACKLOG_MESSAGES, "bridge" => bridge.name).set(real_u64(backlog));
             }
         }
+    }
+}
+
+/// `known` has the groups with a series, which stays after the group is gone.
+fn set_group_gauges(broker: &Broker, known: &mut BTreeSet<String>) {
+    let groups = backlog::stored(broker);
+    for filter in groups.keys() {
+        if known.len() < GROUPS_MAX {
+            known.insert(filter.clone());
+        }
+    }
+    for filter in &*known {
+        let backlog = groups
+            .get(filter)
+            .map(|it| (it.messages, it.oldest_age_s.unwrap_or(0)));
+        let (messages, oldest_age_s) = backlog.unwrap_or_default();
+        count::groups::group_backlog(filter, messages, oldest_age_s);
     }
 }
 

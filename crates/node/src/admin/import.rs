@@ -8,7 +8,7 @@ use codec::{
     ClientId, Qos, RetainHandling, SubscriptionIdentifier, SubscriptionOptions, TopicFilter, Utf8,
 };
 use raft_store::model::command::{ImportSession, QueuedMessage};
-use raft_store::{Command, Refusal, Response as ShardResponse, Settings, StoredSession};
+use raft_store::{Command, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession};
 use session::Subscription;
 use tokio::time::timeout;
 
@@ -74,20 +74,29 @@ pub(super) async fn session(
             store(broker, &local, import).await?
         }
     };
+    wait_until_visible(broker, &local, shard).await?;
+    ok(SessionImported { created })
+}
+
+/// Waits until all nodes route to the subscriptions that were just stored in `shard`.
+pub(super) async fn wait_until_visible(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    shard: ShardId,
+) -> Result<(), Problem> {
     // The response to an entry arrives before the entry counts as seen. After the next entry, it
     // does.
-    propose(&local, shard, &Command::Barrier).await?;
+    propose(local, shard, &Command::Barrier).await?;
     let seen = timeout(VISIBILITY_TIMEOUT, broker.wait_until_in_force(shard)).await;
     seen.map_err(|_elapsed| {
         Problem::unavailable(
             "timed out waiting for all nodes to see the session: retry the request",
         )
-    })?;
-    ok(SessionImported { created })
+    })
 }
 
 /// Proposes the import. Returns false if the session exists, or its queue ends at another position.
-async fn store(
+pub(super) async fn store(
     broker: &Broker,
     local: &LocalIncarnation,
     import: ImportSession,
@@ -228,15 +237,7 @@ fn validate(
         subscriptions,
         mqtt.subscriptions_max.into(),
     )?;
-    if let Some(resource) = broker.shortage(SessionKind::Hosted) {
-        resource.count_rejection(overload::Request::Import);
-        return Err(Problem::conflict(resource.advice()));
-    }
-    if broker.admit_session(&client_id).is_err() {
-        return Err(Problem::conflict(
-            "the cluster has reached limits.sessions_max: raise the limit",
-        ));
-    }
+    admit(broker, &client_id)?;
     let owner = body.user.as_deref().map(Utf8::try_from).transpose();
     let expires_in_s = body.expires_in_s.unwrap_or(u32::MAX);
     let import = ImportSession {
@@ -302,4 +303,18 @@ fn identifier(value: u32) -> Result<SubscriptionIdentifier, Problem> {
             "invalid subscription identifier {value}: expected 1 to 268435455"
         ))
     })
+}
+
+/// Checks that the cluster has capacity for the session.
+pub(super) fn admit(broker: &Broker, client_id: &ClientId) -> Result<(), Problem> {
+    if let Some(resource) = broker.shortage(SessionKind::Hosted) {
+        resource.count_rejection(overload::Request::Import);
+        return Err(Problem::conflict(resource.advice()));
+    }
+    if broker.admit_session(client_id).is_err() {
+        return Err(Problem::conflict(
+            "the cluster has reached limits.sessions_max: raise the limit",
+        ));
+    }
+    Ok(())
 }

@@ -15,7 +15,8 @@ use super::authorization::{Access, Gate, guard};
 use super::problem::Problem;
 use super::{
     AdminState, alerts, backup, bridges, clients, cluster, comparison, config, dashboard, events,
-    import, members, probes, publish, retained, rules, sessions, subscriptions, trace, users,
+    groups, import, members, probes, publish, retained, rules, sessions, subscriptions, trace,
+    users,
 };
 use crate::api::users::Role;
 
@@ -109,6 +110,7 @@ fn read_routes() -> Vec<Route> {
             subscriptions::of_session,
         ),
         get("/api/v1/subscriptions", subscriptions::list),
+        get("/api/v1/groups", groups::list),
         get("/api/v1/topics/match", subscriptions::matching),
         get("/api/v1/retained", retained::list),
         get("/api/v1/retained/{topic}", retained::one),
@@ -147,6 +149,8 @@ fn write_routes() -> Vec<Route> {
         operate(delete, "/api/v1/clients/{id}", clients::kick),
         administer(put, "/api/v1/sessions/{id}", import::session),
         administer(delete, "/api/v1/sessions/{id}", sessions::purge),
+        administer(post, "/api/v1/groups", groups::declare),
+        administer(delete, "/api/v1/groups", groups::remove),
         operate(delete, "/api/v1/retained", retained::clear_matching),
         operate(delete, "/api/v1/retained/{topic}", retained::clear_one),
         operate(post, "/api/v1/publish", publish::publish),

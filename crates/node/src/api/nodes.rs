@@ -59,6 +59,9 @@ pub(crate) struct Node {
     /// The node's links to its peers. Absent in earlier releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) links: Vec<Link>,
+    /// The node's members of shared subscriptions that have a clean session or are stalled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) group_members: Vec<super::groups::GroupMember>,
     /// The bridges in the node's configuration. Absent in earlier releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bridges: Vec<super::bridges::Bridge>,

@@ -9,9 +9,9 @@ use clap_complete::Shell;
 use super::output::{OutputFormat, print_diagnostic, print_line, print_result};
 use super::run::RunArguments;
 use super::{
-    Arguments, CliError, Command, Failure, backup, check, compare, config, drain, hash_password,
-    import, members, monitor, mqtt, recover, reference, retained, rules, sessions, status, tls,
-    trace, upgrade, users,
+    Arguments, CliError, Command, Failure, backup, check, compare, config, drain, groups,
+    hash_password, import, members, monitor, mqtt, recover, reference, retained, rules, sessions,
+    status, tls, trace, upgrade, users,
 };
 use crate::api::probes::BuildInfo;
 use crate::config::logging;
@@ -68,6 +68,7 @@ fn execute(command: &Command, format: OutputFormat) -> Result<(), CliError> {
         Command::Upgrade(arguments) => upgrade::upgrade(arguments, format),
         Command::Sessions(arguments) => sessions::sessions(arguments, format),
         Command::Subscriptions(arguments) => sessions::subscriptions(arguments, format),
+        Command::Groups(arguments) => groups::groups(arguments, format),
         Command::Topics(arguments) => sessions::topics(arguments, format),
         Command::Retained(arguments) => retained::retained(arguments, format),
         Command::Trace(arguments) => trace::trace(arguments, format),

@@ -19,6 +19,7 @@ use crate::cluster::disk::Disk;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
 use crate::cluster::epochs::Epochs;
+use crate::cluster::groups::Groups;
 use crate::cluster::health::Health;
 use crate::cluster::histories::Histories;
 use crate::cluster::last_heard::LastHeard;
@@ -96,6 +97,8 @@ pub(crate) struct Broker {
     pub(crate) responsiveness: Responsiveness,
     /// Whether disk space is low.
     pub(crate) disk: Disk,
+    /// What this node has observed of the shared subscriptions.
+    pub(crate) groups: Groups,
     /// The status of the bridges on this node.
     pub(crate) bridges: Bridges,
     /// The state of an upgrade that is not finalized yet.

@@ -9,14 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{
-    Command, Machine, OutboxItem, OutboxTarget, ProposerId, Response, Shard, ShardId,
-    model::command,
+    Command, Machine, OutboxTarget, ProposerId, Response, Shard, ShardId, model::command,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::wills;
 use crate::delivery::waiter::CommandWaiter;
 
 /// Maximum number of items in a batch.
@@ -184,35 +182,6 @@ fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<
     let ended = source.with_machine(|machine| machine.ended_among(live));
     let declare = |(node, incarnation)| Command::NodeDown { node, incarnation };
     ended.into_iter().map(declare).collect()
-}
-
-/// Reassigns shared outbox items whose target no longer had a group member, while this node leads
-/// the shard. Runs until the node stops.
-pub(crate) async fn place_unplaced(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.shards.shard(shard) else {
-        return;
-    };
-    loop {
-        let mut placed = false;
-        if replica.is_leader() && broker.serving().is_some() {
-            let items = replica.outbox_items(OutboxTarget::Unplaced, 0, ITEMS_MAX, BYTES_MAX);
-            // Look up under the lease, so that the table has every acknowledged subscription.
-            if let Some(local) = broker.serving() {
-                let place = |(number, item): (u64, OutboxItem)| Command::Place {
-                    number,
-                    to: item.share.as_ref().and_then(|filter| {
-                        wills::target_of_item(&local, filter, item.body.message.qos)
-                            .filter(|target| *target != OutboxTarget::Unplaced)
-                    }),
-                };
-                let commands: Vec<Command> = items.into_iter().map(place).collect();
-                placed = !commands.is_empty()
-                    && broker.propose_idempotent(shard, &commands).await.is_ok();
-            }
-        }
-        // The new target may be the one that has just refused; give the route table time to update.
-        sleep(if placed { RETRY_DELAY } else { IDLE_INTERVAL }).await;
-    }
 }
 
 /// Monitors the outboxes and pending fan-outs of the local replicas. Above the limit, connections stop

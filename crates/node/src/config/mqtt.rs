@@ -41,6 +41,12 @@ pub(crate) struct MqttConfig {
     /// shared subscription that receives a message. Default `round_robin` (an alias of `turns`),
     /// which balances the load regardless of publisher and topic.
     pub(crate) shared_strategies: Strategies,
+    /// `shared_grace`: how long an offline member of a shared subscription keeps its messages. Default
+    /// 5 s.
+    pub(crate) shared_grace: Duration,
+    /// `shared_ack_timeout`: a member that acknowledges nothing for this long is disconnected if its
+    /// group has another. Default 60 s; 0 means never.
+    pub(crate) shared_ack_timeout: Duration,
     /// `wildcard_subscriptions`. Default true. If false, filters with `+` or `#` are rejected
     /// (0xA2).
     pub(crate) wildcard_subscriptions: bool,
@@ -112,6 +118,9 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
     let retain_available = section.boolean("retain_available", true);
     let shared_subscriptions = section.boolean("shared_subscriptions", true);
     let shared_strategies = shared_strategies(&mut section);
+    let up_to = |days: u32| Duration::ZERO..=second * 86_400 * days;
+    let shared_grace = section.duration("shared_grace", second * 5, up_to(365));
+    let shared_ack_timeout = section.duration("shared_ack_timeout", second * 60, up_to(1));
     let topic_levels_max = section.integer("max_topic_levels", 64, 1..=65_536);
     let topic_length_max = section.integer("max_topic_length", u16::MAX, 1..=u16::MAX);
     let subscriptions_max = section.integer("subscriptions_max", 10_000, 1..=1_000_000);
@@ -120,19 +129,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
     let max_qos: u8 = section.integer("max_qos", 2, 0..=2);
     let wildcard_subscriptions = section.boolean("wildcard_subscriptions", true);
     let validate_payload_format = section.boolean("validate_payload_format", false);
-    let expected =
-        "a topic without wildcards (%c is replaced with the client ID), or \"\" for none";
-    let response_information = section.parsed(
-        "response_information",
-        (None, ""),
-        expected,
-        |text| match text {
-            "" => Some(None),
-            text => TopicName::try_from(text)
-                .ok()
-                .map(|_| Some(text.to_owned())),
-        },
-    );
+    let response_information = response_information(&mut section);
     section.finish();
     for (key, duration) in [
         ("session_expiry_max", session_expiry_max),
@@ -159,6 +156,8 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
         retain_available,
         shared_subscriptions,
         shared_strategies,
+        shared_grace,
+        shared_ack_timeout,
         wildcard_subscriptions,
         validate_payload_format,
         response_information,
@@ -167,6 +166,22 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
         subscriptions_max,
         connect_timeout,
     }
+}
+
+fn response_information(section: &mut Section<'_>) -> Option<String> {
+    let expected =
+        "a topic without wildcards (%c is replaced with the client ID), or \"\" for none";
+    section.parsed(
+        "response_information",
+        (None, ""),
+        expected,
+        |text| match text {
+            "" => Some(None),
+            text => TopicName::try_from(text)
+                .ok()
+                .map(|_| Some(text.to_owned())),
+        },
+    )
 }
 
 /// Reads the shared subscription strategies. They are printed under their canonical names, so

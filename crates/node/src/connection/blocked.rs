@@ -60,7 +60,7 @@ impl Blocked {
             Self::InFlight => "in_flight",
             Self::Queue(Destination::Shard(_)) => "shard",
             Self::Queue(Destination::Peer(_)) => "peer",
-            Self::Queue(Destination::Shared) => "shared",
+            Self::Queue(Destination::Shared(_)) => "shared",
             Self::Queue(Destination::Subscribers(_)) => "subscribers",
             Self::Outbox => "outbox",
             Self::Rate(_) => "rate",

@@ -22,7 +22,10 @@ enum ExpectedAck {
 
 /// Expected acknowledgements by packet ID, one per message in flight.
 #[derive(Debug, Default)]
-pub(super) struct ExpectedAcks(BTreeMap<PacketId, ExpectedAck>);
+pub(super) struct ExpectedAcks {
+    by_id: BTreeMap<PacketId, ExpectedAck>,
+    received: u64,
+}
 
 impl ExpectedAcks {
     /// Records a sent PUBLISH. If `is_repeated`, the client may already have acknowledged it on the
@@ -33,26 +36,31 @@ impl ExpectedAcks {
             Qos::AtMostOnce | Qos::AtLeastOnce => ExpectedAck::Puback,
         };
         if is_repeated {
-            self.0.entry(packet_id).or_insert(owed);
+            self.by_id.entry(packet_id).or_insert(owed);
         } else {
-            self.0.insert(packet_id, owed);
+            self.by_id.insert(packet_id, owed);
         }
     }
 
     /// Returns the number of unacknowledged messages.
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.by_id.len()
+    }
+
+    /// Returns the number of expected acknowledgements that have arrived.
+    pub(super) fn received_count(&self) -> u64 {
+        self.received
     }
 
     /// Returns the packet IDs of the unacknowledged messages.
     pub(super) fn packet_ids(&self) -> impl Iterator<Item = PacketId> {
-        self.0.keys().copied()
+        self.by_id.keys().copied()
     }
 
     /// Records a sent PUBREL.
     pub(super) fn pubrel_sent(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
         if reason_code == ReasonCode::Success {
-            self.0.insert(packet_id, ExpectedAck::Pubcomp);
+            self.by_id.insert(packet_id, ExpectedAck::Pubcomp);
         }
     }
 
@@ -61,9 +69,10 @@ impl ExpectedAcks {
     /// # Errors
     /// A different packet type was expected for this packet ID.
     pub(super) fn received(&mut self, packet: PacketType, ack: &Ack) -> Result<(), End> {
-        let Some(owed) = self.0.get_mut(&ack.packet_id) else {
+        let Some(owed) = self.by_id.get_mut(&ack.packet_id) else {
             return Ok(());
         };
+        self.received = self.received.wrapping_add(1);
         match (packet, *owed) {
             (PacketType::Pubrec, ExpectedAck::Pubrec | ExpectedAck::Pubcomp)
                 if !ack.reason_code.is_error() =>
@@ -73,7 +82,7 @@ impl ExpectedAcks {
             (PacketType::Puback, ExpectedAck::Puback)
             | (PacketType::Pubrec, ExpectedAck::Pubrec | ExpectedAck::Pubcomp)
             | (PacketType::Pubcomp, ExpectedAck::Pubcomp) => {
-                self.0.remove(&ack.packet_id);
+                self.by_id.remove(&ack.packet_id);
             }
             (_, owed) => {
                 let (due, rule) = match owed {
@@ -142,7 +151,7 @@ mod tests {
         ] {
             assert!(!is_refused(&mut owed, PacketType::Pubrec, reason_code));
         }
-        assert!(owed.0.is_empty());
+        assert!(owed.by_id.is_empty());
     }
 
     /// The client may have acknowledged the message on its previous connection, or before the
@@ -159,6 +168,6 @@ mod tests {
         ));
         // A PUBREL for an unknown packet ID needs no response.
         owed.pubrel_sent(ID, ReasonCode::PacketIdentifierNotFound);
-        assert!(owed.0.is_empty());
+        assert!(owed.by_id.is_empty());
     }
 }

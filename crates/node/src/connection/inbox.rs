@@ -8,7 +8,7 @@ use crate::connection::retained::Barrier;
 use crate::connection::session_store::SessionStore;
 use crate::connection::shared_member::return_mail;
 use crate::delivery::backlog::Backlog;
-use crate::delivery::mailbox::Mail;
+use crate::delivery::mailbox::{Mail, SharedDelivery};
 use crate::metrics::causes::CloseCause;
 
 /// Largest capacity that the empty mail buffer keeps for reuse.
@@ -85,6 +85,22 @@ impl Connection {
         result
     }
 
+    /// Removes the shared subscription messages from the unprocessed mail.
+    pub(super) fn take_shared_mail(&mut self) -> Vec<SharedDelivery> {
+        self.unsent.taken(self.mailbox.take(&mut self.mail));
+        let mut taken = Vec::new();
+        for piece in std::mem::take(&mut self.mail) {
+            let backlog = piece.backlog();
+            if let Mail::LiveShared(shared) = piece {
+                self.unsent.passed(backlog);
+                taken.push(*shared);
+            } else {
+                self.mail.push_back(piece);
+            }
+        }
+        taken
+    }
+
     /// Processes only the results of the client's own packets. Other mail is returned or dropped,
     /// because the client has disconnected.
     pub(super) fn take_responses(&mut self) -> Result<(), End> {
@@ -116,6 +132,9 @@ impl Connection {
         }
         let buffered = self.wire.count();
         self.mailbox.set_buffered(buffered);
+        self.mailbox
+            .member
+            .set_progress(self.owed.received_count(), self.owed.len() > 0);
     }
 
     fn on_mail(&mut self, mail: Mail) -> Result<(), End> {

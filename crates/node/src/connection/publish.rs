@@ -205,8 +205,9 @@ impl Connection {
             });
             let (publisher, epoch) = (self.client.client_id.clone(), self.client.epoch);
             let shared = SharedMessage::published(publisher, epoch, filter, message, waiter);
+            let (group, place) = (shared.group, self.local.balanced(&shared, place));
             self.local.share(shared, place);
-            self.wait_if_full(Destination::Shared);
+            self.wait_if_full(Destination::Shared(group));
             match place {
                 Some(GroupTarget::Shard(shard)) => self.wait_if_full(Destination::Shard(shard)),
                 Some(GroupTarget::Node(node)) => self.shared_with(node),

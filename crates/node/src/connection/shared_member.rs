@@ -27,7 +27,7 @@ impl Connection {
             SessionStore::Hosted(_) => {
                 // Only QoS 0 gets here: QoS 1 and 2 come from the session's shard.
                 self.send_at_most_once(&delivery);
-                self.local.report_shared(origin, SharedOutcomeKind::Done);
+                self.settle_shared(origin, SharedOutcomeKind::Done);
                 return Ok(());
             }
         };
@@ -43,25 +43,56 @@ impl Connection {
         let is_full =
             |output: &Output| matches!(output, Output::Rejected | Output::DisconnectQueueFull);
         if outputs.iter().any(is_full) {
-            self.local.report_shared(origin, SharedOutcomeKind::Full);
+            self.settle_shared(origin, SharedOutcomeKind::Full);
             return Ok(());
         }
-        self.local.report_shared(origin, SharedOutcomeKind::Done);
+        self.settle_shared(origin, SharedOutcomeKind::Done);
+        self.apply_outputs(outputs)
+    }
+
+    fn settle_shared(&self, origin: SharedOrigin, outcome: SharedOutcomeKind) {
+        self.mailbox.member.remove_unsettled();
+        self.local.report_shared(origin, outcome);
+    }
+
+    /// Returns the messages that this member has not sent, if the node has found it to be behind.
+    pub(super) fn return_unsent_shared(&mut self) -> Result<(), End> {
+        if !self.mailbox.member.must_return() {
+            return Ok(());
+        }
+        self.mailbox.member.clear_return();
+        let SessionStore::Transient(session) = &mut self.session_store else {
+            return Ok(());
+        };
+        let queued: Vec<_> = std::iter::from_fn(|| session.take_newest_queued()).collect();
+        let (mut returned, mut outputs) = (Vec::new(), Vec::new());
+        for (_, delivery) in queued.into_iter().rev() {
+            if delivery.share.is_some() {
+                returned.push(delivery);
+            } else {
+                session.apply(self.now, Input::Deliver(delivery), &mut outputs);
+            }
+        }
+        for delivery in &returned {
+            self.shared_returned(delivery);
+        }
+        for shared in self.take_shared_mail() {
+            self.settle_shared(shared.origin, SharedOutcomeKind::Returned);
+        }
         self.apply_outputs(outputs)
     }
 
     /// Reports that the session has finished with a message.
     pub(super) fn shared_done(&mut self, body: u64) {
         if let Some(origin) = self.unsettled_shared.remove(&body) {
-            self.local.report_shared(origin, SharedOutcomeKind::Done);
+            self.settle_shared(origin, SharedOutcomeKind::Done);
         }
     }
 
     /// Returns a message to its holder because the session ended before the client acknowledged it.
     pub(super) fn shared_returned(&mut self, delivery: &Delivery) {
         if let Some(origin) = self.unsettled_shared.remove(&delivery.body.id()) {
-            self.local
-                .report_shared(origin, SharedOutcomeKind::Returned);
+            self.settle_shared(origin, SharedOutcomeKind::Returned);
         }
     }
 
@@ -88,7 +119,7 @@ impl Connection {
             }
         }
         for (_, origin) in std::mem::take(&mut self.unsettled_shared) {
-            self.local.report_shared(origin, SharedOutcomeKind::Done);
+            self.settle_shared(origin, SharedOutcomeKind::Done);
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
 use crate::delivery::seen::AwaitingSeen;
-use crate::delivery::shared_in_flight::HeldShared;
+use crate::delivery::shared_in_flight::{GroupKey, HeldShared};
 use crate::delivery::waiter::CommandWaiter;
 
 /// Identifies one incarnation of one node.
@@ -42,8 +42,8 @@ pub(crate) enum Destination {
     Shard(ShardId),
     /// The live stream to a peer.
     Peer(NodeId),
-    /// The messages that this incarnation holds for members of shared subscriptions.
-    Shared,
+    /// The messages that this incarnation holds for the members of a shared subscription.
+    Shared(GroupKey),
     /// The subscribers on a node, which has paused the publisher.
     Subscribers(NodeId),
 }
@@ -168,7 +168,7 @@ impl LocalIncarnation {
         match destination {
             Destination::Shard(shard) => self.proposer(shard).is_some_and(|queue| queue.is_full()),
             Destination::Peer(peer) => self.links.get(&peer).is_some_and(|queue| queue.is_full()),
-            Destination::Shared => self.held.is_full(),
+            Destination::Shared(group) => self.held.is_full(group),
             Destination::Subscribers(node) if node == self.id.node => {
                 self.registry.debts.paused.contains(client_id)
             }
@@ -199,7 +199,7 @@ impl LocalIncarnation {
                     link.ready().await;
                 }
             }
-            Destination::Shared => self.held.ready().await,
+            Destination::Shared(group) => self.held.ready(group).await,
             Destination::Subscribers(node) if node == self.id.node => {
                 self.registry.debts.paused.resumed(client_id).await;
             }

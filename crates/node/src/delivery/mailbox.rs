@@ -23,6 +23,7 @@ use crate::delivery::backlog::{Backlog, Flow, LiveLimits};
 use crate::delivery::budget::{Share, cost};
 use crate::delivery::connection_status::Traffic;
 use crate::delivery::delayed_acks::Hold;
+use crate::delivery::member_load::MemberLoad;
 use crate::delivery::pressure::Pressure;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -84,6 +85,8 @@ pub(crate) struct Mailbox {
     buffered: AtomicUsize,
     /// Byte counters of that socket.
     pub(crate) traffic: Traffic,
+    /// Its work as a member of shared subscriptions.
+    pub(crate) member: MemberLoad,
 }
 
 #[derive(Debug)]
@@ -126,6 +129,7 @@ impl Mailbox {
             pressure: Arc::clone(pressure),
             buffered: AtomicUsize::new(0),
             traffic: Traffic::default(),
+            member: MemberLoad::default(),
         }
     }
 
@@ -194,7 +198,19 @@ impl Mailbox {
         bytes: usize,
     ) -> LiveOutcome {
         let qos = shared.delivery.qos;
-        self.push_bounded(Mail::LiveShared(Box::new(shared)), qos, bytes)
+        self.member.add_unsettled();
+        let outcome = self.push_bounded(Mail::LiveShared(Box::new(shared)), qos, bytes);
+        if matches!(outcome, LiveOutcome::Full(_)) {
+            self.member.remove_unsettled();
+        }
+        outcome
+    }
+
+    /// Makes the connection return the shared subscription messages that it has not sent.
+    pub(crate) fn request_return(&self) {
+        self.member.request_return();
+        self.arrived.notify_one();
+        self.closed.notify_one();
     }
 
     fn push_bounded(self: &Arc<Self>, mail: Mail, qos: Qos, bytes: usize) -> LiveOutcome {
@@ -343,11 +359,11 @@ impl Mailbox {
         }
     }
 
-    /// Waits for a `Close`, for a connection that is not processing other mail. Cancel-safe.
+    /// Waits for a `Close` or a request to return messages, for a connection that is not processing other mail. Cancel-safe.
     pub(crate) async fn closing(&self) {
         loop {
             let notified = self.closed.notified();
-            if self.is_closing() {
+            if self.is_closing() || self.member.must_return() {
                 return;
             }
             notified.await;

@@ -1,6 +1,7 @@
 //! The connections of this node: their mailboxes and their subscriptions on the live plane.
 
 mod deliver;
+mod members;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,19 +11,19 @@ use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 use raft_store::{ConnectionId, Epoch};
-use router::{Affinity, Router, SharedTable};
-use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
+use router::{Router, SharedTable};
+use session::{StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
 use crate::delivery::budget::{BufferBudget, LARGE_BYTES};
 use crate::delivery::connect_order::Tickets;
 use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::fan_out::FanOut;
-use crate::delivery::mailbox::{LiveOutcome, Mailbox, SharedDelivery};
+use crate::delivery::mailbox::Mailbox;
 use crate::delivery::paused_publishers::Debts;
-use crate::delivery::shared::{SharedOrigin, SharedTaken};
 
 pub(crate) use deliver::Source;
+pub(crate) use members::LocalMember;
 
 /// The connections of one incarnation of this node.
 #[derive(Debug)]
@@ -277,69 +278,6 @@ impl Registry {
         mailboxes
             .map(|entry| (entry.held_bytes(), Arc::clone(entry.value())))
             .collect()
-    }
-
-    /// Delivers a message to one connected member of a group. Never waits.
-    pub(crate) fn deliver_shared(
-        &self,
-        filter: &Arc<TopicFilter>,
-        live_message: &LiveMessage<'_>,
-        origin: Option<SharedOrigin>,
-        affinity: Option<Affinity>,
-    ) -> SharedTaken {
-        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
-        let live = self.live.read();
-        let members = live.shared.members(filter);
-        let first = match affinity {
-            Some(affinity) => affinity.choose(members.iter().map(|(id, _)| id.0.to_be_bytes())),
-            None => router::choose(members.len(), rotation),
-        };
-        let Some(first) = first else {
-            return SharedTaken::NoMember;
-        };
-        let mut body = None;
-        let mut outcome = SharedTaken::NoMember;
-        // Try each member once, starting with the chosen one.
-        let candidates = members.iter().skip(first).chain(members.iter().take(first));
-        for (member, subscription) in candidates {
-            let Some(connection) = live.connections.get(member) else {
-                continue;
-            };
-            let message = live_message.message;
-            if !connection.takes_shared(message.qos, subscription.options.qos) {
-                continue;
-            }
-            let body = body.get_or_insert_with(|| {
-                let budget = &connection.mailbox.pressure().budget;
-                Body::Here(Arc::new(
-                    live_message.stored(rotation.saturating_add(1), budget),
-                ))
-            });
-            let delivery = Delivery {
-                body: body.clone(),
-                qos: effective_qos(message.qos, subscription.options.qos),
-                retain: subscription.options.retain_as_published && message.retain,
-                identifiers: subscription.identifier.into_iter().collect(),
-                share: Some(Arc::clone(filter)),
-            };
-            let bytes = message.size();
-            let pushed = match origin {
-                Some(origin) => {
-                    let shared = SharedDelivery { delivery, origin };
-                    connection.mailbox.push_shared(shared, bytes)
-                }
-                None => {
-                    connection
-                        .mailbox
-                        .push_live(delivery, subscription.options.qos, bytes, None)
-                }
-            };
-            match pushed {
-                LiveOutcome::Taken | LiveOutcome::Lagging => return SharedTaken::Placed,
-                LiveOutcome::Full(_) => outcome = SharedTaken::Full,
-            }
-        }
-        outcome
     }
 
     /// Makes this node reject live messages from the client's connections older than `epoch`.

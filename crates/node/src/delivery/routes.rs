@@ -15,7 +15,7 @@ use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
 
 use crate::delivery::seen::Seen;
-use crate::delivery::shared_choice::{GroupTarget, SharedRoute, SharedRoutes};
+use crate::delivery::shared_choice::{GroupMembers, GroupTarget, SharedRoute, SharedRoutes};
 
 thread_local! {
     /// Reusable buffer for the targets of one message; empty between uses.
@@ -139,7 +139,7 @@ impl RouteMap {
                     }
                 }
                 // Used only by shared subscriptions.
-                RouteTarget::ConnectedShard(_) => {}
+                RouteTarget::ConnectedShard(_) | RouteTarget::GroupQueue(_) => {}
             }
         }
         TARGETS.set(targets);
@@ -161,6 +161,11 @@ impl RouteMap {
     ) -> Option<GroupTarget> {
         let tables = self.tables.read();
         tables.shared.place(filter, qos, tried, affinity)
+    }
+
+    /// Returns the shards and nodes that have members of a group, with the number at each.
+    pub(crate) fn group_members(&self, filter: &TopicFilter) -> GroupMembers {
+        self.tables.read().shared.members(filter)
     }
 
     /// Applies the route changes of one log entry. Returns whether the entry changes routes,

@@ -7,15 +7,20 @@
 //!
 //! Nothing in this module waits. Targets report outcomes in any order.
 
+mod balance;
+mod claim;
+
 use std::sync::{Arc, Weak};
 
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use raft_store::{
-    Command, Epoch, Incarnation, NodeId, OutboxTarget, Refusal, Response, ShardId, encode_message,
-    model::command,
+    Command, Epoch, Incarnation, NodeId, Refusal, Response, ShardId, encode_message,
+    is_group_queue, model::command,
 };
-use router::Affinity;
+use router::{Affinity, Strategy};
 
+pub(crate) use self::claim::Claimed;
+use self::claim::Unclaimed;
 use crate::base::clock;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{LiveShared, SharedOutcome, SharedOutcomeKind};
@@ -23,7 +28,7 @@ use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::registry::LiveMessage;
 use crate::delivery::shared_choice::GroupTarget;
-use crate::delivery::shared_in_flight::HeldItem;
+use crate::delivery::shared_in_flight::{GroupKey, HeldItem};
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -41,6 +46,10 @@ pub(crate) struct SharedMessage {
     epoch: Option<Epoch>,
     /// Topic Filter of the shared subscription.
     filter: Arc<TopicFilter>,
+    /// Derived from `filter`.
+    pub(crate) group: GroupKey,
+    /// Set if the message stays in an outbox until a member has acknowledged it.
+    unclaimed: Option<Unclaimed>,
     /// The message, detached from the read buffer.
     message: Message,
     /// When it expires, by this node's clock.
@@ -96,6 +105,8 @@ impl SharedMessage {
         Self {
             publisher,
             epoch: None,
+            group: GroupKey::of(&filter),
+            unclaimed: None,
             filter,
             message,
             expires_at,
@@ -139,11 +150,17 @@ impl SharedMessage {
 
     /// Reports the final outcome to the publisher, if it is waiting.
     fn finish(mut self, outcome: ShareResult) {
+        if let Some(unclaimed) = self.unclaimed.take() {
+            unclaimed.remove();
+        }
         notify(self.waiter.take(), outcome);
     }
 
-    /// Drops the message after all targets have been tried.
+    /// Drops the message after all targets have been tried, unless an outbox still has it.
     fn give_up(mut self) {
+        if let Some(unclaimed) = self.unclaimed.take() {
+            return unclaimed.refuse();
+        }
         let (outcome, reason) = if self.full {
             (ShareResult::Full, LossCause::QueueFull)
         } else {
@@ -193,14 +210,22 @@ impl LocalIncarnation {
     }
 
     fn next_target(&self, shared: &SharedMessage) -> Option<GroupTarget> {
+        if shared.unclaimed.is_some() {
+            return self.least_loaded_node(shared);
+        }
         let (qos, affinity) = (shared.message.qos, self.affinity_of(shared));
-        self.routes
-            .pick_group_target(&shared.filter, qos, &shared.tried, affinity)
+        let picked = self
+            .routes
+            .pick_group_target(&shared.filter, qos, &shared.tried, affinity);
+        self.balanced(shared, picked)
     }
 
     fn affinity_of(&self, shared: &SharedMessage) -> Option<Affinity> {
-        let strategies = &self.routes.strategies;
-        strategies.affinity(&shared.filter, &shared.publisher, &shared.message.topic)
+        let (strategies, topic) = (&self.routes.strategies, &shared.message.topic);
+        // A message from the queue of a declared group no longer knows its publisher.
+        let is_by_publisher = || strategies.of(&shared.filter) == Strategy::Publisher;
+        let affinity = strategies.affinity(&shared.filter, &shared.publisher, topic);
+        affinity.filter(|_| !(is_group_queue(&shared.publisher) && is_by_publisher()))
     }
 
     fn offer_to_shard(self: &Arc<Self>, shard: ShardId, shared: SharedMessage) {
@@ -343,8 +368,7 @@ impl LocalIncarnation {
             }
             SharedOutcomeKind::Unspecified | SharedOutcomeKind::NoMember => {}
             SharedOutcomeKind::Full => shared.full = true,
-            // The member has disconnected, but the same target may have another one.
-            SharedOutcomeKind::Returned => shared.tried.clear(),
+            SharedOutcomeKind::Returned => return self.share_elsewhere(shared, at.node),
         }
         self.share_again(shared);
     }
@@ -447,41 +471,6 @@ impl ShardOffer {
                 );
                 shared.give_up();
             }
-        }
-    }
-}
-
-/// An item in one of this node's outbox lanes, addressed to a member of a shared subscription.
-#[derive(Debug)]
-pub(crate) struct Claimed {
-    local: Weak<LocalIncarnation>,
-    shared: SharedMessage,
-}
-
-impl Claimed {
-    /// Claims the item from the shard. If the claim succeeds, this node is responsible for the
-    /// message.
-    pub(crate) fn claim(
-        local: &Arc<LocalIncarnation>,
-        shard: ShardId,
-        target: OutboxTarget,
-        number: u64,
-        shared: SharedMessage,
-    ) {
-        let claimed = Self {
-            local: Arc::downgrade(local),
-            shared,
-        };
-        let command = Command::Claim { target, number };
-        local.propose(shard, &command, CommandWaiter::Claim(Box::new(claimed)));
-    }
-
-    /// Handles the shard's response, and delivers the message to a member if the claim succeeded.
-    pub(crate) fn answered(self, response: &Response) {
-        if let (Response::Claimed { claimed: true }, Some(local)) = (response, self.local.upgrade())
-        {
-            let here = GroupTarget::Node(local.id.node);
-            local.share(self.shared, Some(here));
         }
     }
 }

@@ -29,6 +29,21 @@ pub(crate) struct SharedRoute {
     pub(crate) place: Option<GroupTarget>,
 }
 
+/// The connected members of a group that receive QoS 1 and 2.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupMembers {
+    /// The number at each node that receive them on the live plane.
+    pub(crate) by_node: Vec<(NodeId, u64)>,
+    /// The number of those that receive them from a shard.
+    pub(crate) persistent: u64,
+}
+
+impl GroupMembers {
+    pub(crate) fn on_live_plane(&self) -> u64 {
+        self.by_node.iter().map(|(_, members)| members).sum()
+    }
+}
+
 /// How to choose among the eligible targets.
 #[derive(Clone, Copy)]
 enum Choice {
@@ -93,6 +108,21 @@ impl SharedRoutes {
         pick(&members, qos, tried, self.choice(affinity))
     }
 
+    /// Counts the connected members of a group.
+    pub(crate) fn members(&self, filter: &TopicFilter) -> GroupMembers {
+        let mut members = GroupMembers::default();
+        for (target, count) in self.table.members(filter).iter() {
+            match target {
+                RouteTarget::Node(node) => members.by_node.push((*node, u64::from(*count))),
+                RouteTarget::ConnectedShard(_) => members.persistent += u64::from(*count),
+                RouteTarget::Shard(_)
+                | RouteTarget::NodeAtMostOnce(_)
+                | RouteTarget::GroupQueue(_) => {}
+            }
+        }
+        members
+    }
+
     fn choice(&self, affinity: Option<Affinity>) -> Choice {
         let next_rotation = || Choice::Rotation(self.rotation.fetch_add(1, Ordering::Relaxed));
         affinity.map_or_else(next_rotation, Choice::Sticky)
@@ -108,7 +138,8 @@ fn counted(members: Members<'_, RouteTarget, u32>) -> Vec<(RouteTarget, u32)> {
 
 /// Picks the target for a message. At QoS 0, only connected members count. At QoS 1 and 2,
 /// connected members come first, with equal probability, and offline persistent sessions are the
-/// last resort (DESIGN section 6).
+/// last resort (DESIGN section 6). A declared group without a connected persistent member gets
+/// them through its queue.
 fn pick(
     members: &[(RouteTarget, u32)],
     qos: Qos,
@@ -123,17 +154,32 @@ fn pick(
         RouteTarget::ConnectedShard(shard) if qos != Qos::AtMostOnce => {
             Some(GroupTarget::Shard(shard))
         }
-        RouteTarget::NodeAtMostOnce(_) | RouteTarget::ConnectedShard(_) | RouteTarget::Shard(_) => {
-            None
-        }
+        RouteTarget::NodeAtMostOnce(_)
+        | RouteTarget::ConnectedShard(_)
+        | RouteTarget::Shard(_)
+        | RouteTarget::GroupQueue(_) => None,
     };
     let persistent = |target: RouteTarget| match target {
         RouteTarget::Shard(shard) if qos != Qos::AtMostOnce => Some(GroupTarget::Shard(shard)),
         RouteTarget::Shard(_)
         | RouteTarget::Node(_)
         | RouteTarget::NodeAtMostOnce(_)
+        | RouteTarget::GroupQueue(_)
         | RouteTarget::ConnectedShard(_) => None,
     };
+    let has_persistent = members
+        .iter()
+        .any(|(it, _)| matches!(it, RouteTarget::ConnectedShard(_)));
+    let queue = members.iter().find_map(|(target, _)| {
+        let RouteTarget::GroupQueue(shard) = target else {
+            return None;
+        };
+        (qos != Qos::AtMostOnce && !has_persistent).then_some(GroupTarget::Shard(*shard))
+    });
+    if queue.is_some() {
+        // Without capacity there, the message must not bypass the durable queue.
+        return queue.filter(|queue| !tried.contains(queue));
+    }
     pick_weighted(members, connected, tried, choice)
         .or_else(|| pick_weighted(members, persistent, tried, choice))
 }
@@ -166,7 +212,9 @@ fn pick_weighted(
 /// Returns a synthetic key for each member at a target, since this node knows only their number.
 fn seats((target, members): (RouteTarget, usize)) -> impl Iterator<Item = [u8; 8]> {
     let (kind, number) = match target {
-        RouteTarget::Shard(shard) | RouteTarget::ConnectedShard(shard) => (1, shard.0),
+        RouteTarget::Shard(shard)
+        | RouteTarget::ConnectedShard(shard)
+        | RouteTarget::GroupQueue(shard) => (1, shard.0),
         RouteTarget::Node(node) => (2, node.0),
         RouteTarget::NodeAtMostOnce(node) => (3, node.0),
     };

@@ -2,19 +2,39 @@
 //! are settled.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
+use codec::TopicFilter;
 use parking_lot::Mutex;
 use raft_store::{Incarnation, NodeId};
 use tokio::sync::Notify;
 
+use crate::delivery::backlog::Backlog;
 use crate::delivery::incarnation::IncarnationId;
 use crate::delivery::shared::SharedMessage;
 
-/// Number of held messages at which the node stops reading from publishers to shared subscriptions
-/// (G9).
+/// Number of held messages of a group at which the node stops reading from its publishers (G9).
 const HELD_MAX: usize = 65_536;
 /// The corresponding limit in bytes, equal to that of a peer's queue.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// All groups together may hold this many times as much. Beyond that, each is limited to
+/// [`LIGHT`].
+const GROUPS_FULL_MAX: usize = 2;
+/// What a group whose members keep up does not exceed.
+const LIGHT: Backlog = Backlog {
+    messages: 1_000,
+    bytes: 256 * 1024,
+};
+
+/// Identifies a group in the table. Groups with the same key would only share a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupKey(u64);
+
+impl GroupKey {
+    pub(crate) fn of(filter: &TopicFilter) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::default().hash_one(filter.as_str()))
+    }
+}
 
 /// The unsettled messages that this incarnation has sent to local and remote connections.
 #[derive(Debug, Default)]
@@ -30,6 +50,8 @@ pub(crate) struct Held {
     last_number: u64,
     items: BTreeMap<u64, HeldItem>,
     bytes: usize,
+    /// What is held for the members of each group at each node.
+    loads: BTreeMap<(GroupKey, NodeId), Backlog>,
 }
 
 /// A message that was sent to a member and is not yet acknowledged.
@@ -45,6 +67,11 @@ impl Held {
     /// Stores a message under a number from `next_number`.
     pub(crate) fn insert(&mut self, number: u64, item: HeldItem) {
         self.bytes = self.bytes.saturating_add(item.shared.bytes());
+        let load = self
+            .loads
+            .entry((item.shared.group, item.at.node))
+            .or_default();
+        *load = load.plus(Backlog::of_one(item.shared.bytes()));
         self.items.insert(number, item);
     }
 
@@ -65,6 +92,15 @@ impl Held {
         self.items.get(&number).filter(|item| item.at == at)?;
         let item = self.items.remove(&number)?;
         self.bytes = self.bytes.saturating_sub(item.shared.bytes());
+        let key = (item.shared.group, at.node);
+        let load = self
+            .load_at(key.0, key.1)
+            .minus(Backlog::of_one(item.shared.bytes()));
+        if load.messages == 0 {
+            self.loads.remove(&key);
+        } else {
+            self.loads.insert(key, load);
+        }
         Some(item.shared)
     }
 
@@ -83,22 +119,41 @@ impl Held {
             .collect()
     }
 
-    fn is_full(&self) -> bool {
-        self.items.len() >= HELD_MAX || self.bytes >= HELD_BYTES_MAX
+    /// Returns what is held for the members of a group at one node.
+    pub(crate) fn load_at(&self, group: GroupKey, node: NodeId) -> Backlog {
+        self.loads.get(&(group, node)).copied().unwrap_or_default()
+    }
+
+    /// Returns what is held for all members of a group.
+    pub(crate) fn load(&self, group: GroupKey) -> Backlog {
+        let loads = self
+            .loads
+            .range((group, NodeId(0))..=(group, NodeId(u16::MAX)));
+        loads.fold(Backlog::default(), |sum, (_, load)| sum.plus(*load))
+    }
+
+    fn is_full(&self, group: GroupKey) -> bool {
+        let load = self.load(group);
+        let is_crowded = self.items.len() >= GROUPS_FULL_MAX * HELD_MAX
+            || self.bytes >= GROUPS_FULL_MAX * HELD_BYTES_MAX;
+        if is_crowded {
+            return load.messages >= LIGHT.messages || load.bytes >= LIGHT.bytes;
+        }
+        load.messages >= HELD_MAX || load.bytes >= HELD_BYTES_MAX
     }
 }
 
 impl HeldShared {
-    /// Returns whether the limit on count or bytes is reached.
-    pub(crate) fn is_full(&self) -> bool {
-        self.lock().is_full()
+    /// Returns whether a group has reached its limit on count or bytes.
+    pub(crate) fn is_full(&self, group: GroupKey) -> bool {
+        self.lock().is_full(group)
     }
 
-    /// Waits until the table is below its limits.
-    pub(crate) async fn ready(&self) {
+    /// Waits until a group is below its limits.
+    pub(crate) async fn ready(&self, group: GroupKey) {
         loop {
             let notified = self.drained.notified();
-            if !self.is_full() {
+            if !self.is_full(group) {
                 return;
             }
             notified.await;
@@ -109,7 +164,8 @@ impl HeldShared {
     pub(crate) fn take(&self, number: u64, at: IncarnationId) -> Option<SharedMessage> {
         let taken = {
             let mut held = self.lock();
-            let was_full = held.is_full();
+            let group = held.items.get(&number)?.shared.group;
+            let was_full = held.is_full(group);
             held.take(number, at).map(|taken| (taken, was_full))
         };
         let (taken, was_full) = taken?;
@@ -191,14 +247,16 @@ mod tests {
     #[test]
     fn held_messages_are_limited_by_count_and_bytes() {
         let mut held = Held::default();
+        let group = shared(0).group;
         let large = hold(&mut held, HERE, HELD_BYTES_MAX);
-        assert!(held.is_full());
+        assert!(!held.is_full(GroupKey(0)));
+        assert!(held.is_full(group));
         held.take(large, HERE);
         for _ in 0..HELD_MAX - 1 {
             hold(&mut held, HERE, 0);
         }
-        assert!(!held.is_full());
+        assert!(!held.is_full(group));
         hold(&mut held, HERE, 0);
-        assert!(held.is_full());
+        assert!(held.is_full(group));
     }
 }

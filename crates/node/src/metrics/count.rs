@@ -31,6 +31,7 @@ use crate::metrics::{
 mod access;
 pub(crate) mod bridges;
 mod durations;
+pub(crate) mod groups;
 mod integrity;
 pub(crate) mod losses;
 mod otlp;

@@ -87,6 +87,12 @@ pub(crate) const BRIDGE_UP: &str = "holdfast_bridge_up";
 pub(crate) const BRIDGE_BACKLOG_MESSAGES: &str = "holdfast_bridge_backlog_messages";
 /// Messages that a bridge did not forward. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_DROPPED_TOTAL: &str = "holdfast_bridge_dropped_total";
+/// Messages that persistent members and the queue of a group have not completed. Label `group`.
+pub(crate) const SHARED_GROUP_BACKLOG_MESSAGES: &str = "holdfast_shared_group_backlog_messages";
+/// Age of the oldest of those messages. Label `group`.
+pub(crate) const SHARED_GROUP_OLDEST_AGE_SECONDS: &str = "holdfast_shared_group_oldest_age_seconds";
+/// Members of shared subscriptions on this node that have stopped acknowledging.
+pub(crate) const SHARED_MEMBERS_STALLED: &str = "holdfast_shared_members_stalled";
 /// Messages forwarded by a bridge. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_MESSAGES_TOTAL: &str = "holdfast_bridge_messages_total";
 /// Unix timestamp at which a listener's certificate expires. Label `listener`.

@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 108] = [
+pub(crate) const TABLE: [Metric; 111] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -107,6 +107,18 @@ pub(crate) const TABLE: [Metric; 108] = [
     gauge(
         TLS_CRL_EXPIRY_TIMESTAMP_SECONDS,
         "Earliest expiry time of the listener's CRLs, as a Unix timestamp in seconds. After it, new connections that depend on that CRL are rejected.",
+    ),
+    gauge(
+        SHARED_GROUP_BACKLOG_MESSAGES,
+        "Stored messages that the members of a shared subscription have not acknowledged, for up to 500 groups. All nodes report the same value.",
+    ),
+    gauge(
+        SHARED_GROUP_OLDEST_AGE_SECONDS,
+        "Age of the oldest of those messages, at most the uptime of this node.",
+    ),
+    gauge(
+        SHARED_MEMBERS_STALLED,
+        "Members of shared subscriptions on this node that have acknowledged nothing for 10 s.",
     ),
     gauge(
         BRIDGE_UP,

@@ -421,6 +421,12 @@ impl Machine {
         }
     }
 
+    /// Returns a body ID that is higher than those of all messages so far.
+    #[must_use]
+    pub fn next_body_id(&self) -> u64 {
+        self.bodies.next
+    }
+
     /// Assigns an id to a message. Must be followed by `finish_body`, which deletes the body if
     /// nothing refers to it.
     pub(super) fn begin_body(

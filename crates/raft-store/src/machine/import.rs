@@ -28,6 +28,7 @@ impl Machine {
         let queue = std::mem::take(&mut import.queue);
         let record = self.sessions.get(&client_id);
         let is_expected = match import.position.filter(|_| self.continues_imports()) {
+            Some(ImportSession::ANY_POSITION) => self.next_position(&client_id).is_some(),
             Some(position) => self.next_position(&client_id) == Some(position),
             None => record.is_none(),
         };

@@ -72,7 +72,7 @@ impl Machine {
         let record = self.sessions.get(client_id)?;
         let session = record.session.as_deref()?;
         let queued = (record.queue_len(), record.queue_bytes());
-        let limits = record.limits(self.paging.as_ref())?;
+        let limits = record.limits(client_id, self.paging.as_ref())?;
         let mut extent = QueueExtent::new(limits, self.next_position(client_id)?, queued);
         let mut unsent = session.delivery_positions_from(sent.saturating_add(1));
         extent.first_unsent = unsent.next().unwrap_or(extent.head);

@@ -3,17 +3,28 @@
 use codec::ClientId;
 use session::SessionLimits;
 
-use super::{Machine, SessionRecord};
+use super::{Machine, SessionRecord, is_group_queue};
 use crate::model::command::{Refusal, Response};
 use crate::model::paging::{Paging, QueueLimits};
 
 impl SessionRecord {
     /// Returns the limits that currently apply to the session; `None` if it is not hosted.
-    pub(super) fn limits(&self, paging: Option<&Paging>) -> Option<SessionLimits> {
+    pub(super) fn limits(
+        &self,
+        client_id: &ClientId,
+        paging: Option<&Paging>,
+    ) -> Option<SessionLimits> {
         let connected_with = self.session.as_deref()?.meta().limits;
         let logged = paging.and_then(|paging| paging.queue_limits);
         Some(logged.map_or(connected_with, |logged| {
-            logged.of_session(connected_with, self.queue_bytes())
+            let mut limits = logged.of_session(connected_with, self.queue_bytes());
+            if is_group_queue(client_id) {
+                limits.queue_messages_max = limits
+                    .queue_messages_max
+                    .min(connected_with.queue_messages_max);
+                limits.queue_bytes_max = limits.queue_bytes_max.min(connected_with.queue_bytes_max);
+            }
+            limits
         }))
     }
 }

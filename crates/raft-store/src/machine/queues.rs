@@ -127,7 +127,7 @@ impl Machine {
         };
         let is_logged = |paging: &&Paging| paging.queue_limits.is_some();
         let logged = self.paging.as_ref().filter(is_logged);
-        let limits = logged.and_then(|paging| record.limits(Some(paging)));
+        let limits = logged.and_then(|paging| record.limits(client_id, Some(paging)));
         let Some(session) = record.session.as_deref_mut() else {
             return false;
         };

@@ -8,10 +8,10 @@
 //! A subscription granted QoS 0 receives every message on the live plane. Others receive only
 //! messages published at QoS 0 that way (DESIGN section 3).
 
-use codec::{Qos, TopicFilter};
+use codec::{ClientId, Qos, TopicFilter};
 use session::Session;
 
-use super::Machine;
+use super::{Machine, is_group_queue};
 use crate::model::command::{Effect, RouteTarget};
 use crate::model::ids::{Holder, NodeId, ShardId};
 
@@ -37,6 +37,7 @@ impl Machine {
     pub(super) fn route_subscription(
         &self,
         change: Change,
+        client_id: &ClientId,
         filter: &TopicFilter,
         granted: Qos,
         holder: Option<Holder>,
@@ -44,6 +45,9 @@ impl Machine {
     ) {
         if granted != Qos::AtMostOnce {
             out.push(change.effect(filter, RouteTarget::Shard(self.shard)));
+        }
+        if is_group_queue(client_id) {
+            out.push(change.effect(filter, RouteTarget::GroupQueue(self.shard)));
         }
         if let Some(holder) = holder {
             route_connected(change, self.shard, filter, granted, holder.node, out);
@@ -67,11 +71,18 @@ impl Machine {
     /// Passes every route of this state to `visit`, once per reference.
     pub(super) fn visit_routes(&self, mut visit: impl FnMut(TopicFilter, RouteTarget)) {
         let mut added = Vec::new();
-        for record in self.sessions.values() {
+        for (client_id, record) in &self.sessions {
             let sessions = record.session.iter();
             for (filter, subscription) in sessions.flat_map(|session| session.subscriptions()) {
                 let granted = subscription.options.qos;
-                self.route_subscription(Change::Added, filter, granted, record.holder, &mut added);
+                self.route_subscription(
+                    Change::Added,
+                    client_id,
+                    filter,
+                    granted,
+                    record.holder,
+                    &mut added,
+                );
             }
             for effect in added.drain(..) {
                 if let Effect::RouteAdded { filter, target } = effect {

@@ -7,11 +7,12 @@
 //! granted QoS 0 are not listed, because they use the live plane.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 
 use codec::{ClientId, Qos, TopicFilter};
 use router::Affinity;
-use session::{Body, BodyRef, Delivery, DropCause, effective_qos};
+use session::{Body, BodyRef, Delivery, DropCause, Session, effective_qos};
 
 use super::Machine;
 use super::bodies::Referrers;
@@ -20,6 +21,8 @@ use crate::model::command::{Effect, PublishShared, Refusal, Response};
 
 /// Maximum number of members tried before a message counts as refused, to bound its work.
 const ATTEMPTS_MAX: usize = 32;
+/// The number of connected members whose loads are compared for a new message.
+const COMPARED_MAX: usize = 8;
 
 /// The members of all shared subscriptions in this shard. Derived from the sessions.
 #[derive(Debug, Default)]
@@ -105,6 +108,14 @@ impl SharedMembers {
         groups
             .map(|group| group.connected.len().saturating_add(group.offline.len()))
             .sum()
+    }
+
+    /// Returns each group with its members, the connected ones first.
+    pub(super) fn groups(
+        &self,
+    ) -> impl Iterator<Item = (&TopicFilter, impl Iterator<Item = &ClientId>)> {
+        let groups = self.groups.iter();
+        groups.map(|(filter, group)| (filter, group.connected.iter().chain(&group.offline)))
     }
 
     pub(super) fn has_members(&self, filter: &TopicFilter) -> bool {
@@ -206,7 +217,8 @@ impl Machine {
         self.next_rotation = rotation.wrapping_add(1);
         let mut reach = SharedReach::NoMember;
         let mut last_full = None;
-        for tried in 0..ATTEMPTS_MAX {
+        let best = self.least_loaded(copy, rotation);
+        for tried in once(best).chain((0..ATTEMPTS_MAX).filter(|tried| *tried != best)) {
             let Some(member) = self.shared.candidate(copy, rotation, tried) else {
                 break;
             };
@@ -228,6 +240,34 @@ impl Machine {
             effects.push(self.queue_full(&member, self.bodies.topic(copy.body.id)));
         }
         reach
+    }
+
+    /// Returns the candidate to try first. With round robin, that is the next connected member that
+    /// can take the message immediately or, failing that, the one with the shortest queue.
+    fn least_loaded(&self, copy: &SharedCopy<'_>, rotation: u64) -> usize {
+        let group = self.shared.groups.get(&**copy.share);
+        let connected = group.map_or(0, |group| group.connected.len());
+        if copy.affinity.is_some() || connected < 2 || !self.maintains_queues() {
+            return 0;
+        }
+        let mut best = (u64::MAX, 0);
+        for tried in 0..connected.min(COMPARED_MAX) {
+            let member = self.shared.candidate(copy, rotation, tried);
+            let Some(record) = member.and_then(|member| self.sessions.get(member)) else {
+                continue;
+            };
+            let queued = record.queue_len();
+            if queued == 0
+                && record
+                    .session
+                    .as_deref()
+                    .is_some_and(Session::has_window_capacity)
+            {
+                return tried;
+            }
+            best = best.min((queued, tried));
+        }
+        best.1
     }
 
     /// Builds a member's copy, with only its own identifier [MQTT-3.3.4-3] and its granted QoS

@@ -50,9 +50,23 @@ impl Machine {
             };
             self.apply_to_session(client_id, input);
             // Add the new route before removing the old one, so that it is never missing.
-            self.route_subscription(Change::Added, &filter, qos, Some(holder), effects);
+            self.route_subscription(
+                Change::Added,
+                client_id,
+                &filter,
+                qos,
+                Some(holder),
+                effects,
+            );
             if let Some(replaced) = replaced {
-                self.route_subscription(Change::Removed, &filter, replaced, Some(holder), effects);
+                self.route_subscription(
+                    Change::Removed,
+                    client_id,
+                    &filter,
+                    replaced,
+                    Some(holder),
+                    effects,
+                );
             }
             existed.push(replaced.is_some());
             self.changes
@@ -127,7 +141,7 @@ impl Machine {
         } else {
             self.router.remove(client_id, filter);
         }
-        self.route_subscription(Change::Removed, filter, granted, holder, effects);
+        self.route_subscription(Change::Removed, client_id, filter, granted, holder, effects);
         self.changes
             .insert(StateKey::Subscription(client_id.clone(), filter.clone()));
     }

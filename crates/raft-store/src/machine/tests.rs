@@ -10,6 +10,7 @@ mod catch_up;
 mod derived;
 mod expiry;
 mod fan_out;
+mod groups;
 mod members;
 mod order;
 mod owners;

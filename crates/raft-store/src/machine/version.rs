@@ -26,7 +26,7 @@ const SUPPORTS_LAYOUT: u32 = 6;
 /// From this version on, a read of retained messages evicts tracked topics instead of refusing live
 /// messages.
 const EVICTS_TRACKED_TOPICS: u32 = 7;
-/// From this version on, a leader may propose `SetQueueLimits` and `ExpireMessages`.
+/// From this version on, a leader may propose `SetQueueLimits`, `ExpireMessages` and `MoveShared`.
 const MAINTAINS_QUEUES: u32 = 7;
 /// From this version on, `ImportSession` can continue an earlier one.
 const CONTINUES_IMPORTS: u32 = 7;
@@ -75,7 +75,7 @@ impl Machine {
         self.cluster_version >= SUPPORTS_LAYOUT
     }
 
-    /// Returns whether every member can apply `SetQueueLimits` and `ExpireMessages`.
+    /// Returns whether every member can apply `SetQueueLimits`, `ExpireMessages` and `MoveShared`.
     #[must_use]
     pub fn maintains_queues(&self) -> bool {
         self.cluster_version >= MAINTAINS_QUEUES && self.paging.is_some()

@@ -20,8 +20,8 @@ pub use messages::{
     Publish, PublishShared, PublishWill, ReceiveExactlyOnce, SetRetained, TakeOutbox, Targets,
 };
 pub use sessions::{
-    Connect, DeliverRetained, Disconnect, Ending, ImportSession, QueuedMessage, RetainedCopy,
-    RetainedRest, SetWindow, Subscribe,
+    Connect, DeliverRetained, Disconnect, Ending, ImportSession, MoveShared, QueuedMessage,
+    RetainedCopy, RetainedRest, SetWindow, Subscribe,
 };
 
 /// One deterministic state change of a shard.
@@ -152,6 +152,8 @@ pub enum Command {
         /// The first position to check behind the front.
         from: u64,
     },
+    /// Takes deliveries of a shared subscription from a member. Requires cluster version 7.
+    MoveShared(MoveShared),
     /// Refuses further commands from older connections of a client whose session is hosted
     /// elsewhere.
     Fence {

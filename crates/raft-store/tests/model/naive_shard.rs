@@ -204,6 +204,7 @@ impl NaiveShard {
             | Command::Step
             | Command::SetQueueLimits(_)
             | Command::ExpireMessages { .. }
+            | Command::MoveShared(_)
             | Command::Compare => {}
             Command::Barrier => {
                 let version = self.versions;

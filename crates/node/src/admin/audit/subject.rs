@@ -22,6 +22,8 @@ const SHOWN: &[&str] = &[
     "generate",
     "groups",
     "level",
+    "max_bytes",
+    "max_messages",
     "members",
     "name",
     "qos",

@@ -66,6 +66,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         certificates: certificates(broker),
         settings: shared_settings(broker),
         links: links(broker),
+        group_members: broker.groups.local_members(),
         bridges: bridges::report(broker),
         other: UnknownFields::new(),
     }

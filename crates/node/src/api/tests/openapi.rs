@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::shape::{Comparison, Direction, Shape, resolve};
 use crate::api::{
-    Empty, alerts, bridges, clients, cluster, config, events, messages, nodes, probes, problem,
-    rules, sessions, shards, trace, users,
+    Empty, alerts, bridges, clients, cluster, config, events, groups, messages, nodes, probes,
+    problem, rules, sessions, shards, trace, users,
 };
 
 const OPENAPI: &str = include_str!("../../../../../docs/api/openapi.yaml");
@@ -24,6 +24,7 @@ fn request_type(operation: &str) -> Option<Shape> {
         | "backup" | "confirmBackup" => shape::<Empty>(),
         "drainNode" => shape::<nodes::DrainRequest>(),
         "importSession" => shape::<sessions::NewSession>(),
+        "declareGroup" => shape::<groups::NewGroup>(),
         "publish" => shape::<messages::NewMessage>(),
         "addUsers" => shape::<users::NewUsers>(),
         "changeUser" => shape::<users::UserChange>(),
@@ -41,6 +42,8 @@ fn response_type(operation: &str) -> Option<Shape> {
         "getMe" => shape::<users::Caller>(),
         "getAlerts" => shape::<alerts::Alerts>(),
         "listBridges" => shape::<bridges::Bridges>(),
+        "listGroups" => shape::<groups::GroupPage>(),
+        "declareGroup" | "removeGroup" => shape::<groups::GroupChanged>(),
         "getCluster" => shape::<cluster::Cluster>(),
         "addMember" => shape::<cluster::MembersAdded>(),
         "removeMember" => shape::<cluster::MemberRemoved>(),

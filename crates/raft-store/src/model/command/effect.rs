@@ -167,4 +167,6 @@ pub enum RouteTarget {
     NodeAtMostOnce(NodeId),
     /// For shared subscriptions only: a shard with connected members granted QoS 1 or 2.
     ConnectedShard(ShardId),
+    /// For shared subscriptions only: the shard with the queue of a declared group.
+    GroupQueue(ShardId),
 }

@@ -70,6 +70,19 @@ pub struct Subscribe {
     pub reads_retained: bool,
 }
 
+/// Moves deliveries of a shared subscription from a member to the unplaced queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveShared {
+    /// The member that gives them up.
+    pub client_id: ClientId,
+    /// Epoch of its last connection; nothing moves if it has connected since.
+    pub epoch: Epoch,
+    /// The shared subscription.
+    pub filter: TopicFilter,
+    /// The most deliveries to move.
+    pub max: u32,
+}
+
 /// A complete session imported from another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportSession {
@@ -88,6 +101,11 @@ pub struct ImportSession {
     /// From cluster version 7: if set, the session must exist, and its next delivery must have this
     /// position. `queue` is appended, and `filters` are added if the client is not connected.
     pub position: Option<u64>,
+}
+
+impl ImportSession {
+    /// A value of `position` that matches every existing session. Positions count from 1.
+    pub const ANY_POSITION: u64 = 0;
 }
 
 /// A message in the queue of an imported session.

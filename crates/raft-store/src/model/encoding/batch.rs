@@ -42,9 +42,9 @@ const TAGS_OF_5: [[u8; 2]; 5] = [
 /// fields 31 to 33, length-delimited.
 const TAGS_OF_6: [[u8; 2]; 3] = [[0xFA, 0x01], [0x82, 0x02], STEP_TAG];
 const STEP_TAG: [u8; 2] = [0x8A, 0x02];
-/// The first bytes of an encoded `Command::SetQueueLimits` and `Command::ExpireMessages`: fields 34
-/// and 35, length-delimited.
-const TAGS_OF_7: [[u8; 2]; 2] = [[0x92, 0x02], [0x9A, 0x02]];
+/// The first bytes of an encoded `Command::SetQueueLimits`, `Command::ExpireMessages` and
+/// `Command::MoveShared`: fields 34 to 36, length-delimited.
+const TAGS_OF_7: [[u8; 2]; 3] = [[0x92, 0x02], [0x9A, 0x02], [0xA2, 0x02]];
 
 /// Returns whether an encoded command is `Command::Step`.
 #[must_use]

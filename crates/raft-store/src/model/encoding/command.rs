@@ -35,7 +35,7 @@ use super::retained::{
 use super::session_parts::{release_from_proto, subscription_from_proto, subscription_to_proto};
 use super::settings::{set_settings_from_proto, set_settings_to_proto};
 use super::{EncodingError, from_bytes, proto, to_bytes};
-use crate::model::command::{self, Acknowledgement, Command};
+use crate::model::command::{self, Acknowledgement, Command, MoveShared};
 use crate::model::ids::{Epoch, ReplicaId};
 
 /// Encodes `command` in one allocation of the exact size. Copies the payload once.
@@ -169,6 +169,12 @@ fn command_to_proto(command: &Command) -> Kind {
         Command::SetLayout(layout) => Kind::SetLayout(layout_to_proto(*layout)),
         Command::Step => Kind::Step(proto::Nothing {}),
         Command::SetQueueLimits(limits) => Kind::SetQueueLimits(queue_limits_to_proto(*limits)),
+        Command::MoveShared(order) => Kind::MoveShared(proto::MoveShared {
+            client_id: client_id_to_proto(&order.client_id),
+            epoch: order.epoch.0,
+            filter: order.filter.to_bytes(),
+            max: order.max,
+        }),
         Command::ExpireMessages { client_id, from } => {
             Kind::ExpireMessages(proto::ExpireMessages {
                 client_id: client_id_to_proto(client_id),
@@ -281,12 +287,7 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::SetWindow(set) => Command::SetWindow(set_window_from_proto(&set)?),
         Kind::Subscribe(subscribe) => subscribe_from_proto(subscribe)?,
         Kind::Unsubscribe(unsubscribe) => unsubscribe_from_proto(unsubscribe)?,
-        Kind::Publish(publish) => Command::Publish(command::Publish {
-            client_id: client_id_from_proto("Publish.client_id", &publish.client_id)?,
-            epoch: Epoch(publish.epoch),
-            message: message_from_proto(present("Publish.message", publish.message)?)?,
-            retained_version: publish.retained_version,
-        }),
+        Kind::Publish(publish) => publish_from_proto(publish)?,
         Kind::PublishShared(publish) => publish_shared_from_proto(publish)?,
         Kind::ReceiveExactlyOnce(receive) => receive_exactly_once_from_proto(receive)?,
         Kind::Release(release) => release_from_proto(&release)?,
@@ -312,6 +313,7 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::SetLayout(layout) => Command::SetLayout(layout_from_proto(layout)?),
         Kind::Step(proto::Nothing {}) => Command::Step,
         Kind::SetQueueLimits(limits) => Command::SetQueueLimits(queue_limits_from_proto(limits)?),
+        Kind::MoveShared(order) => move_shared_from_proto(order)?,
         Kind::ExpireMessages(expire) => Command::ExpireMessages {
             client_id: client_id_from_proto("ExpireMessages.client_id", &expire.client_id)?,
             from: expire.from,
@@ -336,6 +338,24 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
             Command::ExpireSession { client_id, epoch }
         }
     })
+}
+
+fn publish_from_proto(publish: proto::Publish) -> Result<Command, EncodingError> {
+    Ok(Command::Publish(command::Publish {
+        client_id: client_id_from_proto("Publish.client_id", &publish.client_id)?,
+        epoch: Epoch(publish.epoch),
+        message: message_from_proto(present("Publish.message", publish.message)?)?,
+        retained_version: publish.retained_version,
+    }))
+}
+
+fn move_shared_from_proto(order: proto::MoveShared) -> Result<Command, EncodingError> {
+    Ok(Command::MoveShared(MoveShared {
+        client_id: client_id_from_proto("MoveShared.client_id", &order.client_id)?,
+        epoch: Epoch(order.epoch),
+        filter: filter_from_proto("MoveShared.filter", order.filter)?,
+        max: order.max,
+    }))
 }
 
 fn subscribe_from_proto(subscribe: proto::Subscribe) -> Result<Command, EncodingError> {

@@ -509,6 +509,15 @@ fn cluster_command() -> BoxedStrategy<Command> {
             (client_id(), any::<u64>())
                 .prop_map(|(client_id, from)| Command::ExpireMessages { client_id, from })
         ],
+        (client_id(), filter(), any::<u32>()).prop_map(|(client_id, filter, max)| {
+            let epoch = Epoch(max.into());
+            Command::MoveShared(command::MoveShared {
+                client_id,
+                epoch,
+                filter,
+                max,
+            })
+        }),
         any::<u32>().prop_map(|version| Command::RaiseVersion { version }),
         (any::<u64>(), members(), any::<u64>()).prop_map(|(upto, members, unix_s)| {
             Command::Recover(Recover {

@@ -1,0 +1,223 @@
+//! `/groups`: the backlog of each shared subscription, and the declaration of groups.
+//!
+//! A declared group has a session that never connects or expires, and is a member like any other
+//! offline one.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use axum::extract::State;
+use codec::{ClientId, Qos, SubscriptionOptions, TopicFilter};
+use raft_store::model::command::ImportSession;
+use raft_store::{SessionView, group_queue_id};
+use serde::{Deserialize, Serialize};
+use session::{SessionLimits, Subscription};
+
+use super::problem::Problem;
+use super::query::{NodeStatus, Nodes, unreachable_nodes};
+use super::request::{Json, NoParams, Params, limit};
+use super::response::{Reply, ok};
+use super::{AdminState, cursor, import};
+use crate::api::groups::{GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
+use crate::cluster::broker::Broker;
+use crate::cluster::groups::backlog;
+use crate::cluster::session_purge;
+
+/// The cluster version from which messages move between members.
+const WITH_GROUPS: u32 = 7;
+const MEMBERS_LISTED_MAX: usize = 100;
+/// The number of stalled members that raise an alert of their own.
+const ALERTS_MAX: usize = 10;
+
+/// Query of `GET /groups`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListParams {
+    filter: Option<String>,
+    limit: Option<u32>,
+    cursor: Option<String>,
+}
+
+/// Query of `DELETE /groups`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RemoveParams {
+    filter: String,
+}
+
+/// The next page starts after this group.
+#[derive(Debug, Serialize, Deserialize)]
+struct Cursor {
+    filter: String,
+}
+
+/// Handles `GET /groups`.
+pub(super) async fn list(
+    State(state): State<Arc<AdminState>>,
+    Params(params): Params<ListParams>,
+) -> Reply<GroupPage> {
+    let (cluster, limit) = (state.cluster()?, limit(params.limit)?);
+    let after: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
+    let nodes = cluster.nodes().await;
+    let mut groups = backlog::stored(&cluster.broker);
+    for reported in reported_members(&nodes) {
+        let group = backlog::entry(&mut groups, &reported.group);
+        match group
+            .members
+            .iter_mut()
+            .find(|it| reported.is_persistent && it.client_id == reported.client_id)
+        {
+            Some(stored) => stored.state = reported.state.clone(),
+            None => {
+                group.messages = group.messages.saturating_add(reported.messages);
+                group.members.push(reported.clone());
+            }
+        }
+    }
+    let mut selected = groups.into_values().filter(|group| {
+        after
+            .as_ref()
+            .is_none_or(|after| group.filter > after.filter)
+            && params
+                .filter
+                .as_ref()
+                .is_none_or(|filter| group.filter == *filter)
+    });
+    let mut groups: Vec<_> = selected.by_ref().take(limit).collect();
+    for group in &mut groups {
+        let connected = group
+            .members
+            .iter()
+            .filter(|it| it.state != MemberState::Offline);
+        group.members_connected = connected.count().try_into().unwrap_or(u64::MAX);
+        group.members.sort_by_key(|it| {
+            (
+                it.state != MemberState::Stalled,
+                Reverse(it.messages),
+                it.node.is_none(),
+            )
+        });
+        group.members.truncate(MEMBERS_LISTED_MAX);
+    }
+    let last = groups.last().filter(|_| selected.next().is_some());
+    ok(GroupPage {
+        next_cursor: last.and_then(|last| {
+            cursor::encode(&Cursor {
+                filter: last.filter.clone(),
+            })
+        }),
+        incomplete: unreachable_nodes(&nodes),
+        groups,
+    })
+}
+
+/// Returns a sentence about each of the first stalled members, with its node.
+pub(super) fn stalled(nodes: &Nodes) -> impl Iterator<Item = (Option<u16>, String)> {
+    let stalled = reported_members(nodes).filter(|member| member.state == MemberState::Stalled);
+    stalled.take(ALERTS_MAX).map(
+        |GroupMember {
+             client_id,
+             group,
+             node,
+             ..
+         }| {
+            (
+                *node,
+                format!(
+                    "Client {client_id}, a member of {group}, has stopped acknowledging messages"
+                ),
+            )
+        },
+    )
+}
+
+/// Handles `POST /groups`: declares a group, or changes its limits.
+pub(super) async fn declare(
+    State(state): State<Arc<AdminState>>,
+    _: Params<NoParams>,
+    Json(body): Json<NewGroup>,
+) -> Reply<GroupChanged> {
+    let broker = &state.cluster()?.broker;
+    let (filter, client_id) = parse(&body.filter, broker)?;
+    if body.max_messages == Some(0) || body.max_bytes == Some(0) {
+        return Err(Problem::bad_request(
+            "max_messages and max_bytes must be at least 1",
+        ));
+    }
+    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    broker
+        .require_version(WITH_GROUPS, "declaring a group")
+        .await?;
+    if !broker.knows(&client_id) {
+        import::admit(broker, &client_id)?;
+    }
+    let options = SubscriptionOptions {
+        retain_as_published: true,
+        ..SubscriptionOptions::new(Qos::ExactlyOnce)
+    };
+    let shard = broker.shard_of(&client_id);
+    let mut session = ImportSession {
+        owner: None,
+        session_expiry_interval_s: u32::MAX,
+        limits: SessionLimits {
+            queue_messages_max: body.max_messages.unwrap_or(u32::MAX),
+            queue_bytes_max: body.max_bytes.unwrap_or(u64::MAX),
+            ..SessionLimits::default()
+        },
+        filters: vec![(
+            filter,
+            Subscription {
+                options,
+                identifier: None,
+            },
+        )],
+        queue: Vec::new(),
+        position: None,
+        client_id,
+    };
+    while !import::store(broker, &local, session.clone()).await? {
+        session.position =
+            Some(ImportSession::ANY_POSITION).filter(|_| broker.knows(&session.client_id));
+    }
+    import::wait_until_visible(broker, &local, shard).await?;
+    ok(GroupChanged { declared: true })
+}
+
+/// Handles `DELETE /groups`. Queued messages go to the members, or are dropped if there are none.
+pub(super) async fn remove(
+    State(state): State<Arc<AdminState>>,
+    Params(params): Params<RemoveParams>,
+) -> Reply<GroupChanged> {
+    let broker = &state.cluster()?.broker;
+    let (_, client_id) = parse(&params.filter, broker)?;
+    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let absent = || Problem::not_found(format!("the group {:?} is not declared", params.filter));
+    let view = session(broker, &client_id).ok_or_else(absent)?;
+    let purged = session_purge::purge(broker, &local, &view).await;
+    purged.map_err(|error| Problem::unavailable(error.to_string()))?;
+    ok(GroupChanged { declared: false })
+}
+
+fn reported_members(nodes: &Nodes) -> impl Iterator<Item = &GroupMember> {
+    nodes
+        .values()
+        .filter_map(NodeStatus::report)
+        .flat_map(|node| &node.group_members)
+}
+
+fn session(broker: &Broker, client_id: &ClientId) -> Option<SessionView> {
+    let shard = broker.shards.shard(broker.shard_of(client_id))?;
+    shard.with_machine(|machine| machine.session_view(client_id))
+}
+
+/// Returns the filter of a group, and the client ID of its queue.
+fn parse(text: &str, broker: &Broker) -> Result<(TopicFilter, ClientId), Problem> {
+    let filter = TopicFilter::try_from(text).ok();
+    let filter =
+        filter.filter(|it| it.is_shared() && broker.config.mqtt.accepts_topic(it.as_str()));
+    filter.and_then(|filter| Some((filter.clone(), group_queue_id(&filter)?))).ok_or_else(|| {
+        Problem::bad_request(format!(
+            "invalid filter {text:?}: expected a shared subscription, such as $share/workers/jobs/#"
+        ))
+    })
+}

@@ -1,0 +1,105 @@
+//! Shared subscriptions as work queues: `/groups`.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::UnknownFields;
+
+/// The response to `GET /groups`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupPage {
+    pub(crate) groups: Vec<Group>,
+    #[serde(default)]
+    pub(crate) incomplete: Vec<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
+}
+
+/// A shared subscription and its backlog.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Group {
+    /// The whole filter, `$share/NAME/FILTER`.
+    pub(crate) filter: String,
+    /// The limits of its queue; `None` unless it is declared.
+    pub(crate) declared: Option<GroupLimits>,
+    /// The messages that no member has acknowledged.
+    pub(crate) messages: u64,
+    /// The age of the oldest stored one, at most the uptime of the responding node.
+    pub(crate) oldest_age_s: Option<u64>,
+    /// Up to 100 members: stalled ones first, then those with the most messages.
+    pub(crate) members: Vec<GroupMember>,
+    pub(crate) members_connected: u64,
+}
+
+/// The limits of a declared group's queue, within those of every persistent session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupLimits {
+    pub(crate) max_messages: Option<u32>,
+    pub(crate) max_bytes: Option<u64>,
+}
+
+/// One member of a shared subscription.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupMember {
+    /// The filter of the group.
+    pub(crate) group: String,
+    pub(crate) client_id: String,
+    pub(crate) state: MemberState,
+    /// The node that it is connected to.
+    pub(crate) node: Option<u16>,
+    pub(crate) is_persistent: bool,
+    /// Its unacknowledged messages, including those of its other subscriptions.
+    pub(crate) messages: u64,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// Whether a member takes messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MemberState {
+    Connected,
+    /// Connected, but it has stopped acknowledging.
+    Stalled,
+    Offline,
+    /// A value from a later release.
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for MemberState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Connected => "connected",
+            Self::Stalled => "stalled",
+            Self::Offline => "offline",
+            Self::Unknown(value) => value,
+        })
+    }
+}
+
+/// The body of `POST /groups`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewGroup {
+    pub(crate) filter: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_messages: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_bytes: Option<u64>,
+}
+
+/// The response to `POST /groups` and `DELETE /groups`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupChanged {
+    /// Whether the group is declared now.
+    pub(crate) declared: bool,
+}

@@ -1,0 +1,64 @@
+//! What a connection shows of its work as a member of shared subscriptions.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+/// The counters are approximate while the connection works.
+#[derive(Debug, Default)]
+pub(crate) struct MemberLoad {
+    /// Messages that a transient member was given and has not settled.
+    unsettled: AtomicU64,
+    /// The acknowledgements of the client so far.
+    acknowledged: AtomicU64,
+    /// Whether the client owes an acknowledgement.
+    owes: AtomicBool,
+    is_stalled: AtomicBool,
+    /// Whether the connection should return the messages that it has not sent.
+    must_return: AtomicBool,
+}
+
+impl MemberLoad {
+    pub(crate) fn add_unsettled(&self) {
+        self.unsettled.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn remove_unsettled(&self) {
+        self.unsettled
+            .fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1))
+            .ok();
+    }
+
+    pub(crate) fn unsettled(&self) -> u64 {
+        self.unsettled.load(Relaxed)
+    }
+
+    pub(crate) fn set_progress(&self, acknowledged: u64, owes: bool) {
+        self.acknowledged.store(acknowledged, Relaxed);
+        self.owes.store(owes, Relaxed);
+    }
+
+    /// Returns the acknowledgements so far, and whether the client owes another.
+    pub(crate) fn progress(&self) -> (u64, bool) {
+        (self.acknowledged.load(Relaxed), self.owes.load(Relaxed))
+    }
+
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Relaxed);
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
+    pub(super) fn request_return(&self) {
+        self.must_return.store(true, Relaxed);
+    }
+
+    pub(crate) fn must_return(&self) -> bool {
+        self.must_return.load(Relaxed)
+    }
+
+    pub(crate) fn clear_return(&self) {
+        self.must_return.store(false, Relaxed);
+    }
+}

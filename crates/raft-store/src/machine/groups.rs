@@ -1,0 +1,243 @@
+//! PURE. Shared subscriptions as work queues: the view from which a leader decides what to move, and
+//! the move of deliveries from a member to the unplaced queue (decision 0069).
+
+use std::sync::Arc;
+
+use codec::{ClientId, Qos, ReasonCode, TopicFilter};
+use session::{Delivery, Input, Resend};
+
+use super::Machine;
+use crate::model::command::{Effect, MoveShared, OutboxTarget, Refusal, Response};
+
+/// The client ID of a declared group's queue is this prefix, which clients cannot use, and its filter.
+const QUEUE_PREFIX: &str = "$admin/";
+/// A move ends at about this size, because unplaced messages count toward the limit of the outbox.
+const MOVE_BYTES_MAX: u64 = 4 << 20;
+/// A move passes at most this many deliveries of other subscriptions.
+const PASSED_MAX: usize = 4_096;
+/// The number of offline members without messages that a view lists.
+const IDLE_LISTED_MAX: usize = 100;
+
+/// The persistent members that one shared subscription has in a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupView {
+    /// The whole filter, `$share/…`.
+    pub filter: TopicFilter,
+    /// The connected members, those with messages, and some of the others.
+    pub members: Vec<MemberView>,
+}
+
+/// A member of a shared subscription. The counts include the deliveries of its other subscriptions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberView {
+    /// The client, or the queue of a declared group.
+    pub client_id: ClientId,
+    /// Epoch of its last connection.
+    pub epoch: crate::model::ids::Epoch,
+    /// The limit on deliveries in flight; `None` if it is offline.
+    pub window: Option<u16>,
+    /// Deliveries that it has not acknowledged.
+    pub in_flight: u64,
+    /// Deliveries that were not sent.
+    pub queued: u64,
+    /// The position of the oldest delivery in flight.
+    pub oldest_in_flight: Option<u64>,
+}
+
+/// A message for a shared subscription that waits in the outbox.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedItem {
+    /// Its number at its target.
+    pub number: u64,
+    /// The shared subscription.
+    pub filter: Arc<TopicFilter>,
+    /// The size of the message.
+    pub size_bytes: u32,
+}
+
+/// Returns the client ID of the session that queues for a declared group.
+#[must_use]
+pub fn group_queue_id(filter: &TopicFilter) -> Option<ClientId> {
+    ClientId::new(&format!("{QUEUE_PREFIX}{}", filter.as_str())).ok()
+}
+
+/// Returns whether a session is the queue of a declared group.
+#[must_use]
+pub fn is_group_queue(client_id: &ClientId) -> bool {
+    let filter = client_id.as_str().strip_prefix(QUEUE_PREFIX);
+    filter.is_some_and(|filter| filter.starts_with("$share/"))
+}
+
+impl Machine {
+    /// Returns every shared subscription that has persistent members in this shard. O(members).
+    #[must_use]
+    pub fn shared_groups(&self) -> Vec<GroupView> {
+        let view = |(filter, members): (&TopicFilter, &mut dyn Iterator<Item = &ClientId>)| {
+            let mut idle = 0_usize;
+            let members = members
+                .filter_map(|member| self.member_view(member))
+                .filter(|member| {
+                    let is_idle =
+                        member.window.is_none() && member.in_flight == 0 && member.queued == 0;
+                    idle = idle.saturating_add(is_idle.into());
+                    !is_idle || idle <= IDLE_LISTED_MAX || is_group_queue(&member.client_id)
+                });
+            GroupView {
+                filter: filter.clone(),
+                members: members.collect(),
+            }
+        };
+        let groups = self.shared.groups();
+        groups
+            .map(|(filter, mut members)| view((filter, &mut members)))
+            .collect()
+    }
+
+    /// Returns the messages for shared subscriptions that wait for a target, oldest first.
+    #[must_use]
+    pub fn shared_items(&self, target: OutboxTarget, max: usize) -> Vec<SharedItem> {
+        let items = self.outbox.items(target, 0, max, usize::MAX);
+        let items = items.filter_map(|(number, item)| {
+            Some(SharedItem {
+                number,
+                filter: Arc::clone(item.share.as_ref()?),
+                size_bytes: item.body.size_bytes,
+            })
+        });
+        items.collect()
+    }
+
+    /// Returns the limits that the queue of a declared group was created with.
+    #[must_use]
+    pub fn group_queue_limits(&self, client_id: &ClientId) -> Option<session::SessionLimits> {
+        Some(self.session(client_id)?.meta().limits)
+    }
+
+    fn member_view(&self, client_id: &ClientId) -> Option<MemberView> {
+        let record = self.sessions.get(client_id)?;
+        let session = record.session.as_deref()?;
+        Some(MemberView {
+            client_id: client_id.clone(),
+            epoch: record.epoch,
+            window: session.meta().window(),
+            in_flight: session.inflight_len().try_into().ok()?,
+            queued: record.queue_len(),
+            oldest_in_flight: session.oldest_in_flight(),
+        })
+    }
+
+    /// Takes the oldest deliveries of a group from a member, so that the leader can place them anew.
+    /// Responds with their number.
+    pub(super) fn move_shared(
+        &mut self,
+        order: &MoveShared,
+        effects: &mut Vec<Effect>,
+    ) -> Response {
+        if !self.maintains_queues() {
+            return Response::Refused(Refusal::Malformed);
+        }
+        let record = self.sessions.get(&order.client_id);
+        let Some(record) = record.filter(|it| it.epoch == order.epoch && !it.is_unpaged()) else {
+            return Response::Refused(Refusal::StaleEpoch);
+        };
+        let is_offline = record.connections().next().is_none();
+        let max = u64::from(order.max).min(self.budget.allowance());
+        let mut moved = if is_offline {
+            self.take_sent(order, max, effects)
+        } else {
+            Vec::new()
+        };
+        let left = max.saturating_sub(moved.len().try_into().unwrap_or(u64::MAX));
+        moved.extend(self.take_queued(order, left));
+        let matched = moved.len().try_into().unwrap_or(u32::MAX);
+        self.budget.spend(matched.into());
+        for delivery in moved {
+            self.reassign(&order.client_id, delivery);
+        }
+        self.process_outputs(&order.client_id, &mut Vec::new(), effects);
+        self.report_if_emptied(&order.client_id, effects);
+        Response::Published {
+            matched,
+            rejected: false,
+        }
+    }
+
+    /// Ends the unacknowledged QoS 1 deliveries of an offline member, and returns them. One at QoS 2
+    /// stays [MQTT-4.8.2-5], except in the queue of a declared group, which never sends.
+    fn take_sent(
+        &mut self,
+        order: &MoveShared,
+        max: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<Delivery> {
+        let in_flight = self.session(&order.client_id).map(session::Session::resume);
+        let in_flight = in_flight.into_iter().flatten().filter_map(|resend| {
+            let Resend::Publish {
+                packet_id,
+                delivery,
+                ..
+            } = resend
+            else {
+                return None;
+            };
+            let input = match delivery.qos {
+                Qos::AtLeastOnce => Input::Puback { packet_id },
+                Qos::ExactlyOnce if is_group_queue(&order.client_id) => Input::Pubrec {
+                    packet_id,
+                    reason_code: ReasonCode::UnspecifiedError,
+                },
+                Qos::AtMostOnce | Qos::ExactlyOnce => return None,
+            };
+            order.selects(&delivery).then_some((input, delivery))
+        });
+        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        let (inputs, taken): (Vec<Input>, Vec<Delivery>) = in_flight.take(max).unzip();
+        for delivery in &taken {
+            self.bodies.retain(delivery.body.id());
+        }
+        let mut outputs = Vec::new();
+        self.apply_inputs(&order.client_id, inputs, &mut outputs);
+        self.process_outputs(&order.client_id, &mut outputs, effects);
+        taken
+    }
+
+    /// Removes up to `max` deliveries of the group from a member's queue. Those of other subscriptions
+    /// keep their order, and close the gaps.
+    fn take_queued(&mut self, order: &MoveShared, max: u64) -> Vec<Delivery> {
+        let Some(record) = self.sessions.get_mut(&order.client_id) else {
+            return Vec::new();
+        };
+        let (Some(session), Some(queue)) = (&mut record.session, &mut record.queue) else {
+            return Vec::new();
+        };
+        let (mut taken, mut passed) = (Vec::new(), Vec::new());
+        let (mut count, mut bytes) = (0_u64, 0_u64);
+        while count < max
+            && bytes < MOVE_BYTES_MAX
+            && passed.len() < PASSED_MAX
+            && let Some(delivery) = self.segments.pop_front(queue)
+        {
+            if order.selects(&delivery) {
+                count = count.saturating_add(1);
+                bytes = bytes.saturating_add(delivery.body.size_bytes().into());
+                taken.push(delivery);
+            } else {
+                passed.push(delivery);
+            }
+        }
+        self.budget
+            .spend(passed.len().try_into().unwrap_or(u64::MAX));
+        for delivery in passed.into_iter().rev() {
+            self.segments.push_front(queue, delivery);
+        }
+        session.skip_backlog(count);
+        record.queue.take_if(|queue| queue.len == 0);
+        taken
+    }
+}
+
+impl MoveShared {
+    fn selects(&self, delivery: &Delivery) -> bool {
+        delivery.share.as_deref() == Some(&self.filter)
+    }
+}
