@@ -44,7 +44,7 @@ fn large(count: u64, bytes: usize) -> Vec<String> {
 }
 
 async fn group(cluster: &Cluster) -> Value {
-    ask_json(cluster.admin(1), &["groups", "show", GROUP]).await["groups"][0].take()
+    ask_json(cluster.admin(1), &["groups", "show", GROUP]).await["groups"][0].clone()
 }
 
 #[tokio::test]
@@ -199,7 +199,15 @@ async fn a_new_member_gets_the_backlog_of_offline_members() {
 #[tokio::test]
 async fn a_declared_group_queues_without_members_and_within_its_limit() {
     let name = "a_declared_group_queues_without_members_and_within_its_limit";
-    let mut cluster = Cluster::start(name, sharded()).await;
+    let limits = "queue_overflow = \"reject\"";
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..sharded()
+        },
+    )
+    .await;
     ask(
         cluster.admin(2),
         &["groups", "declare", GROUP, "--max-messages", "500"],
@@ -207,6 +215,10 @@ async fn a_declared_group_queues_without_members_and_within_its_limit() {
     .await;
     let sent = payloads("n", 0..1_000);
     publish(&cluster, Qos::ExactlyOnce, &sent[..500]).await;
+    wait_until("the queue is full", IN_TIME, async || {
+        group(&cluster).await["messages"] == 500
+    })
+    .await;
     let mut source = publisher(&cluster, 1, "source", V5).await;
     assert!(source.publish_qos1(1, "jobs", "too many").await.is_error());
     ask(cluster.admin(2), &["groups", "declare", GROUP]).await;
