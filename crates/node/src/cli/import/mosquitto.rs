@@ -28,7 +28,7 @@ const USERS_FILE: &str = "users.passwd";
 pub(super) struct Converted {
     pub(super) toml: String,
     pub(super) notes: Vec<Note>,
-    /// Names and contents of the password files to write next to the configuration.
+    /// Names and contents of the password and CA files to write next to the configuration.
     pub(super) secrets: Vec<(String, String)>,
 }
 
@@ -241,11 +241,17 @@ impl Converter {
         self.set("auth", "acl_default", quoted("deny"));
         self.set("auth", "acl_wide_subscriptions", quoted("filter"));
         if option == "acl_file" {
-            return Ok(mosquitto_acl::convert(
-                Path::new(path),
-                &text,
-                &mut self.notes,
-            ));
+            let rules = mosquitto_acl::convert(Path::new(path), &text, &mut self.notes);
+            let has_passwords = self
+                .sections
+                .get("auth")
+                .is_some_and(|it| it.contains_key("password_file"));
+            if rules.favor_anonymous && !has_passwords {
+                self.listeners
+                    .iter_mut()
+                    .for_each(Listener::disable_if_names_are_ignored);
+            }
+            return Ok(rules.toml);
         }
         let security: Security =
             serde_json::from_str(&text).map_err(|error| unreadable(error.into()))?;
@@ -290,7 +296,8 @@ impl Converter {
         }
         toml.push_str(rules);
         let mut secrets = self.secrets;
-        for bridge in self.bridges {
+        for mut bridge in self.bridges {
+            secrets.extend(bridge.bundle_cas(to));
             self.notes.extend(bridge.client_id_note());
             let reasons = bridge.lost.clone();
             let (keys, secret) = bridge.finish(to);

@@ -15,9 +15,17 @@ struct Group {
     allowed: Vec<RuleText>,
 }
 
+/// The result of a conversion.
+#[derive(Debug)]
+pub(super) struct Rules {
+    pub(super) toml: String,
+    /// Whether a client with a username may be denied something that an anonymous client may do.
+    pub(super) favor_anonymous: bool,
+}
+
 /// Converts an ACL file to TOML. The rules for anonymous clients and for users precede the
 /// `pattern` rules, which apply to all clients.
-pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String {
+pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
     let mut who = "anonymous".to_owned();
     let mut is_wildcard = false;
     let mut users = Group::default();
@@ -65,13 +73,25 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> String 
             _ => note(Warning::AclKeyword),
         }
     }
+    let is_anonymous = |rule: &RuleText| rule.who == "anonymous";
+    let denies_by_name = users.denied.iter().any(|rule| !is_anonymous(rule))
+        || patterns
+            .denied
+            .iter()
+            .flat_map(|rule| &rule.topics)
+            .any(|it| it.contains("%u"));
+    let favor_anonymous =
+        users.allowed.iter().any(is_anonymous) || (denies_by_name && !patterns.allowed.is_empty());
     let mut toml = String::new();
     for Group { denied, allowed } in [users, patterns] {
         for rule in denied.into_iter().chain(allowed) {
             table(&mut toml, "[[acl]]", &keys(&rule));
         }
     }
-    toml
+    Rules {
+        toml,
+        favor_anonymous,
+    }
 }
 
 pub(super) fn has_placeholder(text: &str) -> bool {

@@ -1,9 +1,15 @@
 //! Converts a Mosquitto bridge to a `[[bridge]]` table.
 
+use std::path::Path;
+
 use super::mosquitto::{Keys, quoted};
 use super::mosquitto_lines::{Line, boolean};
 use super::mosquitto_notes::{Note, Protection, Warning};
+use crate::base::pem;
 use crate::config::bridge_topic_words;
+
+/// The directories that hold the system CAs, which a bridge without a CA file trusts.
+const SYSTEM_CA_DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
 /// Returns the name in Holdfast of the bridge that Mosquitto calls `connection`.
 pub(super) fn bridge_name(connection: &str) -> String {
@@ -25,6 +31,8 @@ pub(super) struct Bridge {
     topics: Vec<String>,
     password: Option<String>,
     has_tls: bool,
+    ca_file: Option<String>,
+    ca_directory: Option<Line>,
     /// The `connection` line, until a client ID is given.
     unnamed: Option<Line>,
     /// The protections that Holdfast cannot provide.
@@ -68,7 +76,12 @@ impl Bridge {
                 self.keys.insert("exact_client_id", quoted(value));
             }
             "local_clientid" => return Some(Err(Warning::BridgeLocalClientId)),
-            "bridge_cafile" => drop(self.keys.insert("ca", quoted(value))),
+            "local_username" | "local_password" => return Some(Err(Warning::BridgeLocalLogin)),
+            "bridge_cafile" => {
+                self.keys.insert("ca", quoted(value));
+                self.ca_file = Some(value.to_owned());
+            }
+            "bridge_capath" => self.ca_directory = Some(line.clone()),
             "bridge_certfile" => drop(self.keys.insert("cert", quoted(value))),
             "bridge_keyfile" => drop(self.keys.insert("key", quoted(value))),
             "bridge_protocol_version" if value == "mqttv31" => {
@@ -93,7 +106,6 @@ impl Bridge {
             | "idle_timeout"
             | "threshold"
             | "round_robin"
-            | "local_username"
             | "bridge_attempt_unsubscribe"
             | "bridge_tls_version" => {
                 return Some(Err(Warning::BridgeAlwaysActive));
@@ -101,8 +113,7 @@ impl Bridge {
             "bridge_insecure" if boolean(value) == Ok(true) => {
                 return Some(Err(Warning::BridgeInsecure));
             }
-            // Without a CA file, the bridge uses the system trust store.
-            "bridge_capath" | "bridge_insecure" => {}
+            "bridge_insecure" => {}
             "notifications" if boolean(value) == Ok(false) => {}
             "notifications" | "notifications_local_only" | "notification_topic" => {
                 return Some(Err(Warning::BridgeNotifications));
@@ -120,11 +131,28 @@ impl Bridge {
         Some(self.unnamed.as_ref()?.note(Warning::BridgeClientId))
     }
 
+    /// Returns the name and content of one file with the CAs of `bridge_capath` and `bridge_cafile`,
+    /// if it is needed. Disables the bridge if they cannot be read.
+    pub(super) fn bundle_cas(&mut self, to: &Path) -> Option<(String, String)> {
+        let line = self.ca_directory.take()?;
+        let directory = Path::new(line.option().1);
+        if self.ca_file.is_none() && SYSTEM_CA_DIRECTORIES.map(Path::new).contains(&directory) {
+            return None;
+        }
+        let bundle = read_cas(directory, self.ca_file.as_deref());
+        let Some(bundle) = bundle.filter(|it| pem::certificates(it.as_bytes()).is_ok()) else {
+            self.lost
+                .push(line.note(Warning::Disabled(Protection::CaDirectory)));
+            return None;
+        };
+        let name = format!("bridge-{}-ca.pem", self.name);
+        self.keys
+            .insert("ca", quoted(&to.join(&name).to_string_lossy()));
+        Some((name, bundle))
+    }
+
     /// Returns the keys of the table, and the name and content of the password file, if any.
-    pub(super) fn finish(
-        mut self,
-        directory: &std::path::Path,
-    ) -> (Keys, Option<(String, String)>) {
+    pub(super) fn finish(mut self, directory: &Path) -> (Keys, Option<(String, String)>) {
         let has_tls = self.has_tls || self.addresses.iter().any(|it| it.ends_with(":8883"));
         let scheme = if has_tls { "mqtts" } else { "mqtt" };
         let mut urls = self.addresses.iter().map(|address| {
@@ -150,4 +178,27 @@ impl Bridge {
         }
         (self.keys, secret)
     }
+}
+
+/// Concatenates `file` and the files of `directory` that OpenSSL reads: those named `HASH.NUMBER`.
+fn read_cas(directory: &Path, file: Option<&str>) -> Option<String> {
+    let is_hashed = |path: &Path| {
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str()?.split_once('.'));
+        name.is_some_and(|(hash, number)| {
+            hash.len() == 8
+                && u32::from_str_radix(hash, 16).is_ok()
+                && number.parse::<u32>().is_ok()
+        })
+    };
+    let entries = std::fs::read_dir(directory).ok()?.flatten();
+    let mut paths: Vec<_> = entries
+        .map(|it| it.path())
+        .filter(|it| is_hashed(it))
+        .collect();
+    paths.sort();
+    paths.extend(file.map(Into::into));
+    let texts = paths.iter().map(|path| std::fs::read_to_string(path).ok());
+    Some(texts.collect::<Option<Vec<String>>>()?.join("\n"))
 }

@@ -136,6 +136,14 @@ impl Security {
                 let text = format!("role {:?}, topic {:?}", role.rolename, entry.topic);
                 let is_subscription =
                     [Kind::SubscribeLiteral, Kind::SubscribePattern].contains(&entry.acltype);
+                let is_tied = |other: &Entry| {
+                    (other.acltype, other.priority, other.allow)
+                        == (entry.acltype, entry.priority, true)
+                        && overlap(&other.topic, &entry.topic)
+                };
+                if !entry.allow && role.acls.iter().any(is_tied) {
+                    note(text.clone(), Warning::DynamicPriority);
+                }
                 if has_placeholder(&entry.topic) {
                     note(text, Warning::AclLiteralPlaceholder);
                 } else if is_subscription

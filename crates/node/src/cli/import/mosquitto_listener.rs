@@ -170,6 +170,14 @@ impl Listener {
         }
     }
 
+    /// Disables the listener if it has ACL rules, and admits clients whose username nothing verifies.
+    pub(super) fn disable_if_names_are_ignored(&mut self) {
+        let is_affected = self.allows_anonymous() && self.uses_identity.is_none();
+        if let Some(line) = self.access.acl_file.clone().filter(|_| is_affected) {
+            self.access.lose(&line, Protection::UnverifiedUsers);
+        }
+    }
+
     pub(super) fn is_enabled(&self) -> bool {
         self.access.lost.is_empty()
     }

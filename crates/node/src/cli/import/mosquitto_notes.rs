@@ -96,6 +96,10 @@ pub(super) enum Warning {
     DynamicUsername,
     #[error("the entry now applies to the topics that the filter matches, in any subscription")]
     DynamicSubscription,
+    #[error("an allowing entry has the same priority, and the denial now takes precedence")]
+    DynamicPriority,
+    #[error("not needed: a bridge does not log in to its own cluster")]
+    BridgeLocalLogin,
     #[error("not needed: a bridge is always active, and queues the messages that it cannot send")]
     BridgeAlwaysActive,
     #[error("certificates are always verified")]
@@ -142,6 +146,13 @@ pub(super) enum Protection {
     OwnFile,
     #[error("the users of the other listeners could log in here, where none could before")]
     NoUsers,
+    #[error(
+        "without a password file, usernames are ignored, so every client would get the rules for \
+         anonymous clients: set auth.password_file, or enable the listener if that is acceptable"
+    )]
+    UnverifiedUsers,
+    #[error("no CA certificates were found there: set the bridge's ca to a file with all of them")]
+    CaDirectory,
 }
 
 impl Warning {

@@ -167,8 +167,8 @@ fn values_are_read_as_mosquitto_reads_them() {
         ),
         ("max_queued_bytes 10", "queue_max_bytes = 1048576"),
         (
-            "connection c\naddress example.com:1 # hub\nbridge_capath /etc/ssl\ntopic # out 1 # all",
-            "mqtts://example.com:1",
+            "connection c\naddress example.com:1 # hub\nbridge_capath /etc/ssl/certs/\ntopic # out 1 # all",
+            "\nurl = \"mqtts://example.com:1",
         ),
     ] {
         let (_, toml, _) = converted(text);
@@ -228,4 +228,48 @@ fn defaults_that_differ_from_mosquitto_are_reported() {
             (2, Warning::BridgeClientId)
         ]
     );
+}
+
+#[test]
+fn a_bridge_trusts_only_the_hashed_files_of_its_ca_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = format!(
+        "connection c\naddress h\ntopic a\nbridge_capath {}",
+        directory.path().display()
+    );
+    let certificate =
+        |body: &str| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+    std::fs::write(directory.path().join("other.pem"), certificate("MAMCAQI=")).unwrap();
+    let (loaded, _, notes) = converted(&text);
+    assert!(loaded.config.bridges.is_empty());
+    assert_eq!(notes[0].1, Warning::Disabled(Protection::CaDirectory));
+
+    std::fs::write(directory.path().join("0a1b2c3d.0"), certificate("MAMCAQE=")).unwrap();
+    let path = directory.path().join("mosquitto.conf");
+    std::fs::write(&path, text).unwrap();
+    let result = convert(&path, Path::new("")).unwrap();
+    assert!(result.toml.contains("\nca = \"bridge-c-ca.pem\""));
+    assert_eq!(
+        result.secrets,
+        [("bridge-c-ca.pem".to_owned(), certificate("MAMCAQE="))]
+    );
+}
+
+#[test]
+fn a_listener_is_disabled_if_ignored_usernames_would_gain_access() {
+    for (acl, is_disabled) in [
+        ("topic door\nuser ann\ntopic a/#", true),
+        ("pattern #\nuser ann\ntopic deny door", true),
+        ("pattern #\npattern deny of/%u", true),
+        ("pattern of/%c/#\nuser ann\ntopic a/#", false),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), acl).unwrap();
+        let text = format!(
+            "listener 1884\nallow_anonymous true\nacl_file {}",
+            file.path().display()
+        );
+        let (_, toml, _) = converted(&text);
+        assert_eq!(toml.contains("# bind"), is_disabled, "{acl}");
+    }
 }
