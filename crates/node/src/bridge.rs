@@ -6,10 +6,12 @@
 //! flight. If both directions share a remote connection, the outgoing one runs both.
 //!
 //! Invariant: the session at the target is never older than the session at the source, whose packet
-//! identifiers it receives. If the source has lost its session, the target gets a clean start.
+//! identifiers it receives. If the source has lost its session, the target gets a clean start, or
+//! has all identifiers released if its session also holds the incoming queue.
 
 mod backoff;
 mod client;
+mod echoes;
 mod error;
 mod forwarder;
 mod local_session;
@@ -23,17 +25,18 @@ mod subscriber;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use codec::{ClientId, Qos, RetainHandling};
+use codec::{ClientId, ProtocolVersion, Qos, RetainHandling};
 use tokio::time::{sleep, timeout};
 
 use self::backoff::Backoff;
+use self::echoes::{AssumedEchoes, Echoes};
 use self::error::BridgeError;
 use self::forwarder::{Forwarder, Mapping};
 use self::poison::Suspicion;
 use self::record::Record;
 use self::relay::{Inbound, Leg, Outbound, Relay};
 use self::remote::Remote;
-use self::retained::{Echoes, Resend};
+use self::retained::{Resend, Versions};
 use self::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
 use crate::cluster::bridges::{self, Activity};
@@ -41,12 +44,16 @@ use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 
+pub(crate) use self::local_session::expire_removed;
+
 /// How often a node checks whether it should run a bridge.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the creation of the outgoing sessions may delay the readiness of a serving node.
 const QUEUES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest delay before the next attempt while a message is suspected of closing the connection.
 const SUSPECT_DELAY_MAX: Duration = Duration::from_secs(4);
+/// After this many failed attempts to release the packet identifiers, a clean start removes them.
+const RELEASES_MAX: u32 = 3;
 
 /// One direction of a bridge.
 struct BridgeTask {
@@ -65,6 +72,10 @@ struct Attempts {
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
+    /// Consecutive connections that ended while packet identifiers were released.
+    failed_releases: u32,
+    /// The retained messages that the remote broker is known to have received.
+    confirmed: Versions,
 }
 
 /// Runs each direction of a bridge whenever this node is responsible for it. Returns only if the
@@ -197,14 +208,9 @@ impl BridgeTask {
             Direction::Out | Direction::Both => (Some(self), inbound.filter(|it| it.is_carried())),
         };
         let is_new = outgoing.is_some_and(Self::has_new_session);
-        // Only QoS 2 leaves packet identifiers behind. A clean start discards the incoming queue.
-        let mut topics = self.bridge.topics_going(Direction::Out);
-        let needs_reset = incoming.is_none() || topics.any(|topic| topic.qos == Qos::ExactlyOnce);
-        let client_id = record.remote_client_id(&self.bridge, self.direction);
-        let connect = remote::connect_packet(&self.bridge, &client_id, is_new && needs_reset)?;
         // The remote side is opened first: it can be slow, and an open session should not wait.
         let remote = tokio::select! {
-            opened = Remote::open(&self.bridge, connect, &mut attempts.url) => opened?,
+            opened = self.open_remote(&record, is_new, attempts) => opened?,
             never = self.keep_sessions(inbound) => match never {},
         };
         let mut relay = Relay::new(&self.broker, remote);
@@ -218,11 +224,40 @@ impl BridgeTask {
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
         let Err(error) = relay.run().await;
-        if let Some(Outbound { leg, resend }) = relay.outbound {
+        if let Some(Outbound { leg, resend, .. }) = relay.outbound {
+            attempts.confirmed = resend.confirmed().clone();
             attempts.failed_resends = resend.failures();
             attempts.suspicion = leg.forwarder.finish(&error);
         }
         Err(error)
+    }
+
+    /// Connects to the remote broker. `is_new` tells whether the outgoing session is new to it.
+    async fn open_remote(
+        &self,
+        record: &Record,
+        is_new: bool,
+        attempts: &mut Attempts,
+    ) -> Result<Remote, BridgeError> {
+        let bridge = &self.bridge;
+        // A clean start would discard the incoming queue.
+        let receives =
+            record.shares_connection(bridge) && bridge.topics_going(Direction::In).next().is_some();
+        let clean_start = is_new && (!receives || attempts.failed_releases >= RELEASES_MAX);
+        let client_id = record.remote_client_id(bridge, self.direction);
+        let connect = remote::connect_packet(bridge, &client_id, clean_start)?;
+        let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
+        // Only QoS 2 leaves packet identifiers behind.
+        let has_qos_2 = bridge
+            .topics_going(Direction::Out)
+            .any(|it| it.qos == Qos::ExactlyOnce)
+            && remote.limits(bridge).max_qos == Qos::ExactlyOnce;
+        if is_new && !clean_start && has_qos_2 && remote.link.connack.session_present {
+            attempts.failed_releases = attempts.failed_releases.saturating_add(1);
+            remote.link.release_all().await?;
+        }
+        attempts.failed_releases = 0;
+        Ok(remote)
     }
 
     async fn open_inbound(
@@ -248,6 +283,7 @@ impl BridgeTask {
             leg: Leg::new(self, local, forwarder),
             subscriber,
             echoes: Echoes::new(marks),
+            is_postponed: self.lacks_echoes(record) && connack.session_present,
         })
     }
 
@@ -266,6 +302,10 @@ impl BridgeTask {
         let is_remote_empty = !remote.link.connack.session_present;
         let marks = record.marks(&self.bridge);
         let mut resend = Resend::new(self, marks.clone(), attempts.failed_resends);
+        let lacks_echoes = self.lacks_echoes(record);
+        if lacks_echoes && !is_remote_empty {
+            resend.skip_confirmed(attempts.confirmed.clone());
+        }
         let retain_handling = if is_new {
             resend.cancel();
             RetainHandling::Send
@@ -283,7 +323,17 @@ impl BridgeTask {
         Ok(Outbound {
             leg: Leg::new(self, local, forwarder),
             resend,
+            assumed: lacks_echoes.then(AssumedEchoes::default),
         })
+    }
+
+    /// Returns whether topics go both ways on a connection that cannot carry the bridge's mark, so
+    /// that an incoming retained message may be an older one of this cluster.
+    fn lacks_echoes(&self, record: &Record) -> bool {
+        let mut topics = self.bridge.topics.iter();
+        self.bridge.version != ProtocolVersion::V5
+            && record.shares_connection(&self.bridge)
+            && topics.any(|topic| topic.direction == Direction::Both)
     }
 
     fn mappings(&self) -> Vec<Mapping> {

@@ -309,6 +309,7 @@ impl Server {
         self.tasks
             .spawn(settings::warn_without_rules(Arc::clone(broker)));
         self.tasks.spawn(bridge::await_queues(Arc::clone(broker)));
+        self.tasks.spawn(bridge::expire_removed(Arc::clone(broker)));
         for bridge in &broker.config.bridges {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));

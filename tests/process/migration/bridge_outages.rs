@@ -112,7 +112,7 @@ async fn a_bridge_queues_from_its_first_start_and_beyond_the_session_expiry() {
 
     let mut local = bridged(name, remote.mqtt(1), &["up out 2"], "").await;
     local.terminate_and_wait(1).await;
-    local.configure(1, |text| text + "\n[mqtt]\nsession_expiry_max = \"6s\"\n");
+    local.configure(1, |text| text + "\n[mqtt]\nsession_expiry_max = \"1s\"\n");
     local.restart_all().await;
     // The bridge replaces its session with one that has the new expiry.
     ask(
@@ -124,7 +124,10 @@ async fn a_bridge_queues_from_its_first_start_and_beyond_the_session_expiry() {
     let sent = payloads("n", 0..5);
     let mut source = publisher(&local, 1, "source", V5).await;
     publish_all(&mut source, Qos::ExactlyOnce, "up", &sent).await;
-    let_pass(Duration::from_secs(9)).await;
+    let_pass(Duration::from_secs(3)).await;
+    local.kill_all();
+    local.restart_all().await;
+    let_pass(Duration::from_secs(3)).await;
 
     remote.restart_all().await;
     wait_until("the bridge has reconnected", READY_WITHIN, async || {
@@ -138,6 +141,15 @@ async fn a_bridge_queues_from_its_first_start_and_beyond_the_session_expiry() {
     for payload in sent {
         assert_eq!(outside.expect_publish().await.payload, payload);
     }
+
+    local.terminate_and_wait(1).await;
+    local.configure(1, |text| text.replace("name = \"m\"", "name = \"renamed\""));
+    local.restart_all().await;
+    wait_until("the old session has expired", IN_TIME, async || {
+        let sessions = ask(local.admin(1), &["sessions", "list"]).await;
+        sessions.contains("$bridge/renamed/out") && !sessions.contains("$bridge/m/out")
+    })
+    .await;
 }
 
 #[tokio::test]

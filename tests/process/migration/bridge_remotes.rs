@@ -178,3 +178,39 @@ async fn an_upgraded_bridge_keeps_its_remote_session() {
         ["t/upgraded", "t/finalized"]
     );
 }
+
+#[tokio::test]
+async fn a_new_bridge_keeps_the_queue_of_its_predecessor_but_not_its_packet_ids() {
+    let name = "a_new_bridge_keeps_the_queue_of_its_predecessor_but_not_its_packet_ids";
+    let Some(mosquitto) = Mosquitto::start("") else {
+        return skip(name, NO_MOSQUITTO);
+    };
+    let there = mosquitto.port.address();
+    let options = ConnectOptions::persistent("pump-7", ProtocolVersion::V311);
+    let mut predecessor = Client::connect_any(&[there], &options, &History::new()).await;
+    predecessor.subscribe("down", Qos::ExactlyOnce).await;
+    let unfinished = Sent::new("other", "unfinished", Qos::ExactlyOnce);
+    predecessor.send(&unfinished.packet(1, false)).await;
+    predecessor
+        .recv_until("PUBREC", |packet| {
+            matches!(packet, codec::Packet::Pubrec(_))
+        })
+        .await;
+    predecessor.disconnect().await;
+    let queued = Sent::new("down", "queued", Qos::ExactlyOnce);
+    queued
+        .publish(&mut client(there, "publisher").await, 1)
+        .await;
+    let mut outside = subscriber(there, "up").await;
+
+    let link = testkit::proxy::Link::default();
+    link.refuse(true);
+    let proxy = testkit::proxy::Proxy::start(there, &link);
+    let keys = "version = \"3.1.1\"\nexact_client_id = \"pump-7\"";
+    let local = bridged(name, proxy.address(), &["up out 2", "down in 2"], keys).await;
+    let mut inside = subscriber(local.mqtt(1), "down").await;
+    publish(local.mqtt(1), &["up"]).await;
+    link.refuse(false);
+    assert_eq!(inside.take_message().await.payload, "queued");
+    assert_eq!(outside.take_message().await.payload, "up");
+}

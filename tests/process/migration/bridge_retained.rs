@@ -117,3 +117,40 @@ async fn a_3_1_1_bridge_preserves_the_retain_flag_of_incoming_messages() {
         wait_for(&site, "t/x", payload).await;
     }
 }
+
+#[tokio::test]
+async fn a_3_1_1_bridge_keeps_the_changes_of_both_sides_after_an_outage() {
+    let name = "a_3_1_1_bridge_keeps_the_changes_of_both_sides_after_an_outage";
+    let (hub, link) = (Cluster::start(name, single()).await, Link::default());
+    let proxy = Proxy::start(hub.mqtt(1), &link);
+    let site = bridged(
+        name,
+        proxy.address(),
+        &["t/# both 1"],
+        "version = \"3.1.1\"",
+    )
+    .await;
+    wait_routed(&hub, "t/x", true).await;
+    for topic in ["t/updated", "t/deleted", "t/qos0", "t/hub", "t/conflict"] {
+        retain(&site, topic, "old", Qos::AtLeastOnce).await;
+        wait_for(&hub, topic, "old").await;
+    }
+    link.refuse(true);
+    link.cut();
+    wait_state(&site, "disconnected").await;
+    retain(&site, "t/updated", "site", Qos::AtLeastOnce).await;
+    retain(&site, "t/deleted", "", Qos::AtLeastOnce).await;
+    retain(&site, "t/qos0", "site", Qos::AtMostOnce).await;
+    retain(&site, "t/conflict", "site", Qos::AtLeastOnce).await;
+    retain(&hub, "t/conflict", "hub", Qos::AtLeastOnce).await;
+    retain(&hub, "t/hub", "hub", Qos::AtMostOnce).await;
+    link.refuse(false);
+    // This value arrives only with the retained messages of the hub.
+    wait_for(&site, "t/hub", "hub").await;
+    for cluster in [&hub, &site] {
+        for topic in ["t/updated", "t/qos0", "t/conflict"] {
+            wait_for(cluster, topic, "site").await;
+        }
+        assert_eq!(retained(cluster, "t/deleted").await, None);
+    }
+}

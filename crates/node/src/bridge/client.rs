@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use codec::{
-    Connack, Connect, Decoder, Limits, Packet, ProtocolVersion, Qos, ReasonCode, Utf8, encode,
+    Ack, Connack, Connect, Decoder, Limits, Packet, PacketId, ProtocolVersion, Qos, ReasonCode,
+    Utf8, encode,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::timeout;
@@ -16,6 +17,8 @@ use super::forwarder::TargetLimits;
 use crate::transport::dial::Stream;
 
 pub(super) const KEEP_ALIVE_S: u16 = 60;
+/// The Session Expiry Interval that means no expiry (section 3.1.2.11.2).
+pub(super) const NEVER_EXPIRES: u32 = u32::MAX;
 /// The maximum number of messages in flight, unless the target broker sets its own.
 const WINDOW: u16 = 1_000;
 /// Set in the Protocol Level of a client that is a bridge.
@@ -48,7 +51,7 @@ pub(super) fn persistent_connect(
     Connect {
         clean_start,
         keep_alive_s: KEEP_ALIVE_S,
-        session_expiry_interval: Some(u32::MAX),
+        session_expiry_interval: Some(NEVER_EXPIRES),
         receive_maximum: NonZeroU16::new(WINDOW),
         ..Connect::new(version, client_id)
     }
@@ -59,7 +62,7 @@ struct Incoming {
     reader: ReadHalf<Box<dyn Stream>>,
     input: BytesMut,
     decoder: Decoder,
-    /// Packets that arrived while [`Link::request`] waited for its response.
+    /// Packets that arrived while the link waited for a response.
     postponed: VecDeque<Packet>,
     last_received: Instant,
 }
@@ -157,6 +160,37 @@ impl Link {
             }
             self.incoming.postponed.push_back(packet);
         }
+    }
+
+    /// Releases every packet identifier, so that the broker takes no QoS 2 message for the duplicate
+    /// of one that another publisher left unfinished in this session.
+    ///
+    /// # Errors
+    /// The connection fails, or the broker does not respond in time.
+    pub(super) async fn release_all(&mut self) -> Result<(), BridgeError> {
+        let packet_ids: Vec<PacketId> = (1..=u16::MAX).filter_map(PacketId::new).collect();
+        for packet_ids in packet_ids.chunks(WINDOW.into()) {
+            for packet_id in packet_ids {
+                self.outgoing
+                    .enqueue(&Packet::Pubrel(Ack::success(*packet_id)))?;
+            }
+            let released = async {
+                self.outgoing.flush().await?;
+                let mut pending = packet_ids.len();
+                while pending > 0 {
+                    let packet = self.incoming.read().await?;
+                    if matches!(packet, Packet::Pubcomp(_)) {
+                        pending -= 1;
+                    } else {
+                        self.incoming.postponed.push_back(packet);
+                    }
+                }
+                Ok::<(), BridgeError>(())
+            };
+            let released = timeout(CONNACK_TIMEOUT, released).await;
+            released.map_err(|_elapsed| BridgeError::KeepAliveTimeout)??;
+        }
+        Ok(())
     }
 
     /// Waits until a packet has arrived, if `may_read`, or the output has been written (`None`).

@@ -161,6 +161,24 @@ impl Forwarder {
         !self.waiting.is_empty()
     }
 
+    /// Returns whether the packet identifiers from `lowest` on are free at the target.
+    pub(super) fn is_idle_from(&self, lowest: u16) -> bool {
+        let waiting = self.waiting.iter().filter_map(|it| it.packet_id);
+        self.in_flight
+            .last()
+            .copied()
+            .into_iter()
+            .chain(waiting)
+            .all(|id| id.get() < lowest)
+    }
+
+    /// Returns a message of the source with its topic at the target, if that goes both ways.
+    pub(super) fn mirrored(&self, mut publish: Publish) -> Option<Publish> {
+        let (topic, is_mirrored) = self.map_topic(publish.topic.as_ref()?)?;
+        publish.topic = Some(topic);
+        is_mirrored.then_some(publish)
+    }
+
     /// Returns the topics of the messages that the target has not accepted yet.
     pub(super) fn unfinished_topics(&self) -> BTreeSet<&TopicName> {
         let waiting = self.waiting.iter().filter_map(|it| it.topic.as_ref());

@@ -1,21 +1,25 @@
 //! The session of a bridge in this cluster. It queues outgoing messages even if the remote broker
-//! has never been reached, and each connection attempt restarts its expiry interval.
+//! is unreachable from the start, and expires only once the bridge is removed from the configuration.
 
 use std::convert::Infallible;
+use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
 
 use codec::{
-    ClientId, Packet, ProtocolVersion, RetainHandling, Subscribe, Subscription,
+    ClientId, Connect, Packet, ProtocolVersion, RetainHandling, Subscribe, Subscription,
     SubscriptionOptions, TopicFilter, Unsubscribe, Utf8,
 };
 use raft_store::SessionView;
 use tokio::net::UnixStream;
 use tokio::time::sleep;
 
-use super::client::{Link, Role, persistent_connect};
+use super::client::{Link, NEVER_EXPIRES, Role, persistent_connect};
 use super::error::BridgeError;
 use super::subscriber::packet_ids;
 use super::{BridgeTask, POLL_INTERVAL, mapping};
+use crate::access::reserved;
+use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::{bridges, session_purge};
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
@@ -25,6 +29,111 @@ use crate::transport::{Origin, Transport};
 
 /// An outgoing session is subscribed to this filter until the remote broker has had a clean start.
 const NEW_SESSION_FILTER: &str = "$bridge/new";
+
+/// How often a leader checks for the sessions of removed bridges, and how many it reads.
+const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
+const SESSIONS_MAX: usize = 1_000;
+
+/// Gives `mqtt.session_expiry_max` to the sessions of the bridges that the leader of their shard does
+/// not have. During a rolling change, a later leader that has the bridge reverses this. Never returns.
+pub(crate) async fn expire_removed(broker: Arc<Broker>) {
+    loop {
+        ticks::pause(REMOVED_INTERVAL).await;
+        for (name, client_id) in removed_sessions(&broker) {
+            let expiry_s = broker.config.mqtt.session_expiry_max_s;
+            match visit(&broker, &name, &client_id, expiry_s).await {
+                Ok(_) => tracing::info!(
+                    name,
+                    expiry_s,
+                    "the session of a removed bridge will expire"
+                ),
+                Err(error) => tracing::debug!(name, %error, "failed to open the bridge's session"),
+            }
+        }
+    }
+}
+
+/// Returns the bridge name and client ID of each session that [`expire_removed`] has yet to change.
+fn removed_sessions(broker: &Broker) -> Vec<(String, ClientId)> {
+    let prefix = format!("{}/", reserved::BRIDGE);
+    let first = ClientId::new(&prefix).ok();
+    let is_configured = |client_id: &ClientId| {
+        let directions = [Direction::Out, Direction::In].into_iter();
+        let mut all =
+            directions.flat_map(|way| broker.config.bridges.iter().map(move |it| (it, way)));
+        all.any(|(bridge, way)| {
+            bridge.topics_going(way).next().is_some()
+                && bridges::client_id(&bridge.name, way).as_ref() == Some(client_id)
+        })
+    };
+    let mut removed = Vec::new();
+    for shard in broker
+        .shards
+        .iter()
+        .filter(|it| it.is_leader() && broker.serving().is_some())
+    {
+        let mut after = first.clone();
+        for _ in 0..SESSIONS_MAX {
+            let next =
+                shard.with_machine(|machine| machine.sessions_after(after.as_ref(), 1).pop());
+            let Some(view) = next else { break };
+            let Some(rest) = view.client_id.as_str().strip_prefix(&prefix) else {
+                break;
+            };
+            if view.holder.is_none() && never_expires(&view) && !is_configured(&view.client_id) {
+                let name = rest.split('/').next().unwrap_or_default();
+                removed.push((name.to_owned(), view.client_id.clone()));
+            }
+            after = Some(view.client_id);
+        }
+    }
+    removed
+}
+
+fn never_expires(view: &SessionView) -> bool {
+    view.stored
+        .is_some_and(|it| it.session_expiry_interval_s == NEVER_EXPIRES)
+}
+
+/// Opens a session in order to change it. The window is minimal, so that its messages stay queued.
+async fn visit(
+    broker: &Arc<Broker>,
+    name: &str,
+    client_id: &ClientId,
+    expiry_s: u32,
+) -> Result<Link, BridgeError> {
+    let connect = Connect {
+        session_expiry_interval: Some(expiry_s),
+        receive_maximum: Some(NonZeroU16::MIN),
+        ..connect_packet(client_id, false)
+    };
+    Link::open(open_local(broker, name)?, connect, Role::Client).await
+}
+
+fn connect_packet(client_id: &ClientId, clean_start: bool) -> Connect {
+    let client_id = Utf8::try_from(client_id.as_str()).unwrap_or_default();
+    persistent_connect(ProtocolVersion::V5, client_id, clean_start)
+}
+
+/// Opens a byte stream to this node over a socket pair.
+fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Stream>, BridgeError> {
+    let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
+    let origin = Origin::of_bridge(name);
+    let deadline = tokio::time::Instant::now() + broker.config.mqtt.connect_timeout;
+    let accepting = connection::accept(
+        Arc::clone(broker),
+        Transport::Unix(theirs),
+        origin,
+        deadline,
+    );
+    let accepting = Box::pin(accepting);
+    broker.drain.spawn(async move {
+        if let Some(connection) = accepting.await.map(Box::new) {
+            connection.serve().await;
+        }
+    });
+    Ok(Box::new(ours))
+}
 
 /// Returns whether either direction of a bridge has reached the remote broker before.
 pub(super) fn has_connected(broker: &Broker, bridge: &BridgeConfig) -> bool {
@@ -71,7 +180,7 @@ impl BridgeTask {
     }
 
     fn has_queue(&self) -> bool {
-        self.direction == Direction::Out && self.broker.config.mqtt.session_expiry_max_s > 0
+        self.direction == Direction::Out
     }
 
     /// Waits until the outgoing session exists. Any node creates it, because the leader may not have
@@ -89,8 +198,8 @@ impl BridgeTask {
         }
     }
 
-    /// Subscribes the outgoing session to the configured topics, and renews a session that is halfway
-    /// to its expiry.
+    /// Subscribes the outgoing session to the configured topics, and removes the expiry that an
+    /// earlier release or [`expire_removed`] has set.
     pub(super) async fn prepare_session(&self) -> Result<(), BridgeError> {
         self.reclaim_session().await;
         let (wanted, current) = (self.offline_subscriptions()?, self.filters());
@@ -99,15 +208,19 @@ impl BridgeTask {
                 || current
                     .iter()
                     .any(|filter| wanted.iter().all(|it| it.filter != *filter)));
-        let stored = self.session().and_then(|session| session.stored);
-        let is_expiring = stored.is_some_and(|stored| {
-            let half_ms = u64::from(stored.session_expiry_interval_s).saturating_mul(500);
-            stored.expires_in_ms.is_some_and(|left| left < half_ms)
-        });
+        let is_expiring = self
+            .session()
+            .is_some_and(|it| it.stored.is_some() && !never_expires(&it));
         if !is_outdated && !is_expiring {
             return Ok(());
         }
-        let mut link = self.connect_local(false).await?;
+        let mut link = visit(
+            &self.broker,
+            &self.bridge.name,
+            &self.client_id,
+            NEVER_EXPIRES,
+        )
+        .await?;
         if is_outdated {
             // Only now is this node's replica of the session known to be current.
             self.replace_subscriptions(&mut link, self.offline_subscriptions()?)
@@ -118,12 +231,12 @@ impl BridgeTask {
 
     async fn try_prepare_session(&self) {
         if let Err(error) = self.prepare_session().await {
-            tracing::debug!(name = self.bridge.name, %error, "failed to renew the bridge's session");
+            tracing::debug!(name = self.bridge.name, %error, "failed to prepare the bridge's session");
         }
     }
 
-    /// Keeps this session, and that of `inbound` if this direction runs it, alive while the bridge is
-    /// not connected. Never returns.
+    /// Keeps this session, and that of `inbound` if this direction runs it, prepared while the
+    /// bridge is not connected. Never returns.
     pub(super) async fn keep_sessions(&self, inbound: Option<&Self>) -> Infallible {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -219,9 +332,13 @@ impl BridgeTask {
 
     /// Connects to this node.
     pub(super) async fn connect_local(&self, clean_start: bool) -> Result<Link, BridgeError> {
-        let client_id = Utf8::try_from(self.client_id.as_str()).unwrap_or_default();
-        let connect = persistent_connect(ProtocolVersion::V5, client_id, clean_start);
-        Link::open(self.open_local()?, connect, Role::Client).await
+        let connect = connect_packet(&self.client_id, clean_start);
+        Link::open(
+            open_local(&self.broker, &self.bridge.name)?,
+            connect,
+            Role::Client,
+        )
+        .await
     }
 
     /// Ends a session that a client created under the bridge's client ID, which earlier releases
@@ -248,21 +365,5 @@ impl BridgeTask {
         if let Err(error) = session_purge::purge(broker, &local, &view).await {
             tracing::warn!(client_id, %error, "failed to end session");
         }
-    }
-
-    /// Opens a byte stream to this node over a socket pair.
-    fn open_local(&self) -> Result<Box<dyn Stream>, BridgeError> {
-        let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
-        let origin = Origin::of_bridge(&self.bridge.name);
-        let broker = Arc::clone(&self.broker);
-        let deadline = tokio::time::Instant::now() + broker.config.mqtt.connect_timeout;
-        self.broker.drain.spawn(async move {
-            let transport = Transport::Unix(theirs);
-            let accepted = Box::pin(connection::accept(broker, transport, origin, deadline)).await;
-            if let Some(connection) = accepted.map(Box::new) {
-                connection.serve().await;
-            }
-        });
-        Ok(Box::new(ours))
     }
 }

@@ -1,9 +1,5 @@
 //! Moves packets between a connection to the remote broker and the local connection of each
 //! direction that uses it.
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the forwarders reject the packets that they do not expect"
-)]
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -14,11 +10,12 @@ use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::BridgeTask;
 use super::client::{KEEP_ALIVE_S, Link};
+use super::echoes::{AssumedEchoes, Echoes};
 use super::error::{BridgeError, Side};
 use super::forwarder::{Forwarder, Output, unexpected};
 use super::record::Record;
 use super::remote::Remote;
-use super::retained::{Echoes, Resend};
+use super::retained::Resend;
 use super::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
 use crate::cluster::broker::Broker;
@@ -30,6 +27,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(25);
 /// A broker that sends nothing for this long is considered down. A large message on a slow link
 /// delays the response to a ping.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The packet identifiers of SUBSCRIBE and UNSUBSCRIBE count down to about this one.
+const SUBSCRIBE_ID_MIN: u16 = 64_000;
 
 /// One direction: its local connection and its handshakes.
 pub(super) struct Leg<'a> {
@@ -43,12 +42,16 @@ pub(super) struct Inbound<'a> {
     pub(super) leg: Leg<'a>,
     pub(super) subscriber: Subscriber,
     pub(super) echoes: Echoes,
+    /// Whether SUBSCRIBE waits for the outgoing backlog. It makes the remote broker repeat its retained
+    /// messages, which would otherwise replace the newer ones in that backlog.
+    pub(super) is_postponed: bool,
 }
 
 /// The direction from this cluster to the remote broker.
 pub(super) struct Outbound<'a> {
     pub(super) leg: Leg<'a>,
     pub(super) resend: Resend,
+    pub(super) assumed: Option<AssumedEchoes>,
 }
 
 /// A remote connection with one or both directions.
@@ -57,7 +60,8 @@ pub(super) struct Relay<'a> {
     pub(super) remote: Remote,
     pub(super) inbound: Option<Inbound<'a>>,
     pub(super) outbound: Option<Outbound<'a>>,
-    last_ping: Instant,
+    /// `None` if a ping is due.
+    last_ping: Option<Instant>,
 }
 
 impl<'a> Leg<'a> {
@@ -93,6 +97,10 @@ impl Inbound<'_> {
         Ok(())
     }
 
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the forwarder rejects unexpected packets"
+    )]
     async fn on_remote_packet(
         &mut self,
         packet: Packet,
@@ -132,6 +140,9 @@ impl Inbound<'_> {
 impl Outbound<'_> {
     fn execute(&mut self, outputs: Vec<Output>, remote: &mut Link) -> Result<(), BridgeError> {
         for output in outputs {
+            if let Some(assumed) = &mut self.assumed {
+                assumed.observe(&output);
+            }
             match output {
                 Output::ToSource(packet) => self.leg.local.enqueue(&packet)?,
                 Output::ToTarget(packet) => remote.enqueue(&packet)?,
@@ -152,13 +163,13 @@ impl<'a> Relay<'a> {
             remote,
             inbound: None,
             outbound: None,
-            last_ping: Instant::now(),
+            last_ping: Some(Instant::now()),
         }
     }
 
     /// Forwards packets until a connection fails.
     pub(super) async fn run(&mut self) -> Result<Infallible, BridgeError> {
-        if let Some(inbound) = &mut self.inbound {
+        if let Some(inbound) = self.inbound.as_mut().filter(|it| !it.is_postponed) {
             inbound.subscribe(&mut self.remote.link).await?;
         }
         self.report();
@@ -182,7 +193,7 @@ impl<'a> Relay<'a> {
         let may_send = !remote.is_full()
             && inbound
                 .as_ref()
-                .is_none_or(|it| it.subscriber.is_complete());
+                .is_none_or(|it| it.is_postponed || it.subscriber.is_complete());
         let may_resend = may_send
             && outbound
                 .as_ref()
@@ -208,13 +219,37 @@ impl<'a> Relay<'a> {
             () = tokio::task::yield_now(), if may_resend => self.resend()?,
             _ = tick.tick() => self.on_tick().await?,
         }
+        self.assume_echoes();
         Ok(())
+    }
+
+    fn assume_echoes(&mut self) {
+        let assumed = self.outbound.as_mut().and_then(|it| it.assumed.as_mut());
+        let (Some(assumed), Some(inbound)) = (assumed, &mut self.inbound) else {
+            return;
+        };
+        for echo in assumed
+            .take()
+            .into_iter()
+            .filter_map(|it| inbound.leg.forwarder.mirrored(it))
+        {
+            if echo.packet_id.is_none() {
+                // Only a ping can confirm it.
+                self.last_ping = None;
+            }
+            inbound.echoes.insert(echo);
+        }
     }
 
     async fn on_remote_packet(&mut self, packet: Packet) -> Result<(), BridgeError> {
         let remote = &mut self.remote.link;
         match (&packet, &mut self.inbound, &mut self.outbound) {
-            (Packet::Pingresp, _, _) => Ok(()),
+            (Packet::Pingresp, _, outbound) => {
+                outbound
+                    .iter_mut()
+                    .for_each(|it| it.resend.on_ping_response());
+                Ok(())
+            }
             (Packet::Disconnect(_), _, Some(_)) => {
                 Err(unexpected(Side::Target, &packet).of_remote())
             }
@@ -246,6 +281,13 @@ impl<'a> Relay<'a> {
             outbound.resend.on_backlog(outbound.leg.task.backlog());
             let outputs = outbound.leg.forwarder.on_tick();
             outbound.execute(outputs, &mut self.remote.link)?;
+            let forwarder = &outbound.leg.forwarder;
+            let is_due =
+                outbound.resend.is_complete(forwarder) && forwarder.is_idle_from(SUBSCRIBE_ID_MIN);
+            if let Some(inbound) = self.inbound.as_mut().filter(|it| it.is_postponed && is_due) {
+                inbound.is_postponed = false;
+                inbound.subscribe(&mut self.remote.link).await?;
+            }
         }
         if let Some(Inbound { leg, echoes, .. }) = &mut self.inbound {
             for correction in echoes.corrections(self.broker, &leg.forwarder).await {
@@ -277,12 +319,16 @@ impl<'a> Relay<'a> {
         let keep_alive_s = required
             .filter(|seconds| *seconds > 0)
             .fold(KEEP_ALIVE_S, u16::min);
-        if self.last_ping.elapsed()
-            >= PING_INTERVAL.min(Duration::from_secs(keep_alive_s.into()) / 3)
-        {
-            self.last_ping = Instant::now();
+        let interval = PING_INTERVAL.min(Duration::from_secs(keep_alive_s.into()) / 3);
+        if self.last_ping.is_none_or(|last| last.elapsed() >= interval) {
+            self.last_ping = Some(Instant::now());
             for link in links {
                 link.enqueue(&Packet::Pingreq)?;
+            }
+            if let Some(outbound) = &mut self.outbound {
+                outbound
+                    .resend
+                    .on_ping(self.broker, &outbound.leg.forwarder);
             }
         }
         Ok(())

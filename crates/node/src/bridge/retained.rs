@@ -1,10 +1,10 @@
-//! Brings the retained messages of both brokers into agreement where forwarding alone does not.
+//! Sends the retained messages that forwarding alone does not bring to the remote broker.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use codec::{Message, Publish, Qos, TopicFilter, TopicName};
-use raft_store::{Machine, ShardId};
+use raft_store::{Machine, Shard, ShardId};
 use session::remaining_expiry_s;
 
 use super::forwarder::{Forwarder, Marks};
@@ -18,12 +18,9 @@ const RESEND_DELAY: Duration = Duration::from_secs(2);
 const RESEND_DOUBLINGS_MAX: u32 = 10;
 const PAGE_MESSAGES: usize = 100;
 const PAGE_BYTES: u64 = 256 * 1024;
-/// How long an echo waits, so that the messages that preceded it are stored.
-const ECHO_DELAY: Duration = Duration::from_secs(1);
-/// Further echoes are ignored.
-const ECHO_BYTES_MAX: usize = 32 << 20;
-/// The memory that an echo needs besides its payload.
-const ECHO_OVERHEAD_BYTES: usize = 512;
+
+/// The version of the newest retained message in each shard, at one point in time.
+pub(super) type Versions = BTreeMap<ShardId, u64>;
 
 /// A filter whose retained messages are yet to be read from one shard.
 #[derive(Debug)]
@@ -32,6 +29,8 @@ struct Unread {
     filter: TopicFilter,
     qos: Qos,
     is_mirrored: bool,
+    /// Older messages are not sent.
+    version_min: Option<u64>,
     /// Newer messages are forwarded as they are published.
     version_max: u64,
     after: Option<TopicName>,
@@ -49,6 +48,10 @@ pub(super) struct Resend {
     connected: Instant,
     last_sent: Option<Instant>,
     failures: u32,
+    /// The broker has received the messages up to these versions.
+    confirmed: Versions,
+    /// The versions when each unanswered PINGREQ was sent.
+    pinged: VecDeque<Option<Versions>>,
 }
 
 impl Resend {
@@ -64,6 +67,7 @@ impl Resend {
                     filter,
                     qos: topic.qos,
                     is_mirrored: mapping.is_mirrored,
+                    version_min: None,
                     version_max,
                     after: None,
                 }));
@@ -77,6 +81,8 @@ impl Resend {
             connected: Instant::now(),
             last_sent: None,
             failures,
+            confirmed: Versions::new(),
+            pinged: VecDeque::new(),
         }
     }
 
@@ -88,6 +94,43 @@ impl Resend {
     pub(super) fn select_received(&mut self) {
         self.selects_received = true;
         self.unread.retain(|unread| unread.is_mirrored);
+    }
+
+    /// On topics that go both ways, leaves out the messages that the broker has received, because it
+    /// may have replaced them since.
+    pub(super) fn skip_confirmed(&mut self, confirmed: Versions) {
+        for unread in self.unread.iter_mut().filter(|it| it.is_mirrored) {
+            unread.version_min = confirmed.get(&unread.shard).map(|it| it.saturating_add(1));
+        }
+        self.confirmed = confirmed;
+    }
+
+    pub(super) fn confirmed(&self) -> &Versions {
+        &self.confirmed
+    }
+
+    /// Records a PINGREQ, whose response confirms what was sent before it.
+    pub(super) fn on_ping(&mut self, broker: &Broker, forwarder: &Forwarder) {
+        let newest = |shard: &Shard| {
+            (
+                shard.id(),
+                shard.with_machine(Machine::newest_retained_version),
+            )
+        };
+        let versions = || broker.shards.iter().map(newest).collect();
+        self.pinged
+            .push_back(self.is_complete(forwarder).then(versions));
+    }
+
+    pub(super) fn on_ping_response(&mut self) {
+        if let Some(versions) = self.pinged.pop_front().flatten() {
+            self.confirmed = versions;
+        }
+    }
+
+    /// Returns whether everything that predates the connection has been sent.
+    pub(super) fn is_complete(&self, forwarder: &Forwarder) -> bool {
+        self.unread.is_empty() && forwarder.completed() >= self.backlog
     }
 
     /// Records the current backlog of the outgoing session.
@@ -131,7 +174,8 @@ impl Resend {
             publish.properties.message_expiry_interval = expiry;
             if is_selected
                 && expiry != Some(0)
-                && stored.retained_version <= Some(unread.version_max)
+                && (unread.version_min..=Some(unread.version_max))
+                    .contains(&stored.retained_version)
             {
                 self.last_sent = Some(Instant::now());
                 publishes.push(publish);
@@ -152,96 +196,6 @@ impl Resend {
             Some(_) | None => 0,
         }
     }
-}
-
-/// Resolves conflicts on topics that go both ways, in favor of the remote broker's order.
-///
-/// The remote broker returns each message that the bridge sent, so its last message on a topic is
-/// its retained value. If that is such an echo, and this cluster holds a different value that came
-/// from the remote broker, the two values have crossed.
-#[derive(Debug)]
-pub(super) struct Echoes {
-    marks: Marks,
-    /// By local topic.
-    pending: BTreeMap<TopicName, (Instant, Publish)>,
-    bytes: usize,
-}
-
-impl Echoes {
-    pub(super) fn new(marks: Marks) -> Self {
-        Self {
-            marks,
-            pending: BTreeMap::new(),
-            bytes: 0,
-        }
-    }
-
-    /// Records a retained message of this cluster that the remote broker has returned.
-    pub(super) fn insert(&mut self, echo: Publish) {
-        let Some(topic) = echo.topic.clone() else {
-            return;
-        };
-        self.remove(&topic);
-        if self.bytes < ECHO_BYTES_MAX {
-            self.bytes = self.bytes.saturating_add(cost(&echo));
-            self.pending.insert(topic, (Instant::now(), echo));
-        }
-    }
-
-    /// Forgets the echo on a topic, which is no longer the last message.
-    pub(super) fn remove(&mut self, topic: &TopicName) -> Option<Publish> {
-        let (_, echo) = self.pending.remove(topic)?;
-        self.bytes = self.bytes.saturating_sub(cost(&echo));
-        Some(echo)
-    }
-
-    /// Returns the messages to publish in this cluster.
-    pub(super) async fn corrections(
-        &mut self,
-        broker: &Broker,
-        forwarder: &Forwarder,
-    ) -> Vec<Publish> {
-        let unfinished = forwarder.unfinished_topics();
-        let due = self.pending.iter().filter(|(topic, (since, _))| {
-            since.elapsed() >= ECHO_DELAY && !unfinished.contains(topic)
-        });
-        let due: Vec<TopicName> = due.map(|(topic, _)| topic.clone()).collect();
-        let mut corrections = Vec::new();
-        for topic in due {
-            tokio::task::coop::consume_budget().await;
-            let echo = self.remove(&topic);
-            let echo = echo.filter(|echo| self.has_crossed(broker, &topic, echo) == Some(true));
-            corrections.extend(echo.map(|echo| Publish {
-                dup: false,
-                qos: Qos::AtMostOnce,
-                packet_id: None,
-                ..echo
-            }));
-        }
-        corrections
-    }
-
-    /// Returns `None` if the retained message cannot be read.
-    fn has_crossed(&self, broker: &Broker, topic: &TopicName, echo: &Publish) -> Option<bool> {
-        let shard = broker.shards.shard(broker.shard_of_topic(topic))?;
-        let filter = TopicFilter::try_from(topic.as_str()).ok()?;
-        Some(
-            match shard.retained(&filter, None, 1, u64::MAX)?.messages.first() {
-                Some(stored) => {
-                    self.marks.is_on(&stored.message.properties)
-                        && stored.message.payload != echo.payload
-                }
-                // A deletion leaves no mark.
-                None => {
-                    !echo.payload.is_empty() && echo.properties.message_expiry_interval.is_none()
-                }
-            },
-        )
-    }
-}
-
-fn cost(echo: &Publish) -> usize {
-    echo.payload.len().saturating_add(ECHO_OVERHEAD_BYTES)
 }
 
 fn retained_publish(message: Message) -> Publish {

@@ -53,7 +53,7 @@ pub(crate) async fn accept(
         return fail(wire, connect, &origin, failure).await;
     }
     let admitted = check_client_id(connect, &origin);
-    let mut negotiated = match admitted.and_then(|()| Negotiated::new(&broker, connect)) {
+    let mut negotiated = match admitted.and_then(|()| Negotiated::new(&broker, connect, &origin)) {
         Ok(negotiated) => negotiated,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };

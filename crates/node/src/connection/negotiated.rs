@@ -42,7 +42,11 @@ impl Negotiated {
     ///
     /// # Errors
     /// The client requests something that this node does not allow.
-    pub(super) fn new(broker: &Broker, connect: &Connect) -> Result<Self, Refused> {
+    pub(super) fn new(
+        broker: &Broker,
+        connect: &Connect,
+        origin: &Origin,
+    ) -> Result<Self, Refused> {
         let config = &broker.config;
         if let Some(will) = &connect.will {
             config.mqtt.check_will(will)?;
@@ -62,6 +66,7 @@ impl Negotiated {
         };
         let expiry_max = config.mqtt.session_expiry_max_s;
         let session_expiry_interval_s = match (v5, connect.clean_start) {
+            (true, _) if origin.is_bridge => connect.session_expiry_interval.unwrap_or(0),
             (true, _) => connect.session_expiry_interval.unwrap_or(0).min(expiry_max),
             // CleanSession 0 in MQTT 3.1.1 requests a session that never expires.
             (false, false) => expiry_max,
