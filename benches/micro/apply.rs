@@ -66,6 +66,7 @@ impl Bench {
             will: None,
             will_author: None,
             owner: None,
+            presence: None,
         };
         let connected = self.apply(vec![encode_command(&Command::Connect(Box::new(connect)))]);
         let Some(Response::Connected { epoch, .. }) = connected else {

@@ -1116,6 +1116,38 @@ paths:
           $ref: '#/components/responses/Unavailable'
         '504':
           $ref: '#/components/responses/TimedOut'
+    delete:
+      operationId: purgeQueue
+      tags: [sessions]
+      summary: Drop the queued messages of a session
+      description: Subscriptions and messages in flight are kept. Requires the `admin` role.
+      parameters:
+        - $ref: '#/components/parameters/client_id'
+      responses:
+        '200':
+          description: The messages are dropped.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  purged:
+                    type: integer
+                required: [purged]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
   /api/v1/sessions/{id}/inflight:
     get:
       operationId: getInflight
@@ -1637,6 +1669,12 @@ paths:
       description: |-
         Sends server-sent events. The `event` line has the name, and the `data` line a JSON object that the `Event` schema describes. Client events cover only the connections of this node.
         Requires the `viewer` role.
+      parameters:
+        - name: recent
+          in: query
+          description: Start with the last 256 events that the node has seen, apart from those of clients.
+          schema:
+            type: boolean
       responses:
         '200':
           description: An unbounded stream of events.
@@ -1681,6 +1719,332 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/top:
+    get:
+      operationId: getTop
+      tags: [sessions]
+      summary: List the busiest clients and topics, and the consumers that are furthest behind
+      description: Requires the `viewer` role.
+      parameters:
+        - name: sort
+          in: query
+          description: With `age`, the rates are sorted by messages.
+          schema:
+            type: string
+            enum: [messages, bytes, age]
+        - name: limit
+          in: query
+          description: The length of each list; 10 by default.
+          schema:
+            type: integer
+            minimum: 1
+            maximum: 1000
+      responses:
+        '200':
+          description: Each list starts with its largest entry.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  publishers:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/ClientRate'
+                  receivers:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/ClientRate'
+                  topics:
+                    type: array
+                    description: Estimated from a sample of the published messages.
+                    items:
+                      type: object
+                      properties:
+                        topic:
+                          type: string
+                        rate:
+                          $ref: '#/components/schemas/Rate'
+                      required: [topic, rate]
+                  consumers:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/Consumer'
+                  incomplete:
+                    $ref: '#/components/schemas/Incomplete'
+                required: [publishers, receivers, topics, consumers, incomplete]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/refusals:
+    get:
+      operationId: listRefusals
+      tags: [sessions]
+      summary: List recent rejections of connections, messages and subscriptions
+      description: Requires the `viewer` role.
+      parameters:
+        - name: client
+          in: query
+          description: A pattern for the client ID, in which `*` matches any text.
+          schema:
+            type: string
+        - name: user
+          in: query
+          description: A pattern for the username.
+          schema:
+            type: string
+        - name: address
+          in: query
+          description: An IP address or a network.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/limit'
+      responses:
+        '200':
+          description: The rejections of all nodes, newest first.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  refusals:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/Refusal'
+                  incomplete:
+                    $ref: '#/components/schemas/Incomplete'
+                required: [refusals, incomplete]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/topics:
+    get:
+      operationId: listTopics
+      tags: [sessions]
+      summary: List one level of the topic tree
+      description: Requires the `viewer` role.
+      parameters:
+        - name: parent
+          in: query
+          description: The topic whose children are listed. Without it, the first level.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: The topics that have a retained message or recent traffic, in name order.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  topics:
+                    type: array
+                    items:
+                      type: object
+                      properties:
+                        topic:
+                          type: string
+                        has_children:
+                          type: boolean
+                        retained:
+                          type: integer
+                          description: The retained messages on this topic and below it.
+                        rate:
+                          $ref: '#/components/schemas/Rate'
+                      required: [topic, has_children, retained, rate]
+                  is_exact:
+                    type: boolean
+                    description: False if there were too many retained messages to count in time.
+                  incomplete:
+                    $ref: '#/components/schemas/Incomplete'
+                  next_cursor:
+                    type: string
+                required: [topics, is_exact, incomplete]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/topics/tail:
+    post:
+      operationId: tailTopics
+      tags: [events]
+      summary: Stream the messages on a topic filter
+      description: Sends server-sent events named `message`, whose data has `at`, `topic`, `retain`, `payload_bytes` and `preview`, the first 1 KiB as text. A slow reader loses messages. Requires the `operator` role.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                filter:
+                  type: string
+              required: [filter]
+              additionalProperties: false
+      responses:
+        '200':
+          description: An unbounded stream of events.
+          content:
+            text/event-stream:
+              schema:
+                type: string
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/NotJson'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/bans:
+    get:
+      operationId: listBans
+      tags: [sessions]
+      summary: List the bans that are stored in the cluster
+      description: Requires the `viewer` role.
+      parameters:
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: The bans in force, ordered by target.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  bans:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/Ban'
+                  next_cursor:
+                    type: string
+                required: [bans]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+    post:
+      operationId: addBan
+      tags: [sessions]
+      summary: Ban a client, a user or a network
+      description: Requires the `operator` role.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                target:
+                  type: string
+                  description: '`client:ID`, `user:NAME` or `net:NETWORK`.'
+                  pattern: ^(client|user):banned-[a-z]{1,8}$
+                reason:
+                  type: [string, 'null']
+                  maxLength: 256
+                for_s:
+                  type: [integer, 'null']
+                  description: Without it, the ban is permanent.
+                  minimum: 1
+                  maximum: 4294967295
+              required: [target]
+              additionalProperties: false
+      responses:
+        '200':
+          description: Every node enforces the ban.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Ban'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/NotJson'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+    delete:
+      operationId: removeBan
+      tags: [sessions]
+      summary: Remove a ban
+      description: Requires the `admin` role.
+      parameters:
+        - name: target
+          in: query
+          description: The target of the ban.
+          required: true
+          schema:
+            type: string
+            pattern: ^(client|user):banned-[a-z]{1,8}$
+      responses:
+        '200':
+          description: The ban is removed on every node.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  removed:
+                    type: string
+                required: [removed]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '409':
+          $ref: '#/components/responses/Conflict'
         '503':
           $ref: '#/components/responses/Unavailable'
         '504':
@@ -2946,6 +3310,9 @@ components:
           type: integer
         retained_messages:
           type: integer
+        retained_system_messages:
+          type: integer
+          description: The number of retained messages under `$SYS`.
         incomplete:
           $ref: '#/components/schemas/Incomplete'
       required:
@@ -3011,6 +3378,9 @@ components:
     Node:
       type: object
       properties:
+        admin_port:
+          type: integer
+          description: The port of `admin.bind`.
         id:
           type: integer
         name:
@@ -3322,6 +3692,12 @@ components:
           type: [string, 'null']
         payload_bytes:
           type: [integer, 'null']
+        age_s:
+          type: integer
+          description: An estimate, at most the uptime of the responding node.
+        preview:
+          type: string
+          description: The first 1 KiB of the payload as text. Absent for the `viewer` role.
       required: [position, state, packet_id, qos, retain, share, topic, payload_bytes]
     Subscription:
       type: object
@@ -3392,6 +3768,95 @@ components:
                     maxItems: 2
               required: [message_expiry_interval_s, content_type, response_topic, correlation_data_base64, user_properties]
           required: [properties]
+    Rate:
+      type: object
+      properties:
+        messages_per_s:
+          type: integer
+          description: Over the last 5 to 10 seconds.
+        bytes_per_s:
+          type: integer
+          description: Payload bytes.
+      required: [messages_per_s, bytes_per_s]
+    ClientRate:
+      type: object
+      properties:
+        client_id:
+          type: string
+        user:
+          type: [string, 'null']
+        address:
+          type: string
+        node:
+          type: integer
+        rate:
+          $ref: '#/components/schemas/Rate'
+      required: [client_id, user, address, node, rate]
+    Consumer:
+      type: object
+      properties:
+        client_id:
+          type: string
+        node:
+          type: [integer, 'null']
+          description: Null if the client is offline.
+        is_persistent:
+          type: boolean
+        queued:
+          type: integer
+        queued_bytes:
+          type: integer
+        in_flight:
+          type: integer
+        oldest_age_s:
+          type: [integer, 'null']
+          description: An estimate.
+      required: [client_id, node, is_persistent, queued, queued_bytes, in_flight, oldest_age_s]
+    Refusal:
+      type: object
+      properties:
+        at:
+          type: string
+          description: The time of the latest repetition.
+        node:
+          type: integer
+        action:
+          type: string
+          enum: [connect, publish, subscribe]
+        client_id:
+          type: [string, 'null']
+        user:
+          type: [string, 'null']
+        address:
+          type: string
+        listener:
+          type: string
+        topic:
+          type: [string, 'null']
+        reason:
+          type: string
+          description: The label of the reason in the metrics.
+        detail:
+          type: string
+          description: Names the ACL rule or the ban, if one has decided.
+        count:
+          type: integer
+      required: [at, node, action, client_id, user, address, listener, topic, reason, detail, count]
+    Ban:
+      type: object
+      properties:
+        target:
+          type: string
+        reason:
+          type: string
+        by:
+          type: string
+          description: The name of the token that set the ban.
+        created:
+          type: string
+        expires:
+          type: [string, 'null']
+      required: [target, reason, by, created, expires]
     Group:
       type: object
       properties:

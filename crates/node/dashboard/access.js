@@ -1,106 +1,17 @@
 // The Access view: the users and ACL rules that are stored in the cluster.
 
-import { request } from "./api.js";
-import {
-  Action,
-  ErrorMessage,
-  FormStatus,
-  html,
-  Pager,
-  Table,
-  useForm,
-  usePaged,
-  usePolled,
-  useState,
-} from "./parts.js";
+import { AddForm, ErrorMessage, html, Table, useForm, usePolled, useState } from "./parts.js";
 import { ConfirmRules } from "./preview.js";
+import { Users } from "./users.js";
 
-const USER_DEFAULTS = { name: "", password: "", groups: "" };
 const RULE_DEFAULTS = { who: "", permission: "allow", actions: "publish subscribe", topics: "" };
-const LAST_USER =
-  "This is the last user: unless auth.password_file, auth.jwt or auth.http is set, credentials " +
-  "are then no longer checked where anonymous access is allowed.";
 
-const words = (text) => text.split(/[\s,]+/).filter(Boolean);
-
-/** Renders a `form` from `useForm`. `fields(form)` renders its inputs. */
-function AddForm({ label, form, fields }) {
-  return html`<form class="card" aria-label=${label} onSubmit=${form.submit}>
-    ${fields(form)}
-    <div class="buttons"><button class="primary">${label}</button></div>
-    <${FormStatus} form=${form} />
-  </form>`;
-}
-
-function userFields({ values, set }) {
-  return html`<label>Username <input required value=${values.name} onInput=${set("name")} /></label>
-    <label>
-      Password
-      <input
-        required
-        type="password"
-        autocomplete="new-password"
-        value=${values.password}
-        onInput=${set("password")}
-      />
-    </label>
-    <label>
-      Groups
-      <input placeholder="operators" value=${values.groups} onInput=${set("groups")} />
-    </label>`;
-}
-
-/** Shows the `text` for the latest change to a user, with the `warnings` that limit it. */
-function UserOutcome({ text, warnings = [] }) {
-  const limit = warnings.length > 0 ? ", but the change may not apply to every login" : "";
-  const show = ({ message, nodes }) => {
-    const where = nodes.length > 0 && ` (node${nodes.length > 1 ? "s" : ""} ${nodes.join(", ")})`;
-    return html`<p class="health warn" role="alert">Warning: ${message}${where}</p>`;
-  };
-  return html`<p role="status">${text && `${text}${limit}.`}</p>
-    ${warnings.map(show)}`;
-}
-
-function Users({ role }) {
-  const list = usePaged("users");
-  const { data, error, refresh } = list;
-  const [outcome, setOutcome] = useState({});
-  const change = async (text, method, path, body) => {
-    setOutcome({});
-    const { warnings } = await request(method, path, { body });
-    setOutcome({ text, warnings });
-    refresh();
-  };
-  const form = useForm(USER_DEFAULTS, async ({ name, password, groups }) => {
-    const users = [{ name, password, groups: words(groups) }];
-    await change(`Added user ${name}`, "POST", "users", { users });
-    form.resetValues();
-  });
-  const isLast = data?.users.length === 1 && !data.next_cursor && list.cursors.length === 0;
-  const consequence = isLast ? LAST_USER : "";
-  // The key closes an open dialog when another user moves into its row.
-  const remove = (name) => html`<${Action}
-    key=${name}
-    name="Remove"
-    danger
-    confirmation=${`Remove user ${name} and close its connections? ${consequence}`}
-    run=${() => change(`Removed user ${name}`, "DELETE", `users/${encodeURIComponent(name)}`)}
-  />`;
-  const head = ["Username", "Groups", ""];
-  const rows = (data?.users ?? []).map(({ name, groups }) => [
-    name,
-    groups.join(", "),
-    role === "admin" && remove(name),
-  ]);
-  const empty = "No users are stored in the cluster.";
-  return html`<h2>Users</h2>
-    <p>Users in a node's local password file take precedence, and are not listed here.</p>
-    <${ErrorMessage} error=${error} />
-    ${data && html`<${Table} label="Users" head=${head} rows=${rows} empty=${empty} />`}
-    ${(list.cursors.length > 0 || data?.next_cursor) && html`<${Pager} list=${list} />`}
-    <${UserOutcome} text=${outcome.text} warnings=${outcome.warnings} />
-    ${role === "admin" && html`<${AddForm} label="Add user" form=${form} fields=${userFields} />`}`;
-}
+/** A topic may contain spaces and commas, so each has its own line. */
+const lines = (text) =>
+  text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
 
 function ruleFields({ values, set }) {
   return html`<label>
@@ -128,8 +39,14 @@ function ruleFields({ values, set }) {
       </select>
     </label>
     <label>
-      Topics
-      <input required placeholder="sensors/%u/#" value=${values.topics} onInput=${set("topics")} />
+      Topics, one per line
+      <textarea
+        required
+        rows="2"
+        placeholder="sensors/%u/#"
+        value=${values.topics}
+        onInput=${set("topics")}
+      ></textarea>
     </label>`;
 }
 
@@ -145,21 +62,22 @@ const areEqual = (some, others) =>
 
 function describeRule(rule) {
   const [who, permission, actions, topics] = partsOf(rule);
-  return `${permission} ${actions} on ${topics.join(" ")} for ${who}`;
+  return `${permission} ${actions} on ${topics.map((it) => `“${it}”`).join(", ")} for ${who}`;
 }
 
 function ruleRow(rule, action) {
   const [who, permission, actions, topics] = partsOf(rule);
-  return [who, permission, actions, topics.map((topic) => html`<code>${topic}</code> `), action];
+  const filters = html`<div class="filters">${topics.map((it) => html`<code>${it}</code>`)}</div>`;
+  return [who, permission, actions, filters, action];
 }
 
-function RuleTable({ data, remove }) {
+function RuleTable({ data, buttons }) {
   const head = ["Applies to", "Permission", "Actions", "Topics", ""];
   const rows = [
     ...data.configured.map((rule) =>
       ruleRow(rule, html`<span class="muted">from the configuration</span>`),
     ),
-    ...data.rules.map((rule, index) => ruleRow(rule, remove?.(rule, index))),
+    ...data.rules.map((rule, index) => ruleRow(rule, buttons?.(rule, index))),
   ];
   const [policy, empty] = data.denies_by_default
     ? ["Anything that no rule allows is denied.", "No client can publish or subscribe."]
@@ -178,7 +96,7 @@ function Rules({ role }) {
   // A change keeps the rules that it was made from, because polling continues behind its dialog.
   const propose = (change) => setPending({ ...change, current: data });
   const form = useForm(RULE_DEFAULTS, ({ who, permission, actions, topics }) => {
-    const rule = { who, [permission]: words(actions), topics: words(topics) };
+    const rule = { who, [permission]: actions.split(" "), topics: lines(topics) };
     propose({
       name: "Add rule",
       summary: `Add the rule "${describeRule(rule)}"?`,
@@ -199,6 +117,22 @@ function Rules({ role }) {
       });
     return html`<button type="button" class="danger" onClick=${click}>Remove</button>`;
   };
+  const move = (rule, index, [direction, step]) => {
+    const click = () =>
+      propose({
+        name: "Move rule",
+        summary: `Move the rule "${describeRule(rule)}" ${direction.toLowerCase()}?`,
+        result: "Rule moved.",
+        rules: data.rules.toSpliced(index, 1).toSpliced(index + step, 0, rule),
+      });
+    const isAtEnd = !data.rules[index + step];
+    return html`<button type="button" disabled=${isAtEnd} onClick=${click}>${direction}</button>`;
+  };
+  const buttons = (rule, index) => [
+    move(rule, index, ["Up", -1]),
+    move(rule, index, ["Down", 1]),
+    remove(rule, index),
+  ];
   const undo = () =>
     propose({
       name: "Undo",
@@ -218,7 +152,7 @@ function Rules({ role }) {
   const closed = () => setPending(undefined);
   return html`<h2>ACL rules</h2>
     <${ErrorMessage} error=${error} />
-    ${data && html`<${RuleTable} data=${data} remove=${isAdmin ? remove : undefined} />`}
+    ${data && html`<${RuleTable} data=${data} buttons=${isAdmin ? buttons : undefined} />`}
     <div class="buttons">
       <span role="status">${last?.result}</span>
       ${mayUndo && html`<button type="button" onClick=${undo}>Undo</button>`}

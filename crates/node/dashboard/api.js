@@ -1,6 +1,9 @@
 // Client for the admin API of the node that serves the dashboard.
 
 const TOKEN_KEY = "holdfast-token";
+/** A node waits a few seconds for its peers, so a longer delay means that it is not working. */
+const READ_TIMEOUT_MS = 10000;
+const CHANGE_TIMEOUT_MS = 40000;
 
 /** An error response, or a network failure (status 0). */
 export class ApiError extends Error {
@@ -22,6 +25,20 @@ export function hasToken() {
   return sessionStorage.getItem(TOKEN_KEY) !== null;
 }
 
+function networkError(error) {
+  if (error.name === "AbortError") {
+    return error;
+  }
+  const isTimeout = error.name === "TimeoutError";
+  return new ApiError(0, isTimeout ? "This node is not responding." : "Cannot reach this node.");
+}
+
+/** Returns a signal that also aborts a request of this method when it has taken too long. */
+export function inTime(method, signal) {
+  const timeout = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : CHANGE_TIMEOUT_MS);
+  return signal ? AbortSignal.any([signal, timeout]) : timeout;
+}
+
 /** Sends an authenticated request and returns the response, or throws an `ApiError`. */
 export async function send(method, path, { body, signal } = {}) {
   const headers = {};
@@ -37,10 +54,7 @@ export async function send(method, path, { body, signal } = {}) {
   try {
     response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
   } catch (error) {
-    if (error.name === "AbortError") {
-      throw error;
-    }
-    throw new ApiError(0, "Cannot reach this node.");
+    throw networkError(error);
   }
   if (response.ok) {
     return response;
@@ -60,9 +74,28 @@ export async function send(method, path, { body, signal } = {}) {
 }
 
 /** Calls a route below `api/v1/` and returns the parsed JSON response. */
-export async function request(method, path, options) {
+export async function request(method, path, { body, signal } = {}) {
+  const response = await send(method, `api/v1/${path}`, { body, signal: inTime(method, signal) });
+  return response.json().catch((error) => Promise.reject(networkError(error)));
+}
+
+/** Calls `onEvents` with each batch of server-sent events, and returns when the stream ends. */
+export async function stream(method, path, options, onEvents) {
   const response = await send(method, `api/v1/${path}`, options);
-  return response.json();
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  const parse = (text) => Object.fromEntries(text.split("\n").map((it) => it.split(/: ?(.*)/s)));
+  let partial = "";
+  onEvents([]);
+  for (;;) {
+    const { done, value } = await reader.read().catch((it) => Promise.reject(networkError(it)));
+    if (done) {
+      return;
+    }
+    const texts = (partial + value).split("\n\n");
+    partial = texts.pop();
+    const events = texts.map(parse).filter(({ data }) => data);
+    onEvents(events.map(({ event, data }) => ({ kind: event, data: JSON.parse(data) })));
+  }
 }
 
 /** Builds a query string, omitting empty parameters. */

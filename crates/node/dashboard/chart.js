@@ -1,55 +1,76 @@
-// A line chart of recent samples.
+// A line chart of recent samples, drawn by uPlot.
 
-import { html } from "./parts.js";
+import { html, useEffect, useRef } from "./parts.js";
 
-const WIDTH = 480;
-const HEIGHT = 120;
-const SPAN_MIN_MS = 60000;
+const HEIGHT = 140;
+const SPAN_MIN_S = 60;
+/** The vertical axis counts in whole numbers. */
+const STEPS = Array.from({ length: 10 }, (_, power) =>
+  [1, 2, 5].map((it) => it * 10 ** power),
+).flat();
+const COLORS = ["--primary", "--secondary", "--tertiary"];
 
-/** Rounds up to 1, 2 or 5 times a power of ten. */
-function axisMaximum(value) {
-  const power = 10 ** Math.floor(Math.log10(value || 1));
-  return [1, 2, 5, 10].map((step) => step * power).find((step) => step >= value);
+const color = (name) => () => getComputedStyle(document.body).getPropertyValue(name);
+const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString("en-GB");
+
+function options(lines, format) {
+  const axis = {
+    stroke: color("--muted"),
+    grid: { stroke: color("--border"), width: 1 },
+    ticks: { show: false },
+  };
+  // Without a cursor, the legend shows the latest sample.
+  const legend = (show) => (plot, value, series, index) => {
+    const shown = index === null ? plot.data[series].at(-1) : value;
+    return shown === null || shown === undefined ? "–" : show(shown);
+  };
+  const line = ([label], index) => ({
+    label,
+    stroke: color(COLORS[index]),
+    width: 2,
+    spanGaps: true,
+    points: { show: false },
+    value: legend(format),
+  });
+  return {
+    width: 0,
+    height: HEIGHT,
+    cursor: { y: false, drag: { x: false } },
+    scales: {
+      x: { range: (_, min, max) => [Math.min(min, max - SPAN_MIN_S), max] },
+      y: { range: (_, _min, max) => [0, Math.max(2, max) * 1.1] },
+    },
+    axes: [
+      { ...axis, size: 24, space: 90, values: (_, ticks) => ticks.map(clock) },
+      { ...axis, size: 70, incrs: STEPS, values: (_, ticks) => ticks.map(format) },
+    ],
+    series: [{ label: "time", value: legend(clock) }, ...lines.map(line)],
+  };
 }
 
 /** Each entry of `lines` is `[label, field]`, where `field` is a property of the samples. */
 export function Chart({ title, samples, lines, format }) {
-  const values = lines.flatMap(([, field]) => samples.map((sample) => sample[field] ?? 0));
-  const top = axisMaximum(Math.max(1, ...values));
-  const start = samples[0]?.at ?? 0;
-  const span = Math.max(SPAN_MIN_MS, (samples.at(-1)?.at ?? 0) - start);
-  const points = (field) =>
-    samples
-      .filter((sample) => sample[field] !== undefined && sample[field] !== null)
-      .map((sample) => {
-        const x = ((sample.at - start) / span) * WIDTH;
-        const y = HEIGHT - (sample[field] / top) * HEIGHT;
-        return `${x.toFixed(1)},${y.toFixed(1)}`;
-      })
-      .join(" ");
-  const latest = (field) => {
-    const value = samples.at(-1)?.[field];
-    return value === undefined || value === null ? "–" : format(value);
-  };
-  const legend = lines.map(([label, field]) => `${label} ${latest(field)}`);
-  const polyline = ([, field], index) =>
-    html`<polyline class=${`line${index}`} points=${points(field)} />`;
-  return html`<figure>
-    <figcaption>
-      <strong>${title}</strong>
-      ${legend.map((text, index) => html`<span class=${`legend line${index}`}>${text}</span>`)}
-    </figcaption>
-    <div class="plot">
-      <svg
-        viewBox=${`0 0 ${WIDTH} ${HEIGHT}`}
-        preserveAspectRatio="none"
-        role="img"
-        aria-label=${`${title}: ${legend.join(", ")}`}
-      >
-        <line class="grid" x1="0" x2=${WIDTH} y1=${HEIGHT / 2} y2=${HEIGHT / 2} />
-        ${lines.map(polyline)}
-      </svg>
-      <span class="muted">${format(top)}</span>
-    </div>
+  const [area, plot] = [useRef(), useRef()];
+  const data = [
+    samples.map((sample) => sample.at / 1000),
+    ...lines.map(([, field]) => samples.map((sample) => sample[field] ?? null)),
+  ];
+  useEffect(() => {
+    plot.current = new window.uPlot(options(lines, format), data, area.current);
+    const resize = ([{ contentRect }]) =>
+      requestAnimationFrame(() =>
+        plot.current.setSize({ width: contentRect.width, height: HEIGHT }),
+      );
+    const observer = new ResizeObserver(resize);
+    observer.observe(area.current);
+    return () => {
+      observer.disconnect();
+      plot.current.destroy();
+    };
+  }, []);
+  useEffect(() => plot.current.setData(data), [samples]);
+  return html`<figure aria-label=${title}>
+    <figcaption><strong>${title}</strong></figcaption>
+    <div class="plot" ref=${area}></div>
   </figure>`;
 }

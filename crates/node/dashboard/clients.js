@@ -4,6 +4,7 @@ import { request } from "./api.js";
 import {
   Action,
   bytes,
+  ClientLink,
   count,
   duration,
   ErrorMessage,
@@ -13,9 +14,10 @@ import {
   plural,
   Table,
   usePaged,
+  useParameter,
   usePolled,
-  useState,
 } from "./parts.js";
+import { Ban, RefusalTable } from "./refusals.js";
 
 /** Filter expressions of the API, with their labels. */
 const STATUS_FILTERS = [
@@ -34,6 +36,7 @@ const COLUMNS = [
   ["In flight", "-in_flight"],
   ["Offline for", "-offline"],
 ];
+const PAYLOAD_CHARS_MAX = 120;
 const DELIVERY_STATES = {
   queued: "queued",
   awaiting_puback: "sent, awaiting PUBACK",
@@ -43,15 +46,15 @@ const DELIVERY_STATES = {
 
 const reversed = (order) => (order.startsWith("-") ? order.slice(1) : `-${order}`);
 
-/** Replaces the separators of the filter syntax with the single-character wildcard. */
+/** Replaces the separators of the filter syntax with a wildcard. */
 function toPattern(text) {
-  return text.replace(/[,=]/g, "?");
+  return text.replace(/[,=]/g, "*");
 }
 
-export function Clients() {
-  const [text, setText] = useState("");
-  const [status, setStatus] = useState("");
-  const [order, setOrder] = useState("client");
+export function Clients({ isCurrent }) {
+  const [text, setText] = useParameter("search");
+  const [status, setStatus] = useParameter("status");
+  const [order, setOrder] = useParameter("sort", "client");
   const filter = [text && `client=*${toPattern(text)}*`, status].filter(Boolean).join(",");
   // Only a sorted query scans all clients in one request. An unfiltered list is in ID order.
   const sort = filter || order !== "client" ? order : undefined;
@@ -74,11 +77,11 @@ export function Clients() {
     </button>`;
   });
   const rows = (shown?.clients ?? []).map((client) => [
-    html`<a href=${`#/clients/${encodeURIComponent(client.client_id)}`}>
-      ${client.client_id || "(empty ID)"}
-    </a>`,
+    html`<${ClientLink} id=${client.client_id} />`,
     client.user,
-    client.node ?? html`<span class="muted">offline</span>`,
+    client.node !== null && isCurrent
+      ? client.node
+      : html`<span class="muted">${isCurrent ? "offline" : "unknown"}</span>`,
     count(client.session?.queued),
     count(client.session?.in_flight),
     duration(client.session?.offline_s),
@@ -103,19 +106,25 @@ export function Clients() {
 }
 
 function Queue({ id }) {
-  const { data, error } = usePolled(`sessions/${id}/queue?limit=${PAGE_SIZE}`);
-  const head = ["State", "Packet ID", "Topic", "QoS", "Size"];
-  const rows = (data?.queue ?? []).map((message) => [
+  const sent = usePolled(`sessions/${id}/inflight?limit=${PAGE_SIZE}`);
+  const list = usePaged(`sessions/${id}/queue`);
+  const inFlight = list.cursors.length ? [] : (sent.data?.inflight ?? []);
+  const head = ["State", "Packet ID", "Age", "Topic", "QoS", "Size", "Payload"];
+  const rows = [...inFlight, ...(list.data?.queue ?? [])].map((message) => [
     DELIVERY_STATES[message.state],
     message.packet_id,
+    duration(message.age_s),
     message.topic,
     message.qos,
     bytes(message.payload_bytes),
+    html`<code title=${message.preview}>${message.preview?.slice(0, PAYLOAD_CHARS_MAX)}</code>`,
   ]);
-  return html`<h2>Message queue</h2>
-    <${ErrorMessage} error=${error} />
-    <${Table} label="Message queue" head=${head} rows=${rows} empty="No queued messages." />
-    ${data?.next_cursor && html`<p class="muted">Showing the first ${PAGE_SIZE} messages.</p>`}`;
+  const isLoaded = sent.data && list.data;
+  return html`<h2>Messages</h2>
+    <${ErrorMessage} error=${sent.error ?? list.error} />
+    ${isLoaded && html`<${Table} label="Messages" head=${head} rows=${rows} empty="No messages." />`}
+    ${sent.data?.next_cursor && html`<p class="muted">Showing the first ${PAGE_SIZE} in flight.</p>`}
+    ${(list.cursors.length > 0 || list.data?.next_cursor) && html`<${Pager} list=${list} />`}`;
 }
 
 function Subscriptions({ id }) {
@@ -139,11 +148,12 @@ function sessionExpiry(session) {
 }
 
 /** Returns the `[label, value]` pairs that apply to a client. */
-function properties({ user, node, connection, session, losses, last_end: end }) {
+function properties({ user, node, connection, session, losses, last_end: end }, isCurrent) {
+  const status = node ? `connected to node ${node} since ${connection?.since ?? "?"}` : "offline";
   const lost = losses.dropped + losses.refused;
   return [
     ["User", user ?? "none"],
-    ["Status", node ? `connected to node ${node} since ${connection?.since ?? "?"}` : "offline"],
+    ["Status", isCurrent ? status : "unknown, because this node has no quorum"],
     [
       "Last disconnect",
       end && `${end.at.slice(0, 19).replace("T", " ")} on node ${end.node}: ${end.reason}`,
@@ -161,6 +171,7 @@ function properties({ user, node, connection, session, losses, last_end: end }) 
     ],
     ["Session expiry", sessionExpiry(session)],
     ["Queued messages", session && `${count(session.queued)} (${bytes(session.queued_bytes)})`],
+    ["Unacknowledged messages", session && count(session.in_flight)],
     [
       "Awaiting PUBREL",
       session?.awaiting_pubrel > 0 && plural(session.awaiting_pubrel, "incoming QoS 2 message"),
@@ -171,6 +182,16 @@ function properties({ user, node, connection, session, losses, last_end: end }) 
 
 function ClientActions({ id, client, role, refresh }) {
   const queued = plural(client.session?.queued ?? 0, "queued message");
+  const inFlight = plural(client.session?.in_flight ?? 0, "unacknowledged message");
+  const messages = client.session ? `${queued} and ${inFlight}` : "any unsent messages";
+  const purge = html`<${Action}
+    name="Purge queue"
+    danger
+    confirmation=${`Drop ${queued}, and any that arrive until you confirm? Subscriptions and ${inFlight} are kept.`}
+    run=${() => request("DELETE", `sessions/${id}/queue`)}
+    done=${refresh}
+  />`;
+  const ban = html`<${Ban} name="Ban" target=${`client:${client.client_id}`} done=${refresh} />`;
   const disconnect = html`<${Action}
     name="Disconnect"
     confirmation="Disconnect this client? It can reconnect immediately and resume its session."
@@ -180,28 +201,32 @@ function ClientActions({ id, client, role, refresh }) {
   const deleteSession = html`<${Action}
     name="Delete session"
     danger
-    confirmation=${`Delete this session, including its subscriptions and ${queued}?`}
+    confirmation=${`Delete this session, including its subscriptions, ${messages}?`}
     run=${() => request("DELETE", `sessions/${id}`)}
     done=${refresh}
   />`;
   return html`<div class="buttons">
     ${role !== "viewer" && client.connected && disconnect}
+    ${role !== "viewer" && ban}
+    ${role === "admin" && client.session?.queued > 0 && purge}
     ${role === "admin" && deleteSession}
   </div>`;
 }
 
-export function Client({ name, role }) {
+export function Client({ name, role, isCurrent }) {
   const id = encodeURIComponent(name);
   const { data, error, refresh } = usePolled(`clients/${id}`);
   const property = ([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`;
   const details =
     data &&
-    html`<dl>${properties(data).map(property)}</dl>
+    html`<dl>${properties(data, isCurrent).map(property)}</dl>
       <${ClientActions} id=${id} client=${data} role=${role} refresh=${refresh} />
       <${Subscriptions} id=${id} />
       ${data.session && html`<${Queue} id=${id} />`}`;
   return html`<p><a href="#/clients">All clients</a></p>
     <h1>${name}</h1>
     <${ErrorMessage} error=${error} />
-    ${details}`;
+    ${details}
+    <h2>Refusals</h2>
+    <${RefusalTable} search=${{ client: name }} empty="No recent rejections." />`;
 }

@@ -1,6 +1,6 @@
 // Polls the cluster state, and derives the chart samples of the last 15 minutes from the counters.
 
-import { request, send } from "./api.js";
+import { inTime, request, send } from "./api.js";
 import { useInterval, useRef, useState } from "./parts.js";
 
 const POLL_INTERVAL_MS = 2000;
@@ -39,17 +39,21 @@ function quantile(fraction, buckets, previous) {
   return bound === undefined || bound === Infinity ? null : bound * 1000;
 }
 
-/** Returns the per-second rate of a counter, summed over the nodes that have not restarted. */
+/** Returns the per-second rate of a counter, summed over the nodes. */
 function rate(counter, nodes, previous, seconds) {
   let sum = 0;
   for (const [id, node] of nodes) {
     const old = previous?.get(id);
+    // A node that runs an older version may lack the counter.
+    const total = node[counter] ?? 0;
     if (old && node.uptime_s >= old.uptime_s) {
-      // A node that runs an older version may lack the counter.
-      sum += Math.max(0, (node[counter] ?? 0) - (old[counter] ?? 0));
+      sum += Math.max(0, total - (old[counter] ?? 0)) / seconds;
+    } else {
+      // The node has restarted, or has just responded again.
+      sum += total / Math.max(seconds, node.uptime_s);
     }
   }
-  return sum / seconds;
+  return sum;
 }
 
 /** Fetches the samples from before the dashboard was opened, and sums those of the same age. */
@@ -59,7 +63,7 @@ async function backfill(ids, now, signal) {
   const sums = new Map();
   for (const { every_s: interval, samples } of await Promise.all(ids.map(fetchHistory))) {
     samples.slice(1).forEach((sample, index) => {
-      const at = now - (samples.length - 2 - index) * interval * 1000;
+      const at = now - 1 - (samples.length - 2 - index) * interval * 1000;
       const sum = sums.get(at) ?? {
         at,
         connections: 0,
@@ -101,11 +105,11 @@ export function useCluster(enabled) {
           nodes.set(node.id, node);
         }
       }
-      const metrics = await send("GET", "metrics", { signal }).then(
+      const metrics = await send("GET", "metrics", { signal: inTime("GET", signal) }).then(
         async (response) => parseMetrics(await response.text()),
         () => null,
       );
-      const [at, previous] = [performance.now(), last.current];
+      const [at, previous] = [Date.now(), last.current];
       last.current = { at, nodes, metrics };
       const older = previous.at ? [] : await backfill([...nodes.keys()], at, signal);
       const sample = { at };
@@ -120,6 +124,7 @@ export function useCluster(enabled) {
         sample.p99 = quantile(0.99, metrics.buckets, previous.metrics.buckets);
       }
       setState(({ samples }) => ({
+        updated: at,
         cluster,
         alerts,
         bridges,

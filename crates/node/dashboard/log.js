@@ -1,41 +1,23 @@
 // The Events view: a live log of cluster events.
 
-import { send } from "./api.js";
+import { stream } from "./api.js";
 import { displayName, ErrorMessage, html, Table, useInterval, useState } from "./parts.js";
 
 const EVENTS_MAX = 200;
 const RECONNECT_DELAY_MS = 3000;
 
-/** Calls `onEvent(kind, data)` for each server-sent event, and returns when the stream ends. */
-async function streamEvents(signal, onEvent) {
-  const response = await send("GET", "api/v1/events", { signal });
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let partial = "";
-  for (;;) {
-    const { done, value } = await reader.read();
-    if (done) {
-      return;
-    }
-    const events = (partial + value).split("\n\n");
-    partial = events.pop();
-    for (const event of events) {
-      const lines = event.split("\n").map((line) => line.split(/: ?(.*)/s));
-      const { event: kind, data } = Object.fromEntries(lines);
-      if (data) {
-        onEvent(kind, JSON.parse(data));
-      }
-    }
-  }
-}
-
 export function Events() {
   const [events, setEvents] = useState([]);
   const [error, setError] = useState();
-  const add = (kind, data) => setEvents((old) => [{ kind, data }, ...old].slice(0, EVENTS_MAX));
   useInterval(async (signal) => {
     try {
-      setError(undefined);
-      await streamEvents(signal, add);
+      // Each stream starts with the events that the node has kept.
+      let latest = [];
+      await stream("GET", "events?recent=true", { signal }, (batch) => {
+        latest = [...batch.reverse(), ...latest].slice(0, EVENTS_MAX);
+        setEvents(latest);
+        setError(undefined);
+      });
     } catch (error) {
       if (error.name !== "AbortError") {
         setError(error);
@@ -50,8 +32,8 @@ export function Events() {
       .map(([name, value]) => `${displayName(name)}: ${value}`)
       .join(", "),
   ]);
-  const empty = "No events since this view was opened.";
-  return html`<h2>Live events</h2>
+  const empty = "No events since this node started.";
+  return html`<h2>Events</h2>
     <p>Leader elections, node status changes, session takeovers and failed health checks.</p>
     <${ErrorMessage} error=${error} />
     <${Table} label="Events" head=${head} rows=${rows} empty=${empty} />`;

@@ -1,13 +1,16 @@
 // Entry point of the dashboard: sign-in, navigation and routing.
 
 import { Access } from "./access.js";
+import { Activity } from "./activity.js";
 import { hasToken, request, setToken } from "./api.js";
+import { Banner } from "./banner.js";
 import { Client, Clients } from "./clients.js";
 import { useCluster } from "./history.js";
 import { Events } from "./log.js";
 import { Members } from "./members.js";
 import { Overview } from "./overview.js";
-import { ErrorMessage, html, render, useEffect, useForm, useState } from "./parts.js";
+import { ErrorMessage, fragment, html, render, useEffect, useForm, useState } from "./parts.js";
+import { Refusals } from "./refusals.js";
 import { Topics } from "./topics.js";
 import { Trace } from "./trace.js";
 
@@ -15,6 +18,8 @@ const RETRY_DELAY_MS = 2000;
 const VIEWS = [
   ["", "Overview"],
   ["clients", "Clients"],
+  ["activity", "Activity"],
+  ["refusals", "Refusals"],
   ["topics", "Topics"],
   ["trace", "Trace"],
   ["access", "Access"],
@@ -24,7 +29,7 @@ const VIEWS = [
 
 /** Parses a URL fragment such as `#/clients/NAME` into `[view, name]`. */
 function currentRoute() {
-  const [view = "", name] = location.hash.replace(/^#\/?/, "").split("/");
+  const [view = "", name] = fragment()[0].split("/");
   return [view, name === undefined ? undefined : decodeURIComponent(name)];
 }
 
@@ -94,11 +99,17 @@ function SignIn({ error, reload }) {
 }
 
 function View({ view, name, state, role }) {
+  // Without a quorum, the log cannot record that clients have disconnected.
+  const isCurrent = state.cluster.has_quorum;
   switch (view) {
     case "clients":
       return name === undefined
-        ? html`<${Clients} />`
-        : html`<${Client} key=${name} name=${name} role=${role} />`;
+        ? html`<${Clients} isCurrent=${isCurrent} />`
+        : html`<${Client} key=${name} name=${name} role=${role} isCurrent=${isCurrent} />`;
+    case "activity":
+      return html`<${Activity} />`;
+    case "refusals":
+      return html`<${Refusals} role=${role} />`;
     case "topics":
       return html`<${Topics} role=${role} />`;
     case "trace":
@@ -133,11 +144,6 @@ function App() {
   };
   const link = ([path, title]) =>
     html`<a href=${`#/${path}`} aria-current=${path === view ? "page" : undefined}>${title}</a>`;
-  const stale = state.error && {
-    message:
-      `${state.error.message.replace(/\.$/, "")}. Showing the last known state. ` +
-      "If the problem persists, open the dashboard on another node.",
-  };
   return html`<header>
       <strong>${state.cluster.name}</strong>
       <span class="muted">node ${state.cluster.asked}</span>
@@ -146,8 +152,10 @@ function App() {
       ${hasToken() && html`<button type="button" onClick=${signOut}>Sign out</button>`}
     </header>
     <main>
-      <${ErrorMessage} error=${stale} />
-      <${View} view=${view} name=${name} state=${state} role=${user.role} />
+      <${Banner} state=${state} />
+      <div class=${state.error ? "stale" : ""}>
+        <${View} view=${view} name=${name} state=${state} role=${user.role} />
+      </div>
     </main>`;
 }
 

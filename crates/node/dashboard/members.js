@@ -83,9 +83,7 @@ export function Members({ state, role }) {
   const confirmation = (node) =>
     `Remove node ${node.id} from the cluster? Its clients will move to the other nodes, ` +
     "and its data directory cannot be reused.";
-  // The key closes an open dialog when another node moves into its row.
   const remove = (node) => html`<${Action}
-    key=${node.id}
     name="Remove"
     danger
     confirmation=${confirmation(node)}
@@ -101,7 +99,7 @@ export function Members({ state, role }) {
     role === "admin" && nodes.length > 1 && remove(node),
   ]);
   return html`<h2>Members</h2>
-    <${Table} label="Members" head=${head} rows=${rows} />
+    <${Table} label="Members" head=${head} rows=${rows} keys=${nodes.map((it) => it.id)} />
     ${role === "admin" && html`<${AddMember} done=${refresh} /><${Backup} />`}
     <${ErrorMessage} error=${error} />
     ${data && html`<${Replicas} shards=${data.shards} role=${role} refresh=${refresh} />`}`;

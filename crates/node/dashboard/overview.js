@@ -1,6 +1,7 @@
 // The Overview view: cluster health, traffic, alerts, nodes, bridges and shards.
 
 import { request } from "./api.js";
+import { severityClass } from "./banner.js";
 import { Chart } from "./chart.js";
 import { Action, bytes, count, displayName, duration, html, plural, Table } from "./parts.js";
 
@@ -9,20 +10,6 @@ const LAG_WARNING_ENTRIES = 1000;
 
 const perSecond = (value) => `${count(Math.round(value))}/s`;
 const milliseconds = (value) => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
-const severityClass = (alert) => (alert.severity === "critical" ? "bad" : "warn");
-
-/** Returns the CSS class and the text of the health banner. */
-function health({ cluster, alerts }) {
-  if (!cluster.has_quorum) {
-    return ["bad", "No quorum: this node cannot acknowledge messages. Start the missing nodes."];
-  }
-  const worst = alerts.find((alert) => alert.severity === "critical") ?? alerts[0];
-  if (worst) {
-    const more = alerts.length > 1 ? ` (and ${plural(alerts.length - 1, "more alert")})` : "";
-    return [severityClass(worst), `${worst.detail}${more}`];
-  }
-  return ["good", "The cluster is healthy."];
-}
 
 function Stat({ name, value }) {
   return html`<div class="stat"><span class="muted">${name}</span><strong>${value}</strong></div>`;
@@ -96,9 +83,10 @@ function Nodes({ state, role }) {
     bytes(node.disk?.free_bytes),
     duration(node.uptime_s),
     node.version,
-    html`<${Drain} key=${node.id} node=${node} state=${state} role=${role} />`,
+    html`<${Drain} node=${node} state=${state} role=${role} />`,
   ]);
-  return html`<${Table} label="Nodes" head=${head} rows=${rows} />`;
+  const keys = state.cluster.nodes.map((node) => node.id);
+  return html`<${Table} label="Nodes" head=${head} rows=${rows} keys=${keys} />`;
 }
 
 /** The Raft role of each node in each shard. */
@@ -191,16 +179,15 @@ function GettingStarted() {
 
 export function Overview({ state, role }) {
   const { cluster, alerts, bridges, dropped, samples } = state;
-  const [healthClass, healthText] = health(state);
+  const retained = cluster.retained_messages - (cluster.retained_system_messages ?? 0);
   const offline = html`<small class="muted">
     ${count(cluster.sessions_disconnected)} offline
   </small>`;
-  return html`<p class=${`health ${healthClass}`} role="status">${healthText}</p>
-    <div class="stats">
+  return html`<div class="stats">
       <${Stat} name="Connected clients" value=${count(samples.at(-1)?.connections)} />
       <${Stat} name="Sessions" value=${html`${count(cluster.sessions)} ${offline}`} />
       <${Stat} name="Persistent subscriptions" value=${count(cluster.stored_subscriptions)} />
-      <${Stat} name="Retained messages (incl. $SYS)" value=${count(cluster.retained_messages)} />
+      <${Stat} name="Retained messages" value=${count(retained)} />
     </div>
     <${Charts} samples=${samples} />
     <${Dropped} dropped=${dropped} />

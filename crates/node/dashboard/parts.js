@@ -66,8 +66,49 @@ export function usePolled(path, intervalMs = 3000) {
 export function usePaged(path, parameters = {}) {
   const [cursors, setCursors] = useState([]);
   const page = { limit: PAGE_SIZE, ...parameters, cursor: cursors.at(-1) };
-  const polled = usePolled(`${path}?${query(page)}`);
+  const polled = usePolled(`${path}${path.includes("?") ? "&" : "?"}${query(page)}`);
   return { ...polled, cursors, setCursors, rewind: () => setCursors([]) };
+}
+
+/** Splits a URL fragment such as `#/clients?status=x` into its path and its parameters. */
+export function fragment() {
+  const [path, search] = location.hash.replace(/^#\/?/, "").split("?");
+  return [path, new URLSearchParams(search)];
+}
+
+/** Like `useState` for a text, but kept in the URL, so that Back and Reload restore it. */
+export function useParameter(name, initial = "") {
+  const read = () => fragment()[1].get(name) ?? initial;
+  const [value, setValue] = useState(read);
+  useEffect(() => {
+    const update = () => setValue(read());
+    addEventListener("hashchange", update);
+    return () => removeEventListener("hashchange", update);
+  }, []);
+  const set = (text) => {
+    const [path, parameters] = fragment();
+    parameters.delete(name);
+    if (text !== initial) {
+      parameters.set(name, text);
+    }
+    history.replaceState(null, "", `#/${path}${parameters.size ? `?${parameters}` : ""}`);
+    setValue(text);
+  };
+  return [value, set];
+}
+
+export function ClientLink({ id }) {
+  return html`<a href=${`#/clients/${encodeURIComponent(id)}`}>${id || "(empty ID)"}</a>`;
+}
+
+/** Warns that the `nodes` of an `incomplete` field are missing from a response. */
+export function Incomplete({ nodes }) {
+  return nodes?.length > 0 && html`<p class="warn">No data from node ${nodes.join(", ")}.</p>`;
+}
+
+/** Formats a timestamp of the API in the local time zone. */
+export function time(timestamp) {
+  return new Date(timestamp).toLocaleString();
 }
 
 /** The Previous and Next buttons for a `list` from `usePaged`. */
@@ -104,14 +145,22 @@ export function useForm(defaults, run) {
     }
   };
   const resetValues = () => setValues(defaults);
-  const resetOutcome = () => setOutcome({});
-  return { ...outcome, values, set, submit, resetValues, resetOutcome };
+  return { ...outcome, values, set, submit, resetValues };
 }
 
 /** Shows the outcome of a `form` from `useForm` whose result is a message. */
 export function FormStatus({ form }) {
   return html`<p role="status">${form.result}</p>
     <${ErrorMessage} error=${form.error} />`;
+}
+
+/** Renders a `form` from `useForm`. `fields(form)` renders its inputs. */
+export function AddForm({ label, form, fields }) {
+  return html`<form class="card" aria-label=${label} onSubmit=${form.submit}>
+    ${fields(form)}
+    <div class="buttons"><button class="primary">${label}</button></div>
+    <${FormStatus} form=${form} />
+  </form>`;
 }
 
 /** Display names for API values that are not self-explanatory. */
@@ -163,11 +212,16 @@ export function duration(seconds) {
   return unit ? `${Math.floor(seconds / unit[0])} ${unit[1]}` : `${Math.floor(seconds)} s`;
 }
 
-/** A table that scrolls horizontally in a narrow window. Each row is an array of cells. */
-export function Table({ label, head, rows, empty = "None." }) {
+/**
+ * A table that scrolls horizontally in a narrow window. Each row is an array of cells. Rows
+ * with buttons need `keys`, so that their state stays with the item when the list changes.
+ */
+export function Table({ label, head, rows, keys, empty = "None." }) {
   if (!rows.length) {
     return html`<p class="muted">${empty}</p>`;
   }
+  const row = (cells, index) =>
+    html`<tr key=${keys?.[index]}>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`;
   return html`<div class="scroll" tabindex="0" role="region" aria-label=${label}>
     <table>
       <thead>
@@ -176,7 +230,7 @@ export function Table({ label, head, rows, empty = "None." }) {
         </tr>
       </thead>
       <tbody>
-        ${rows.map((cells) => html`<tr>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`)}
+        ${rows.map(row)}
       </tbody>
     </table>
   </div>`;
@@ -186,51 +240,63 @@ export function ErrorMessage({ error }) {
   return error ? html`<p class="error" role="alert">${error.message}</p>` : null;
 }
 
+/** The dialog of an `Action`. `fields` are inputs, whose values are passed to `run` by name. */
+function Confirmation({ name, confirmation, fields, danger, state, execute, closed }) {
+  const dialog = useRef();
+  useEffect(() => dialog.current.showModal(), []);
+  const submit = (event) => {
+    event.preventDefault();
+    execute(Object.fromEntries(new FormData(event.target)));
+  };
+  return html`<dialog ref=${dialog} aria-label=${name} onClose=${closed}>
+    <form onSubmit=${submit}>
+      <p>${confirmation}</p>
+      ${fields}
+      <${ErrorMessage} error=${state.error} />
+      <div class="buttons">
+        <button type="button" autofocus=${!fields} onClick=${() => dialog.current.close()}>
+          Cancel
+        </button>
+        <button class=${danger ? "danger" : "primary"} disabled=${state.busy}>
+          ${state.busy ? "…" : name}
+        </button>
+      </div>
+    </form>
+  </dialog>`;
+}
+
 /**
  * A button that calls `run` and then `done`, or shows the error. With a `confirmation` text, it
- * opens a confirmation dialog first.
+ * opens a dialog first, which keeps the properties from the time of the click.
  */
-export function Action({ name, confirmation, danger, run, done }) {
-  const dialog = useRef();
+export function Action(properties) {
+  const [bound, setBound] = useState();
   const [state, setState] = useState({});
-  const execute = async () => {
+  const execute = async (values) => {
+    const { run, done } = bound ?? properties;
     setState({ busy: true });
     try {
-      await run();
-      dialog.current?.close();
+      await run(values);
+      setBound(undefined);
       setState({});
       done?.();
     } catch (error) {
       setState({ error });
     }
   };
-  const click = () => {
+  const { name, confirmation, danger } = properties;
+  const click = () => (confirmation ? setBound(properties) : execute());
+  const closed = () => {
+    setBound(undefined);
     setState({});
-    if (confirmation) {
-      dialog.current.showModal();
-    } else {
-      execute();
-    }
   };
-  const error = html`<${ErrorMessage} error=${state.error} />`;
-  const modal = html`<dialog ref=${dialog} aria-label=${name}>
-    <p>${confirmation}</p>
-    ${error}
-    <div class="buttons">
-      <button type="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
-      <button
-        type="button"
-        class=${danger ? "danger" : "primary"}
-        disabled=${state.busy}
-        onClick=${execute}
-      >
-        ${state.busy ? "…" : name}
-      </button>
-    </div>
-  </dialog>`;
   return html`
     <button type="button" class=${danger ? "danger" : ""} disabled=${state.busy} onClick=${click}>
       ${name}
     </button>
-    ${confirmation ? modal : error}`;
+    ${
+      bound
+        ? html`<${Confirmation} ...${bound} state=${state} execute=${execute} closed=${closed} />`
+        : html`<${ErrorMessage} error=${state.error} />`
+    }`;
 }

@@ -1,9 +1,11 @@
-// The Topics view: publish a message, find the subscribers of a topic, browse retained messages.
+// The Topics view: browse topics and retained messages, publish, and find subscribers.
 
 import { query, request } from "./api.js";
+import { TopicTree } from "./browse.js";
 import {
   Action,
   bytes,
+  ClientLink,
   duration,
   ErrorMessage,
   FormStatus,
@@ -11,15 +13,22 @@ import {
   PAGE_SIZE,
   Pager,
   Table,
+  useEffect,
   useForm,
   usePaged,
+  useParameter,
   usePolled,
+  useRef,
   useState,
 } from "./parts.js";
 
 function RetainedMessage({ topic, role, done }) {
   const path = `retained/${encodeURIComponent(topic)}`;
   const { data, error } = usePolled(path, 0);
+  const card = useRef();
+  useEffect(() => {
+    card.current.scrollIntoView({ block: "nearest" });
+  }, [data]);
   const remove = html`<${Action}
     name="Delete"
     danger
@@ -27,7 +36,7 @@ function RetainedMessage({ topic, role, done }) {
     run=${() => request("DELETE", path)}
     done=${done}
   />`;
-  return html`<section class="card" aria-label="Retained message">
+  return html`<section ref=${card} class="card" aria-label="Retained message">
     <h2><code>${topic}</code></h2>
     <${ErrorMessage} error=${error} />
     ${data && html`<pre>${data.payload ?? `${data.payload_base64} (base64)`}</pre>`}
@@ -36,7 +45,7 @@ function RetainedMessage({ topic, role, done }) {
 }
 
 function Retained({ role }) {
-  const [filter, setFilter] = useState("");
+  const [filter, setFilter] = useParameter("filter");
   const [topic, setTopic] = useState();
   const list = usePaged("retained", { filter });
   const head = ["Topic", "QoS", "Size", "Expires"];
@@ -81,7 +90,7 @@ function Subscribers({ topic }) {
   const { data, error } = usePolled(`topics/match?${query({ topic, limit: PAGE_SIZE })}`);
   const head = ["Client ID", "Topic filter", "QoS"];
   const rows = (data?.subscriptions ?? []).map(({ client_id: id, filter, qos }) => [
-    html`<a href=${`#/clients/${encodeURIComponent(id)}`}>${id}</a>`,
+    html`<${ClientLink} id=${id} />`,
     html`<code>${filter}</code>`,
     qos,
   ]);
@@ -122,6 +131,7 @@ function Publish({ role }) {
 }
 
 export function Topics({ role }) {
-  return html`<${Publish} role=${role} />
+  return html`<${TopicTree} role=${role} />
+    <${Publish} role=${role} />
     <${Retained} role=${role} />`;
 }

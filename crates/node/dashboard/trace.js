@@ -1,13 +1,23 @@
 // The Trace view: follows messages through all nodes.
 
 import { request } from "./api.js";
-import { Action, displayName, ErrorMessage, html, Table, useForm, usePolled } from "./parts.js";
+import {
+  Action,
+  ClientLink,
+  displayName,
+  ErrorMessage,
+  html,
+  Table,
+  useForm,
+  useParameter,
+  usePolled,
+} from "./parts.js";
 
 const DURATIONS_MINUTES = [1, 5, 30];
 const FAILED_STEPS = ["refused", "dropped"];
 
 function Steps({ id }) {
-  const { data, error } = usePolled(`trace/${id}`, 1000);
+  const { data, error } = usePolled(`trace/${encodeURIComponent(id)}`, 1000);
   const head = ["Time", "Node", "Step", "Client ID", "Topic", "Packet ID", "Details"];
   const rows = (data?.steps ?? []).map((step) => [
     step.at.slice(11, 23),
@@ -15,7 +25,7 @@ function Steps({ id }) {
     html`<span class=${FAILED_STEPS.includes(step.step) ? "bad" : ""}>
       ${displayName(step.step)}
     </span>`,
-    html`<a href=${`#/clients/${encodeURIComponent(step.client_id)}`}>${step.client_id}</a>`,
+    html`<${ClientLink} id=${step.client_id} />`,
     html`<code>${step.topic}</code>`,
     step.packet_id ?? "",
     step.detail,
@@ -50,11 +60,12 @@ function TraceForm({ form: { values, set, submit } }) {
 }
 
 export function Trace({ role }) {
-  const form = useForm({ by: "topic", target: "", minutes: 5 }, ({ by, target, minutes }) =>
-    request("POST", "trace", { body: { [by]: target, for_s: minutes * 60 } }),
-  );
-  const id = form.result?.id;
-  const stop = () => request("DELETE", `trace/${id}`);
+  const [id, setId] = useParameter("id");
+  const form = useForm({ by: "topic", target: "", minutes: 5 }, async ({ by, target, minutes }) => {
+    const body = { [by]: target, for_s: minutes * 60 };
+    setId((await request("POST", "trace", { body })).id);
+  });
+  const stop = () => request("DELETE", `trace/${encodeURIComponent(id)}`);
   const description =
     "While a trace runs, every node records when a matching message is received, stored, sent " +
     "or acknowledged, or why it is refused or dropped.";
@@ -64,7 +75,7 @@ export function Trace({ role }) {
       : html`<${TraceForm} form=${form} />`;
   const output = id
     ? html`<div class="buttons">
-          <${Action} name="Stop" run=${stop} done=${form.resetOutcome} />
+          ${role !== "viewer" && html`<${Action} name="Stop" run=${stop} done=${() => setId("")} />`}
         </div>
         <${Steps} id=${id} />`
     : html`<p class="muted">No active trace.</p>`;

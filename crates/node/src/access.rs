@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod bans;
+pub(crate) mod cluster_bans;
 pub(crate) mod credentials;
 pub(crate) mod http_auth;
 pub(crate) mod jwt;

@@ -9,6 +9,7 @@ mod alerts;
 mod audit;
 mod authorization;
 mod backup;
+mod bans;
 mod bridges;
 mod client_scan;
 mod client_sort;
@@ -29,6 +30,7 @@ mod probes;
 mod problem;
 mod publish;
 pub(crate) mod query;
+mod refusals;
 mod request;
 mod response;
 mod retained;
@@ -39,8 +41,11 @@ mod rules_preview;
 mod sessions;
 mod subscriptions;
 pub(crate) mod sys_topics;
+mod tail;
 mod tls;
 mod token;
+mod top;
+mod topic_tree;
 mod trace;
 mod upgrade;
 mod user_warnings;
@@ -97,6 +102,7 @@ struct AdminState {
     entries: Vec<Entry>,
     /// Set once the node has started.
     cluster: OnceLock<Cluster>,
+    subscriber: OnceLock<tail::Subscriber>,
     reloads: Reloads,
     /// Whether the port serves the dashboard (`admin.ui`).
     has_dashboard: bool,
@@ -170,6 +176,7 @@ impl Admin {
             guard: self.guard,
             entries,
             cluster: OnceLock::new(),
+            subscriber: OnceLock::new(),
             reloads: Reloads::default(),
             has_dashboard: self.has_dashboard,
             event_streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
@@ -201,7 +208,12 @@ impl Serving {
     ///
     /// # Errors
     /// Currently never fails.
-    pub(crate) fn attach(&self, broker: &Arc<Broker>) -> Result<(), StartError> {
+    pub(crate) fn attach(
+        &self,
+        broker: &Arc<Broker>,
+        subscriber: tail::Subscriber,
+    ) -> Result<(), StartError> {
+        self.state.subscriber.set(subscriber).ok();
         let cluster = Cluster::new(Arc::clone(broker));
         // A process runs one node, so only the first call has an effect.
         if self.state.cluster.set(cluster).is_ok() {

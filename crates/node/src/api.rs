@@ -51,6 +51,14 @@
 //! | `GET /sessions/{id}/subscriptions` | | [`sessions::SubscriptionPage`] |
 //! | `GET /subscriptions` | | [`sessions::SubscriptionPage`] |
 //! | `GET /topics/match` | | [`sessions::SubscriptionPage`] |
+//! | `DELETE /sessions/{id}/queue` | | [`sessions::QueuePurged`] |
+//! | `GET /top` | | [`activity::Top`] |
+//! | `GET /refusals` | | [`activity::Refusals`] |
+//! | `GET /topics` | | [`activity::TopicPage`] |
+//! | `POST /topics/tail` | [`activity::NewTail`] | a stream of [`activity::TailedMessage`] |
+//! | `GET /bans` | | [`bans::BanPage`] |
+//! | `POST /bans` | [`bans::NewBan`] | [`bans::Ban`] |
+//! | `DELETE /bans` | | [`bans::BanRemoved`] |
 //! | `GET /groups` | | [`groups::GroupPage`] |
 //! | `POST /groups` | [`groups::NewGroup`] | [`groups::GroupChanged`] |
 //! | `DELETE /groups` | | [`groups::GroupChanged`] |
@@ -75,7 +83,9 @@
 //! | `POST /backup` | [`Empty`] | the backup file |
 //! | `POST /backup/confirm` | [`Empty`] | [`cluster::BackupConfirmed`] |
 
+pub(crate) mod activity;
 pub(crate) mod alerts;
+pub(crate) mod bans;
 pub(crate) mod bridges;
 pub(crate) mod clients;
 pub(crate) mod cluster;

@@ -21,6 +21,7 @@ mod relay;
 mod remote;
 mod retained;
 mod subscriber;
+pub(crate) mod tail;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,9 @@
 //! The command line. Commands that query or change a running cluster are clients of the admin API.
 
+mod activity;
 mod api;
 mod backup;
+mod bans;
 mod check;
 mod compare;
 mod config;
@@ -19,6 +21,7 @@ mod monitor;
 mod mqtt;
 mod mqtt_client;
 mod output;
+mod queue;
 mod recover;
 mod reference;
 mod retained;
@@ -28,6 +31,7 @@ mod sessions;
 mod shell;
 mod status;
 mod tls;
+mod topics;
 mod trace;
 mod trust;
 mod upgrade;
@@ -101,6 +105,10 @@ enum Command {
     Healthcheck(status::HealthcheckArguments),
     /// List the active alerts.
     Alerts(monitor::AlertsArguments),
+    /// Show the busiest clients and topics, and the consumers that are furthest behind.
+    Top(activity::TopArguments),
+    /// Show why clients could not connect, publish or subscribe.
+    Refusals(activity::RefusalsArguments),
     /// Show the state, backlog and last error of each bridge.
     Bridges(monitor::BridgesArguments),
     /// Stream cluster events until interrupted.
@@ -126,8 +134,10 @@ enum Command {
     Subscriptions(sessions::SubscriptionsArguments),
     /// Show the backlogs of shared subscriptions, and declare groups.
     Groups(groups::GroupsArguments),
-    /// Find the subscriptions that match a topic.
-    Topics(sessions::TopicsArguments),
+    /// List or purge the messages of a session.
+    Queue(queue::QueueArguments),
+    /// Browse topics, follow their messages, or find their subscriptions.
+    Topics(topics::TopicsArguments),
     /// List, show or delete retained messages.
     Retained(retained::RetainedArguments),
     /// Trace messages through the cluster.
@@ -144,6 +154,8 @@ enum Command {
     Users(users::UsersArguments),
     /// Manage the ACL rules stored in the cluster.
     Rules(rules::RulesArguments),
+    /// Keep clients, users or networks out of the cluster.
+    Bans(bans::BansArguments),
     /// Hash a password for a password file.
     ///
     /// Prompts for the password on a terminal, or reads the first line of standard input.

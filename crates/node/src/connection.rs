@@ -90,6 +90,7 @@ use crate::metrics::count::Tally;
 use lifecycle::SentWithoutReceipt;
 
 pub(crate) use connect::accept;
+pub(crate) use refusal::rejected_connection;
 
 /// Size of the output buffer at which the connection stops processing mail and packets.
 const OUT_BYTES_HIGH: usize = 256 * 1024;

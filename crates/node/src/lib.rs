@@ -208,7 +208,7 @@ async fn serve(
     signals: &mut StopSignals,
 ) -> Result<(), StartError> {
     metrics::count::config_reloaded();
-    admin.attach(server.broker())?;
+    admin.attach(server.broker(), bridge::tail::subscribe)?;
     admin.on_config_reload(reload_handler(&reloader, Reloader::reload));
     admin.on_tls_reload(reload_handler(&reloader, Reloader::reload_tls));
     // A caller that waits for startup may query the cluster immediately, so attach first.

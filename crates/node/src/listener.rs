@@ -20,6 +20,7 @@ use crate::connection::{self, Connection};
 use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
+use crate::metrics::refusals;
 use crate::transport::Origin;
 use crate::transport::{Accepted, Gate, Refusal};
 
@@ -185,6 +186,9 @@ fn refuse(origin: &Origin, refusal: Refusal) {
     let (address, listener) = (origin.address, &origin.listener);
     if error.kind() == std::io::ErrorKind::InvalidData {
         tracing::info!(listener = %listener, %address, reason, %error, "connection refused");
+        refusals::record(connection::rejected_connection(origin, cause), || {
+            Some(error.to_string())
+        });
     } else {
         // The client disconnected, as port scanners and load balancer health checks do.
         tracing::debug!(listener = %listener, %address, reason, %error, "connection closed during the handshake");

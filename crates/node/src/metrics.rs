@@ -19,6 +19,8 @@ pub(crate) mod history;
 mod metric;
 mod names;
 mod process;
+pub(crate) mod rates;
+pub(crate) mod refusals;
 pub(crate) mod sums;
 mod table;
 

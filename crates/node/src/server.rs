@@ -50,6 +50,7 @@ use crate::cluster::leader_duties;
 use crate::cluster::lease::Lease;
 use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::members as membership;
+use crate::cluster::message_ages::MessageAges;
 use crate::cluster::message_expiry;
 use crate::cluster::outbox;
 use crate::cluster::overload::{self, Overload};
@@ -427,6 +428,7 @@ fn broker(
         partitions: Partitions::default(),
         histories: Histories::default(),
         bridges: Bridges::default(),
+        ages: MessageAges::default(),
         groups: Groups::default(),
         visibility: Arc::new(visibility),
         pressure: Pressure::new(buffers_max),

@@ -87,9 +87,9 @@ pub mod proto {
 
 pub use machine::{
     Applied, BodyLookup, DueSession, DueWill, ExpiryScan, FormerWill, GroupView, LaterReplica,
-    Machine, MemberView, OutboxMarks, Outline, PendingWork, QueueExtent, ReadError, RetainedLookup,
-    RetainedPage, SessionTally, SessionView, SharedItem, StateError, StoredSession, SubscriberView,
-    Tables, VisitRow, WillOrigin, group_queue_id, is_group_queue,
+    Machine, MemberView, OutboxMarks, Outline, PendingWork, PresenceEvent, QueueExtent, ReadError,
+    RetainedLookup, RetainedPage, SessionTally, SessionView, SharedItem, StateError, StoredSession,
+    SubscriberView, Tables, VisitRow, WillOrigin, group_queue_id, is_group_queue,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{

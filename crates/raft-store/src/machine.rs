@@ -25,7 +25,7 @@
 //! | `steps`, `fan_out` | the work budget, and work that takes several entries |
 //! | `handover`, `outbox` | exactly-once forwarding of QoS 2 messages and wills |
 //! | `order` | QoS 2 order across a change between persistent and transient sessions |
-//! | `wills` | storing, scheduling and publishing wills |
+//! | `wills`, `presence` | storing, scheduling and publishing wills; presence events, stored as wills |
 //! | `retained`, `retained_store` | versioned retained messages; their index and cache |
 //! | `retained_read` | reads of retained messages for new subscriptions |
 //! | `bodies` | message bodies, in memory or on disk |
@@ -69,6 +69,7 @@ mod load;
 mod members;
 mod order;
 mod outbox;
+mod presence;
 mod publish;
 mod queries;
 mod queue_limits;
@@ -102,6 +103,7 @@ pub use groups::{GroupView, MemberView, SharedItem, group_queue_id, is_group_que
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
+pub use presence::PresenceEvent;
 pub use queries::{DueSession, QueueExtent};
 pub use retained_store::{RetainedLookup, RetainedPage};
 pub use steps::PendingWork;
@@ -388,6 +390,11 @@ impl Machine {
         answers
     }
 
+    fn barrier(&self) -> Response {
+        let version = self.newest_retained_version();
+        Response::RetainedSet { version }
+    }
+
     fn apply_command(
         &mut self,
         index: u64,
@@ -398,9 +405,7 @@ impl Machine {
             // `admit` has already done the work.
             Command::Hello => Response::Done,
             Command::Compare => self.compare(),
-            Command::Barrier => Response::RetainedSet {
-                version: self.newest_retained_version(),
-            },
+            Command::Barrier => self.barrier(),
             Command::NodeUp { node, replica } => self.node_up(node, replica, effects),
             Command::NodeDown { node, incarnation } => {
                 self.declare_down(node, incarnation, effects);
@@ -448,6 +453,7 @@ impl Machine {
             Command::ExpireMessages { client_id, from } => {
                 self.expire_messages(&client_id, from, effects)
             }
+            Command::PurgeQueue { client_id, before } => self.purge(&client_id, before, effects),
             Command::MoveShared(order) => self.move_shared(&order, effects),
             Command::SetWindow(set) => self.set_window(&set, effects),
             Command::Fence { client_id, epoch } => self.fence(client_id, epoch),

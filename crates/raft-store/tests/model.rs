@@ -153,6 +153,7 @@ fn nonsense_of_messages(message: &Message) -> Vec<Command> {
                 nodes: vec![LAST],
                 shared: vec![(share.clone(), OutboxTarget::Unplaced)],
             },
+            payload: None,
         }),
         Command::PublishShared(command::PublishShared {
             client_id: client_id.clone(),
@@ -189,6 +190,7 @@ fn nonsense_of_sessions() -> Vec<Command> {
             epoch,
             session_expiry_interval_s: None,
             ending: Ending::Abnormal,
+            reason: None,
         }),
         Command::Subscribe(command::Subscribe {
             client_id: client_id.clone(),

@@ -107,6 +107,13 @@ impl fmt::Display for Strategies {
 pub struct Affinity(u64);
 
 impl Affinity {
+    /// Returns 16 bits of the hash, for a caller that must store it in little space.
+    #[must_use]
+    pub const fn short(self) -> u16 {
+        let [first, second, ..] = self.0.to_be_bytes();
+        u16::from_be_bytes([first, second])
+    }
+
     /// Returns the index of the candidate that gets the message; `None` if there are no candidates.
     /// Each candidate is identified by a stable name. O(candidates).
     #[must_use]

@@ -2,8 +2,7 @@
 //
 // DASHBOARD_TEST is a JSON object with the `url` of a node, the tokens `viewer` and `admin`,
 // `markup` (a client ID that contains HTML) and `screenshots` (a directory for the screenshots of
-// the documentation, or empty). The script prints `stop-load` and then `kill-node` to request those
-// steps from dashboard.rs.
+// the documentation, or empty). The script prints a line to request each incident from dashboard.rs.
 
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
@@ -13,6 +12,8 @@ const VIEWS = [
   "",
   "clients",
   `clients/${encodeURIComponent(markup)}`,
+  "activity",
+  "refusals",
   "topics",
   "trace",
   "access",
@@ -55,6 +56,10 @@ async function signIn(page, token) {
 const sees = (page, text) => page.getByText(text).first().waitFor();
 const seesCell = (page, name) => page.getByRole("cell", { name, exact: true }).first().waitFor();
 const click = (page, name) => page.getByRole("button", { name, exact: true }).first().click();
+const region = (page, name) => page.getByRole("region", { name, exact: true });
+const row = (page, table, hasText) =>
+  region(page, table).getByRole("row").filter({ hasText }).first();
+const follow = (page, name) => page.getByRole("link", { name, exact: true }).first().click();
 const confirm = (page, name) =>
   page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
 
@@ -73,6 +78,9 @@ async function roles(page) {
     "Start",
     "Delete session",
     "Download backup",
+    "Add ban",
+    "Purge queue",
+    "Tail all",
   ]) {
     for (const view of VIEWS) {
       await page.goto(`${url}/#/${view}`);
@@ -109,8 +117,17 @@ async function topics(page) {
   await click(page, "Publish");
   await sees(page, "Message published, but it has no subscribers.");
   await page.getByLabel("Topic filter").fill("page/#");
-  await page.getByRole("button", { name: topic }).click();
-  await sees(page, "<script>alert(1)</script>");
+  await region(page, "Retained messages").getByRole("button", { name: topic }).click();
+  await page
+    .getByRole("region", { name: "Retained message", exact: true })
+    .getByText("<script>alert(1)</script>")
+    .waitFor();
+  await click(page, "page/");
+  await click(page, "Tail all");
+  await sees(page, "Waiting for messages.");
+  await click(page, "Publish");
+  await region(page, "Live messages").getByText("<script>alert(1)</script>").waitFor();
+  await click(page, "Stop tail");
   await click(page, "Delete");
   await confirm(page, "Delete");
   await page.getByRole("region", { name: "Retained messages" }).waitFor({ state: "detached" });
@@ -140,6 +157,9 @@ async function clients(page) {
   await seesCell(page, "queued");
   await sees(page, "for/markup");
   await sees(page, "Last disconnect");
+  await page.goBack();
+  assert.equal(await page.getByLabel("Client ID", { exact: true }).inputValue(), "<i>");
+  await page.goForward();
   await click(page, "Delete session");
   await confirm(page, "Delete session");
   await sees(page, `client "${markup}" not found`);
@@ -157,12 +177,37 @@ async function members(page) {
   assert.match((await download).suggestedFilename(), /^holdfast-.*\.tar\.zst$/);
 }
 
+/** A dialog acts on the user that it was opened for, although the rows move behind it. */
+async function dialogKeepsItsUser(page) {
+  const add = (name) => api(page, "POST", "users", { users: [{ name, password: "secret" }] });
+  await add("carol");
+  await row(page, "Users", "carol").getByRole("button", { name: "Remove" }).click();
+  await add("alice");
+  await page
+    .locator("td")
+    .filter({ hasText: /^alice$/ })
+    .waitFor();
+  await confirm(page, "Remove");
+  await sees(page, "Removed user carol");
+  await api(page, "DELETE", "users/alice");
+  await row(page, "Users", "alice").waitFor({ state: "detached" });
+}
+
 /** Removing a user shows the warnings of the node, as text. */
 async function users(page) {
   await page.getByRole("link", { name: "Access" }).click();
   await page.getByLabel("Username").fill("<b>bob</b>");
   await page.getByLabel("Password").fill("secret");
   await click(page, "Add user");
+  await row(page, "Users", "bob").getByRole("button", { name: "Change groups" }).click();
+  await page.getByLabel("New groups").fill("night shift, operators");
+  await confirm(page, "Change groups");
+  await row(page, "Users", "night shift, operators").waitFor();
+  await click(page, "Change password");
+  await page.getByLabel("New password").fill("other");
+  await confirm(page, "Change password");
+  await sees(page, "Changed the password of <b>bob</b>.");
+  await dialogKeepsItsUser(page);
   const addWarning = async (route) => {
     const json = await (await route.fetch()).json();
     json.warnings.push({ source: "auth.http", nodes: [1, 3], message: "<i>still</i> admitted" });
@@ -181,20 +226,22 @@ async function users(page) {
   await page.getByRole("alert").filter({ hasText: "<i>still</i> admitted (nodes 1, 3)" }).waitFor();
 }
 
-/** Calls `/rules` as another administrator would. */
-async function rulesApi(page, method, data) {
+/** Calls the API as another administrator would. */
+async function api(page, method, path, data) {
   const headers = { authorization: `Bearer ${admin}` };
-  const response = await page.request.fetch(`${url}/api/v1/rules`, { method, headers, data });
+  const response = await page.request.fetch(`${url}/api/v1/${path}`, { method, headers, data });
   assert.ok(response.ok(), await response.text());
   return response.json();
 }
+
+const rulesApi = (page, method, data) => api(page, method, "rules", data);
 
 /** A rule is applied only after its preview is confirmed, and can be undone. */
 async function previewAndUndo(page) {
   const dialog = page.getByRole("dialog");
   await sees(page, "Without rules, everything is allowed.");
   await page.getByLabel("Applies to").fill("role:x");
-  await page.getByLabel("Topics").fill("a/# b");
+  await page.getByLabel("Topics, one per line").fill("a/#\nliving room/#");
   await click(page, "Add rule");
   await sees(dialog, "rules.0.who");
   assert.ok(await dialog.getByRole("button", { name: "Add rule" }).isDisabled());
@@ -214,6 +261,7 @@ async function previewAndUndo(page) {
   await click(page, "Add rule");
   await confirm(page, "Add rule");
   await sees(page, "Rule added.");
+  assert.deepEqual((await rulesApi(page, "GET")).rules[0].topics, ["a/#", "living room/#"]);
   await click(page, "Undo");
   await sees(dialog, "Everything becomes allowed");
   await confirm(page, "Allow everything");
@@ -226,7 +274,11 @@ async function concurrentRuleChange(page) {
   const dialog = page.getByRole("dialog");
   const table = page.getByRole("region", { name: "ACL rules" });
   const remove = (text) =>
-    table.getByRole("row").filter({ hasText: text }).getByRole("button").click();
+    table
+      .getByRole("row")
+      .filter({ hasText: text })
+      .getByRole("button", { name: "Remove" })
+      .click();
   const all = { who: "all", allow: ["publish", "subscribe"], topics: ["#"] };
   const secret = { who: "all", deny: ["subscribe"], topics: ["secret/#"] };
   await rulesApi(page, "PUT", { rules: [all] });
@@ -238,6 +290,12 @@ async function concurrentRuleChange(page) {
   await dialog.locator(".error").waitFor();
   assert.deepEqual((await rulesApi(page, "GET")).rules, [secret, all]);
   await confirm(page, "Cancel");
+
+  await click(page, "Down");
+  await confirm(page, "Move rule");
+  await sees(page, "Rule moved.");
+  assert.deepEqual((await rulesApi(page, "GET")).rules, [all, secret]);
+  await table.getByRole("row").nth(2).filter({ hasText: "secret/#" }).waitFor();
 
   const unavailable = (route) => route.fulfill({ status: 503, json: { detail: "busy" } });
   await page.route("**/api/v1/rules/preview", unavailable, { times: 1 });
@@ -257,6 +315,9 @@ async function trace(page) {
   await sees(page, 'invalid topic filter "a/#/b"');
   await page.getByLabel("Topic filter").fill("a/#");
   await click(page, "Start");
+  await sees(page, "No messages traced yet.");
+  await follow(page, "Overview");
+  await page.goBack();
   await sees(page, "No messages traced yet.");
   await click(page, "Stop");
   await sees(page, "No active trace.");
@@ -300,12 +361,77 @@ async function takeScreenshots(page) {
   for (const [name, view] of Object.entries({
     overview: "",
     clients: "clients",
+    activity: "activity",
     client: "clients/press-05",
   })) {
     await page.goto(`${url}/#/${view}`);
     // The charts take a minute to fill.
     await page.waitForTimeout(name === "overview" ? 62_000 : 1_500);
     await page.screenshot({ path: `${screenshots}/dashboard-${name}.png` });
+  }
+}
+
+/** The cause of each incident is at most three clicks from the overview. */
+async function incidents(page) {
+  await api(page, "POST", "users", { users: [{ name: "pump", password: "secret" }] });
+  console.log("stage-incidents");
+  await follow(page, "Activity");
+  await row(page, "Backlogs", /slow.*clean/).waitFor();
+  await row(page, "Topics", "flood/x").waitFor();
+  await row(page, "Publishers", "flooder").waitFor();
+  await picture(page, "flood");
+  await follow(page, "flooder");
+  await click(page, "Ban");
+  await page.getByLabel("Reason").fill("floods");
+  await confirm(page, "Ban");
+  await follow(page, "Refusals");
+  await row(page, "Bans", /client:flooder.*floods.*alice/).waitFor();
+  await row(page, "Refusals", /pump-7.*password/).waitFor();
+  await picture(page, "refusals");
+
+  await follow(page, "Clients");
+  await region(page, "Clients").waitFor();
+  await page.getByLabel("Client ID", { exact: true }).fill("CN=dev,O");
+  await follow(page, "CN=dev,O=stuck");
+  await row(page, "Messages", /awaiting PUBACK.*job\/0/).waitFor();
+  await picture(page, "queue");
+  await click(page, "Purge queue");
+  await sees(page.getByRole("dialog"), "Drop 7 queued messages");
+  await confirm(page, "Purge queue");
+  await row(page, "Messages", "job/11").waitFor({ state: "detached" });
+  await click(page, "Delete session");
+  await sees(page.getByRole("dialog"), "0 queued messages and 5 unacknowledged messages");
+  await confirm(page, "Cancel");
+}
+
+/** The banner of every view tells what has happened to the nodes. */
+async function outages(page) {
+  const banner = page.getByRole("status", { name: "Cluster status" });
+  console.log("freeze-node-1");
+  await sees(banner, "This node is not responding.");
+  await banner.getByRole("link", { name: "Node 2" }).waitFor();
+  await page.locator(".stale").waitFor();
+  await picture(page, "frozen");
+  console.log("wake-node-1-and-kill-node-3");
+  await sees(banner, "Node 3 is down. The cluster is serving. Do not stop another node.");
+  await follow(page, "Events");
+  await row(page, "Events", /node down.*node: 3/).waitFor();
+  await follow(page, "Overview");
+  await row(page, "Bridges", /hub.*disconnected/).waitFor();
+  await picture(page, "node-down");
+  console.log("kill-node-2");
+  await follow(page, "Clients");
+  await sees(banner, "Nodes 2, 3 are unreachable. Node 1 has no quorum.");
+  await seesCell(page, "unknown");
+  await picture(page, "no-quorum");
+  console.log("kill-node-1");
+  await sees(banner, "Cannot reach this node.");
+}
+
+/** Saves a screenshot of an incident, if screenshots are wanted. */
+async function picture(page, name) {
+  if (screenshots) {
+    await page.screenshot({ path: `${screenshots}/incident-${name}.png` });
   }
 }
 
@@ -330,8 +456,8 @@ async function main() {
   await trace(page);
   await members(page);
   await drain(page);
-  console.log("kill-node");
-  await sees(page, "Cannot reach this node.");
+  await incidents(page);
+  await outages(page);
   assert.deepEqual(problems, []);
   await chrome.close();
 }

@@ -1,6 +1,6 @@
 //! Tests the dashboard in a real browser, which `dashboard.js` drives.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::incidents::stage_incidents;
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -83,9 +84,26 @@ async fn keep_busy(cluster: &Cluster, tasks: &mut JoinSet<()>) {
     }
 }
 
+fn with_tokens_and_bridge(directory: &Path, hub: &Cluster) -> ClusterOptions {
+    let tokens = directory.join("tokens");
+    std::fs::write(
+        &tokens,
+        format!("viewer {VIEWER} vera\nadmin {ADMIN} alice\n"),
+    )
+    .unwrap();
+    let url = format!("mqtt://{}", hub.mqtt(1));
+    ClusterOptions {
+        admin: format!("token_file = \"{}\"", tokens.display()),
+        auth: format!(
+            "anonymous = true\n[[bridge]]\nname = \"hub\"\nurl = {url:?}\ntopics = [\"up/#\"]\n"
+        ),
+        ..options()
+    }
+}
+
 #[tokio::test]
-async fn people_find_and_do_what_they_need_on_the_page() {
-    let name = "people_find_and_do_what_they_need_on_the_page";
+async fn the_dashboard_supports_daily_tasks_and_shows_the_cause_of_incidents() {
+    let name = "the_dashboard_supports_daily_tasks_and_shows_the_cause_of_incidents";
     let modules = std::env::var("HOLDFAST_NODE_MODULES").unwrap_or_default();
     let (Some(chromium), false) = (chromium(), modules.is_empty()) else {
         return skip(
@@ -93,15 +111,16 @@ async fn people_find_and_do_what_they_need_on_the_page() {
             "requires Chromium, and playwright-core in HOLDFAST_NODE_MODULES",
         );
     };
+    let hub = Cluster::start(
+        name,
+        ClusterOptions {
+            nodes: 1,
+            ..options()
+        },
+    )
+    .await;
     let directory = tempfile::tempdir().unwrap();
-    let tokens = directory.path().join("tokens");
-    let text = format!("viewer {VIEWER} vera\nadmin {ADMIN} alice\n");
-    std::fs::write(&tokens, text).unwrap();
-    let options = ClusterOptions {
-        admin: format!("token_file = \"{}\"", tokens.display()),
-        ..options()
-    };
-    let mut cluster = Cluster::start(name, options).await;
+    let mut cluster = Cluster::start(name, with_tokens_and_bridge(directory.path(), &hub)).await;
     fill(&cluster).await;
 
     let screenshots = std::env::var("HOLDFAST_TEST_PICTURES").unwrap_or_default();
@@ -138,8 +157,19 @@ async fn people_find_and_do_what_they_need_on_the_page() {
     expect_line("stop-load").await;
     // The ACL rule that the script adds next would deny these messages and raise an alert.
     busy.shutdown().await;
-    expect_line("kill-node").await;
-    cluster.kill(1);
+    expect_line("stage-incidents").await;
+    let _stuck = stage_incidents(&cluster, &mut busy).await;
+    expect_line("freeze-node-1").await;
+    drop(hub);
+    cluster.suspend(1).await;
+    expect_line("wake-node-1-and-kill-node-3").await;
+    cluster.wake(1);
+    cluster.wait_ready().await;
+    cluster.kill(3);
+    for node in [2, 1] {
+        expect_line(["kill-node-1", "kill-node-2"][usize::from(node - 1)]).await;
+        cluster.kill(node);
+    }
     let status = timeout(STEP_TIMEOUT, browser.wait()).await;
     assert!(status.expect("the script exits in time").unwrap().success());
 }

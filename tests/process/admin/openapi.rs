@@ -14,8 +14,9 @@ const IN_TIME: Duration = Duration::from_secs(300);
 
 /// Operations that are not called: a stream without end, what would take nodes out of the cluster,
 /// what is of a later version.
-const LEFT_OUT: [&str; 10] = [
+const LEFT_OUT: [&str; 11] = [
     "listen",
+    "tailTopics",
     "drainNode",
     "undrainNode",
     "addMember",

@@ -8,6 +8,7 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, wait_until};
 
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::access::connected;
+use crate::harness::exchange::{Sent, take_up_to};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -174,4 +175,30 @@ async fn the_window_of_a_shared_subscription_is_not_widened() {
         client.take_message().await;
     }
     assert!(in_flight(&cluster).await <= u64::from(WINDOW));
+}
+
+#[tokio::test]
+async fn a_message_that_was_assigned_ahead_expires_while_the_client_is_offline() {
+    let name = "a_message_that_was_assigned_ahead_expires_while_the_client_is_offline";
+    let cluster = Cluster::start(name, options()).await;
+    // With a large window, the messages are in flight as if they had been assigned ahead.
+    let mut client = connected(&cluster, 1, &backend().receive_maximum(100)).await;
+    client.subscribe("t/#", Qos::AtLeastOnce).await;
+    let mut source = publisher(&cluster, 2, "source", V5).await;
+    for payload in payloads("n", 0..60) {
+        let expiring = Sent::new("t/x", payload, Qos::AtLeastOnce).expires_after_s(2);
+        expiring.publish(&mut source, 1).await;
+    }
+    source.publish_qos1(1, "t/x", "last").await;
+    client.disconnect().await;
+    testkit::let_pass(Duration::from_secs(3)).await;
+    let mut client = connected(&cluster, 3, &backend()).await;
+    assert_eq!(
+        take_up_to(&mut client, "last")
+            .await
+            .iter()
+            .filter(|it| it.payload != "last")
+            .count(),
+        usize::from(WINDOW)
+    );
 }

@@ -308,3 +308,60 @@ async fn every_message_is_consumed_while_members_and_nodes_fail() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_declared_qos_2_group_continues_after_a_clean_member_has_died() {
+    let name = "a_declared_qos_2_group_continues_after_a_clean_member_has_died";
+    let cluster = Cluster::start(name, options()).await;
+    ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
+    publish(&cluster, Qos::ExactlyOnce, &payloads("n", 0..300)).await;
+    for node in [1, 2] {
+        let mut dying = member(
+            &cluster,
+            node,
+            &session(false, "dying", V5).receive_maximum(1),
+            "jobs",
+        )
+        .await;
+        dying.expect_publish().await;
+        dying.abandon();
+    }
+    let healthy = good_member(&cluster, &[3], session(false, "healthy", V5), "jobs").await;
+    wait_for_distinct(&[&healthy], 298).await;
+    assert_eq!(received(&[&healthy]).len(), 298);
+}
+
+#[tokio::test]
+async fn a_declared_sticky_group_keeps_each_publisher_with_one_clean_member() {
+    let name = "a_declared_sticky_group_keeps_each_publisher_with_one_clean_member";
+    let limits = "[mqtt]\nshared_strategy = \"publisher\"";
+    let cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..options()
+        },
+    )
+    .await;
+    ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
+    let first = good_member(&cluster, &[2], session(false, "first", V5), "jobs").await;
+    let second = good_member(&cluster, &[3], session(false, "second", V5), "jobs").await;
+    let devices = Vec::from_iter((0..20).map(|number| format!("device-{number}")));
+    for device in &devices {
+        let mut source = publisher(&cluster, 1, device, V5).await;
+        publish_all(
+            &mut source,
+            Qos::AtLeastOnce,
+            "jobs",
+            &payloads(device, 0..20),
+        )
+        .await;
+    }
+    wait_for_distinct(&[&first, &second], 400).await;
+    for device in &devices {
+        let mut sequences = [first.sequence(device), second.sequence(device)];
+        sequences.sort();
+        assert_eq!(sequences, [Vec::new(), Vec::from_iter(0..20)], "{device}");
+    }
+    assert!(!received(&[&first]).is_empty() && !received(&[&second]).is_empty());
+}

@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use raft_store::Settings;
 
 use crate::access::acl::{Acl, AclHistory};
 use crate::access::bans::Bans;
+use crate::access::cluster_bans::{self, Target, Terms};
 use crate::access::http_auth::LoginService;
 use crate::access::jwt::Tokens;
 use crate::access::passwords::Passwords;
@@ -35,6 +37,8 @@ pub(crate) struct AccessPolicy {
     /// Authenticates the users that the broker does not know.
     pub(crate) service: Option<Arc<LoginService>>,
     bans: Arc<Bans>,
+    /// The networks of the cluster's bans. Derived from the settings.
+    banned_networks: Arc<[IpNet]>,
     /// The rules of `[[acl]]`, in order.
     configured: Arc<[AclRule]>,
     /// All rules: those of `[[acl]]`, then those of the cluster.
@@ -71,6 +75,7 @@ impl AccessPolicy {
             scram: scram.transpose()?.map(Arc::new),
             service: service.transpose()?.map(Arc::new),
             bans: Arc::new(bans.transpose()?.unwrap_or_default()),
+            banned_networks: Arc::default(),
             configured: rules.into(),
             acl: Arc::new(Acl {
                 rules: rules.to_vec(),
@@ -87,6 +92,7 @@ impl AccessPolicy {
     pub(crate) fn with_settings(&self, settings: &Arc<Settings>) -> Self {
         let mut next = self.clone();
         next.users.settings = Arc::clone(settings);
+        next.banned_networks = cluster_bans::networks(settings).into();
         if ClusterUser::have_other_groups(&self.users.settings, settings) {
             next.history.record_unknown();
         }
@@ -100,6 +106,7 @@ impl AccessPolicy {
     /// Returns the successor of this policy after `[auth]` and `[[acl]]` were loaded again.
     pub(crate) fn with_configuration(&self, mut loaded: Self) -> Self {
         loaded.users.settings = Arc::clone(&self.users.settings);
+        loaded.banned_networks = Arc::clone(&self.banned_networks);
         loaded.history = self.history.clone();
         loaded.first_user.clone_from(&self.first_user);
         loaded.succeed(self)
@@ -175,7 +182,7 @@ impl AccessPolicy {
             && !ClusterUser::any(settings)
     }
 
-    /// Returns whether the ban file lists the client ID, the username or the address.
+    /// Returns whether the ban file or the cluster bans the client ID, the username or the address.
     pub(crate) fn is_banned(
         &self,
         client_id: &str,
@@ -184,9 +191,27 @@ impl AccessPolicy {
     ) -> bool {
         self.bans.has_client(client_id, address)
             || user.is_some_and(|user| self.bans.has_user(user))
+            || self.cluster_ban(client_id, user, address).is_some()
     }
 
-    /// Checks a client against the ban file.
+    /// Returns the ban in the cluster that applies to a client.
+    pub(crate) fn cluster_ban(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+        address: Option<IpAddr>,
+    ) -> Option<(Target, Terms)> {
+        let has_address =
+            |network: &&IpNet| address.is_some_and(|it| network.contains(&it.to_canonical()));
+        let networks = self.banned_networks.iter().filter(has_address);
+        let targets = [Target::Client(client_id.to_owned())]
+            .into_iter()
+            .chain(user.map(|user| Target::User(user.to_owned())))
+            .chain(networks.copied().map(Target::Network));
+        cluster_bans::find(&self.users.settings, targets)
+    }
+
+    /// Checks a client against the bans. The address of a bridge is not its own.
     ///
     /// # Errors
     /// The client identifier, the username or the address is banned.
@@ -196,7 +221,11 @@ impl AccessPolicy {
         user: Option<&str>,
         origin: &Origin,
     ) -> Result<(), Refused> {
-        if !self.is_banned(client_id, user, Some(origin.address.ip())) {
+        if !self.is_banned(
+            client_id,
+            user,
+            (!origin.is_bridge).then(|| origin.address.ip()),
+        ) {
             return Ok(());
         }
         Err(Refused::of(RejectCause::Banned))

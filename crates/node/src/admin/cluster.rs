@@ -59,6 +59,7 @@ pub(super) async fn cluster(
         sessions_disconnected: stored.disconnected,
         stored_subscriptions: stored.subscriptions,
         retained_messages: stored.retained,
+        retained_system_messages: Some(super::topic_tree::system_messages(broker)),
         incomplete: unreachable_nodes(&nodes),
     })
 }

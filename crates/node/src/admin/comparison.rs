@@ -150,6 +150,7 @@ pub(super) async fn compare(
     Json(_): Json<Empty>,
 ) -> Reply<ComparisonStarted> {
     let broker = &state.cluster()?.broker;
+    broker.current_access().await?;
     broker
         .require_version(WITH_SETTINGS, "comparing replicas")
         .await?;

@@ -28,7 +28,7 @@ macro_rules! file {
 }
 
 const INDEX: File = file!("index.html", "text/html; charset=utf-8");
-const FILES: [File; 16] = [
+const FILES: [File; 23] = [
     file!("icon.svg", "image/svg+xml"),
     file!("style.css", "text/css"),
     (
@@ -36,6 +36,21 @@ const FILES: [File; 16] = [
         "text/javascript",
         include_str!("../../dashboard/vendor/preact-htm.js"),
     ),
+    (
+        "uplot.js",
+        "text/javascript",
+        include_str!("../../dashboard/vendor/uplot.js"),
+    ),
+    (
+        "uplot.css",
+        "text/css",
+        include_str!("../../dashboard/vendor/uplot.css"),
+    ),
+    file!("activity.js", "text/javascript"),
+    file!("banner.js", "text/javascript"),
+    file!("browse.js", "text/javascript"),
+    file!("refusals.js", "text/javascript"),
+    file!("users.js", "text/javascript"),
     file!("api.js", "text/javascript"),
     file!("chart.js", "text/javascript"),
     file!("clients.js", "text/javascript"),

@@ -7,15 +7,15 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
-use futures::Stream;
-use futures::stream;
+use futures::{Stream, StreamExt as _, stream};
+use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::AdminState;
 use super::problem::Problem;
-use super::request::{NoParams, Params};
+use super::request::Params;
 use crate::api;
 use crate::base::events;
 
@@ -24,26 +24,61 @@ pub(super) const STREAMS_MAX: usize = 16;
 /// The interval between comments that keep proxies from closing an idle stream.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Query of `GET /events`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EventParams {
+    /// Whether the stream starts with the events that the node has kept.
+    #[serde(default)]
+    recent: bool,
+}
+
 /// Handles `GET /events`.
 pub(super) async fn events(
     State(state): State<Arc<AdminState>>,
-    _: Params<NoParams>,
+    Params(params): Params<EventParams>,
 ) -> Result<Response, Problem> {
-    let Ok(permit) = Arc::clone(&state.event_streams).try_acquire_owned() else {
-        return Err(Problem::unavailable(format!(
-            "too many event streams: the limit is {STREAMS_MAX} per node"
-        )));
-    };
-    let events = follow(events::subscribe(), permit, state.stop.clone());
+    let permit = admit_stream(&state)?;
+    let (recent, receiver) = events::subscribe();
+    let recent = recent
+        .into_iter()
+        .filter(move |_| params.recent)
+        .map(to_sse);
+    Ok(respond(stream::iter(recent).chain(follow(
+        receiver,
+        permit,
+        state.stop.clone(),
+    ))))
+}
+
+/// Returns the permit that a stream must hold.
+pub(super) fn admit_stream(state: &AdminState) -> Result<OwnedSemaphorePermit, Problem> {
+    Arc::clone(&state.event_streams)
+        .try_acquire_owned()
+        .map_err(|_full| {
+            Problem::unavailable(format!(
+                "too many event streams: the limit is {STREAMS_MAX} per node"
+            ))
+        })
+}
+
+/// Returns a response that sends `events` as they occur.
+pub(super) fn respond(events: impl Stream<Item = Event> + Send + 'static) -> Response {
     let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
-    Ok(Sse::new(events).keep_alive(keep_alive).into_response())
+    Sse::new(events.map(Ok::<Event, Infallible>))
+        .keep_alive(keep_alive)
+        .into_response()
+}
+
+fn to_sse(event: events::EncodedEvent) -> Event {
+    Event::default().event(event.name).data(event.json)
 }
 
 fn follow(
     receiver: Receiver<events::EncodedEvent>,
     permit: OwnedSemaphorePermit,
     stop: tokio_util::sync::CancellationToken,
-) -> impl Stream<Item = Result<Event, Infallible>> {
+) -> impl Stream<Item = Event> {
     stream::unfold(
         (receiver, permit, stop),
         |(mut receiver, permit, stop)| async move {
@@ -55,8 +90,7 @@ fn follow(
                 }
                 Err(RecvError::Closed) => return None,
             };
-            let event = Event::default().event(event.name).data(event.json);
-            Some((Ok(event), (receiver, permit, stop)))
+            Some((to_sse(event), (receiver, permit, stop)))
         },
     )
 }

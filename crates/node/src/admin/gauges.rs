@@ -60,6 +60,10 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         set_gauges(&totals);
         set_member_gauges(&broker.members());
+        broker
+            .shards
+            .iter()
+            .for_each(|shard| broker.ages.sample(shard));
         set_group_gauges(&broker, &mut known_groups);
         for bridge in bridges::report(&broker) {
             if let Some(backlog) = bridge.backlog {

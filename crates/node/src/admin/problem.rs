@@ -1,9 +1,13 @@
 //! HTTP errors, which are sent as problem documents (RFC 9457).
 
+use std::sync::Arc;
+
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use raft_store::NodeId;
 
+use super::AdminState;
 use super::query::Unreachable;
 use super::response::json_body;
 use crate::api::problem::{ProblemCode, ProblemDetails};
@@ -154,11 +158,42 @@ impl IntoResponse for Problem {
             headers,
             body,
         } = *self.0;
-        (
+        let mut response = (
             status,
             headers,
             json_body("application/problem+json", &body),
         )
-            .into_response()
+            .into_response();
+        let is_unavailable =
+            [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT].contains(&status);
+        if is_unavailable && body.code.is_none() {
+            response.extensions_mut().insert(body);
+        }
+        response
     }
+}
+
+/// Gives the code `no_quorum` to a request that was unavailable without a cause, if the node has none.
+pub(super) async fn name_missing_quorum(
+    State(state): State<Arc<AdminState>>,
+    mut response: Response,
+) -> Response {
+    let lacks_quorum = state
+        .cluster
+        .get()
+        .is_some_and(|it| !it.broker.lease.is_held());
+    let Some(body) = response
+        .extensions_mut()
+        .remove::<ProblemDetails>()
+        .filter(|_| lacks_quorum)
+    else {
+        return response;
+    };
+    let (status, headers) = (response.status(), HeaderMap::new());
+    let problem = Problem(Box::new(Parts {
+        status,
+        headers,
+        body,
+    }));
+    problem.code(ProblemCode::NoQuorum).into_response()
 }

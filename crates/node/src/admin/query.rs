@@ -4,6 +4,7 @@
 //! is queried: connection details, the subscriptions of transient sessions, and node status. No
 //! MQTT client waits for these calls, and the caller reports the nodes that did not respond.
 
+pub(super) mod activity;
 mod cluster;
 mod node;
 
@@ -20,10 +21,10 @@ use super::user_warnings::login_sources;
 use crate::access::rules;
 use crate::base::proto::query::query_server::{Query, QueryServer};
 use crate::base::proto::query::{
-    Connection, ConnectionsReply, ConnectionsRequest, DrainReply, DrainRequest, EndedReply,
-    EndedRequest, KickReply, KickRequest, LoginSourcesReply, LoginSourcesRequest, NodeReply,
-    NodeRequest, PreviewRulesReply, PreviewRulesRequest, Subscription, TrailReply, TrailRequest,
-    TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
+    ActivityRequest, Connection, ConnectionsReply, ConnectionsRequest, DrainReply, DrainRequest,
+    EndedReply, EndedRequest, KickReply, KickRequest, LoginSourcesReply, LoginSourcesRequest,
+    NodeReply, NodeRequest, PreviewRulesReply, PreviewRulesRequest, Subscription, TrailReply,
+    TrailRequest, TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -190,6 +191,20 @@ impl Query for QueryService {
         Ok(Response::new(PreviewRulesReply {
             document: json.into(),
         }))
+    }
+
+    async fn activity(
+        &self,
+        request: Request<ActivityRequest>,
+    ) -> Result<Response<NodeReply>, Status> {
+        let ActivityRequest { cluster, question } = request.into_inner();
+        self.admit(&cluster)?;
+        let question = serde_json::from_slice(&question);
+        let question = question.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let report = activity::report(&self.broker, question).await;
+        let json = report.and_then(|report| serde_json::to_vec(&report).ok());
+        let document = json.ok_or_else(|| Status::unavailable("stopping"))?.into();
+        Ok(Response::new(NodeReply { document }))
     }
 
     async fn login_sources(

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use axum::Router;
 use axum::handler::Handler;
 use axum::http::{Method, StatusCode};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use tokio::sync::Semaphore;
 
 use super::audit::CHANGES_MAX;
 use super::authorization::{Access, Gate, guard};
-use super::problem::Problem;
+use super::problem::{Problem, name_missing_quorum};
 use super::{
-    AdminState, alerts, backup, bridges, clients, cluster, comparison, config, dashboard, events,
-    groups, import, members, probes, publish, retained, rules, sessions, subscriptions, trace,
-    users,
+    AdminState, alerts, backup, bans, bridges, clients, cluster, comparison, config, dashboard,
+    events, groups, import, members, probes, publish, refusals, retained, rules, sessions,
+    subscriptions, tail, top, topic_tree, trace, users,
 };
 use crate::api::users::Role;
 
@@ -111,6 +111,10 @@ fn read_routes() -> Vec<Route> {
         ),
         get("/api/v1/subscriptions", subscriptions::list),
         get("/api/v1/groups", groups::list),
+        get("/api/v1/top", top::top),
+        get("/api/v1/refusals", refusals::list),
+        get("/api/v1/bans", bans::list),
+        get("/api/v1/topics", topic_tree::list),
         get("/api/v1/topics/match", subscriptions::matching),
         get("/api/v1/retained", retained::list),
         get("/api/v1/retained/{topic}", retained::one),
@@ -149,6 +153,10 @@ fn write_routes() -> Vec<Route> {
         operate(delete, "/api/v1/clients/{id}", clients::kick),
         administer(put, "/api/v1/sessions/{id}", import::session),
         administer(delete, "/api/v1/sessions/{id}", sessions::purge),
+        administer(delete, "/api/v1/sessions/{id}/queue", sessions::purge_queue),
+        operate(post, "/api/v1/bans", bans::add),
+        administer(delete, "/api/v1/bans", bans::remove),
+        operate(post, "/api/v1/topics/tail", tail::tail),
         administer(post, "/api/v1/groups", groups::declare),
         administer(delete, "/api/v1/groups", groups::remove),
         operate(delete, "/api/v1/retained", retained::clear_matching),
@@ -188,6 +196,10 @@ pub(super) fn router(state: &Arc<AdminState>) -> Router {
             let detail = "method not allowed: the Allow header lists the methods of this route";
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail)
         })
+        .layer(map_response_with_state(
+            Arc::clone(state),
+            name_missing_quorum,
+        ))
         .with_state(Arc::clone(state))
 }
 

@@ -2,34 +2,42 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use codec::ClientId;
-use raft_store::ShardId;
+use raft_store::{Command, Response, SessionView, ShardId};
 use serde::{Deserialize, Serialize};
 use session::{DeliveryPhase, DeliveryRecord};
 
 use super::AdminState;
 use super::clients::{close, find, losses_of};
-use super::cursor;
 use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::retained::qos_number;
+use super::{cursor, tail};
 use crate::admin::query::Cluster;
 use crate::api::problem::ProblemCode;
 use crate::api::sessions::{
-    Delivery, DeliveryState, InFlightPage, QueuePage, Session, SessionDetails, SessionEnded,
+    Delivery, DeliveryState, InFlightPage, QueuePage, QueuePurged, Session, SessionDetails,
+    SessionEnded,
 };
+use crate::api::users::{Caller, Role};
 use crate::cluster::broker::Broker;
-use crate::cluster::proposal::NoResponse;
+use crate::cluster::proposal::{NoResponse, propose};
 use crate::cluster::session_purge::{self, PurgeError};
+use crate::metrics::causes::LossCause;
+use crate::metrics::count;
+
+/// The cluster version from which a queue can be purged.
+const WITH_PURGE: u32 = 7;
 
 /// Query for one page of a list: `?limit&cursor`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PageParams {
-    limit: Option<u32>,
-    cursor: Option<String>,
+    pub(super) limit: Option<u32>,
+    pub(super) cursor: Option<String>,
 }
 
 /// The next page starts at this position.
@@ -51,6 +59,16 @@ struct Deliveries {
     is_stored: bool,
     items: Vec<Delivery>,
     next_cursor: Option<String>,
+}
+
+impl Deliveries {
+    /// Removes the payloads unless the caller could also tail them.
+    fn shown_to(mut self, caller: &Caller) -> Self {
+        if !caller.role.includes(Role::Operator) {
+            self.items.iter_mut().for_each(|item| item.preview = None);
+        }
+        self
+    }
 }
 
 /// Handles `GET /sessions/{id}`.
@@ -77,10 +95,13 @@ pub(super) async fn one(
 /// Handles `GET /sessions/{id}/queue`: lists the messages that wait for the in-flight window.
 pub(super) async fn queue(
     State(state): State<Arc<AdminState>>,
+    Extension(caller): Extension<Caller>,
     name: Name,
     Params(params): Params<PageParams>,
 ) -> Reply<QueuePage> {
-    let page = deliveries(state.cluster()?, &name, &params, Listing::Queued).await?;
+    let page = deliveries(state.cluster()?, &name, &params, Listing::Queued)
+        .await?
+        .shown_to(&caller);
     ok(QueuePage {
         stored: page.is_stored,
         queue: page.items,
@@ -91,10 +112,13 @@ pub(super) async fn queue(
 /// Handles `GET /sessions/{id}/inflight`: lists the messages that the client has not acknowledged.
 pub(super) async fn in_flight(
     State(state): State<Arc<AdminState>>,
+    Extension(caller): Extension<Caller>,
     name: Name,
     Params(params): Params<PageParams>,
 ) -> Reply<InFlightPage> {
-    let page = deliveries(state.cluster()?, &name, &params, Listing::InFlight).await?;
+    let page = deliveries(state.cluster()?, &name, &params, Listing::InFlight)
+        .await?
+        .shown_to(&caller);
     ok(InFlightPage {
         stored: page.is_stored,
         inflight: page.items,
@@ -170,7 +194,12 @@ fn read_deliveries(
             } else {
                 shard.message(record.body)
             };
-            items.push(delivery(position, &record, message.as_deref()));
+            items.push(Delivery {
+                age_s: message
+                    .as_ref()
+                    .map(|_| broker.ages.age_s(shard.id(), record.body)),
+                ..delivery(position, &record, message.as_deref())
+            });
         }
         from = next;
     }
@@ -202,7 +231,56 @@ fn delivery(
         share: record.share.as_ref().map(|share| share.as_str().to_owned()),
         topic: message.map(|stored| stored.message.topic.as_str().to_owned()),
         payload_bytes: message.map(|stored| stored.message.payload.len()),
+        age_s: None,
+        preview: message.map(|stored| tail::preview(&stored.message.payload)),
     }
+}
+
+/// Handles `DELETE /sessions/{id}/queue`: drops the messages that are queued now. Subscriptions and
+/// messages in flight stay.
+pub(super) async fn purge_queue(
+    State(state): State<Arc<AdminState>>,
+    name: Name,
+    _: Params<NoParams>,
+) -> Reply<QueuePurged> {
+    let cluster = state.cluster()?;
+    let broker = &cluster.broker;
+    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let (
+        shard,
+        SessionView {
+            client_id, stored, ..
+        },
+    ) = find(cluster, &name)?;
+    if stored.is_none() {
+        return Err(Problem::conflict(
+            "the client has a clean session, whose messages are not stored: disconnect it instead",
+        ));
+    }
+    broker
+        .require_version(WITH_PURGE, "purging a queue")
+        .await?;
+    // After the barrier, this node's replica has every message that was acknowledged.
+    propose(&local, shard, &Command::Barrier).await?;
+    let queued = || {
+        broker
+            .shards
+            .shard(shard)?
+            .with_machine(|it| it.queued_positions(&client_id))
+    };
+    let (before, mut purged) = (queued().map_or(0, |positions| positions.end), 0_u64);
+    while queued().is_some_and(|positions| positions.start < before) {
+        let client_id = client_id.clone();
+        let response = propose(&local, shard, &Command::PurgeQueue { client_id, before }).await?;
+        let Response::Published { matched, .. } = response else {
+            return Err(Problem::unavailable(
+                "the session has ended or is being upgraded: retry",
+            ));
+        };
+        count::dropped_many(LossCause::Purged, matched.into());
+        purged = purged.saturating_add(matched.into());
+    }
+    ok(QueuePurged { purged })
 }
 
 /// Handles `DELETE /sessions/{id}`: closes the connection, if any, and ends the session, which

@@ -46,6 +46,9 @@ pub(crate) struct Cluster {
     pub(crate) sessions_disconnected: u64,
     pub(crate) stored_subscriptions: u64,
     pub(crate) retained_messages: u64,
+    /// The number of retained messages under `$SYS`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retained_system_messages: Option<u64>,
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }

@@ -68,7 +68,16 @@ pub(super) struct Stamped<'a> {
 impl Event {
     /// Sends the event to all subscribers, with the current time.
     pub(crate) fn emit(&self) {
-        events::broadcast(|| self.encode(Some(SystemTime::now())));
+        let encode = || self.encode(Some(SystemTime::now()));
+        // The events of clients are so frequent that they would displace the others.
+        if matches!(
+            self,
+            Self::ClientTakenOver { .. } | Self::ClientKicked { .. }
+        ) {
+            events::broadcast(encode);
+        } else {
+            events::keep(encode());
+        }
     }
 
     /// Serializes the event, with `at` as its timestamp.

@@ -20,6 +20,9 @@ pub(crate) struct Node {
     pub(crate) name: String,
     /// The address at which peers reach the node.
     pub(crate) address: Option<String>,
+    /// The port of `admin.bind`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) admin_port: Option<u16>,
     pub(crate) version: String,
     pub(crate) revision: String,
     pub(crate) uptime_s: u64,

@@ -77,6 +77,20 @@ pub(crate) struct Delivery {
     /// `None` once the message content has been released.
     pub(crate) topic: Option<String>,
     pub(crate) payload_bytes: Option<usize>,
+    /// An estimate, which is at most the uptime of the responding node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) age_s: Option<u64>,
+    /// The start of the payload as text. Absent for the viewer role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) preview: Option<String>,
+}
+
+/// The response to `DELETE /sessions/{id}/queue`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct QueuePurged {
+    /// The number of messages that were dropped.
+    pub(crate) purged: u64,
 }
 
 /// The progress of a [`Delivery`].

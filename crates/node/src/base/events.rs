@@ -1,11 +1,12 @@
 //! The broadcast channel behind `GET /events`. The events are defined in `api::events`.
 //!
-//! Events are not stored: a subscriber receives only those emitted while it is subscribed, and a
-//! slow subscriber is notified of how many it missed. A process runs one node, so the channel is
-//! global.
+//! A slow subscriber is notified of how many events it missed. The latest events of the cluster are
+//! kept in memory. A process runs one node, so the channel is global.
 
+use std::collections::VecDeque;
 use std::sync::LazyLock;
 
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 /// The number of events that a slow subscriber may lag before it misses some.
@@ -23,9 +24,22 @@ pub(crate) struct EncodedEvent {
 static CHANNEL: LazyLock<broadcast::Sender<EncodedEvent>> =
     LazyLock::new(|| broadcast::Sender::new(LAG_MAX));
 
-/// Returns a receiver for all future events.
-pub(crate) fn subscribe() -> broadcast::Receiver<EncodedEvent> {
-    CHANNEL.subscribe()
+static RECENT: Mutex<VecDeque<EncodedEvent>> = Mutex::new(VecDeque::new());
+
+/// Returns the kept events, oldest first, and a receiver for all later ones.
+pub(crate) fn subscribe() -> (Vec<EncodedEvent>, broadcast::Receiver<EncodedEvent>) {
+    let recent = RECENT.lock();
+    (recent.iter().cloned().collect(), CHANNEL.subscribe())
+}
+
+/// Sends an event to all subscribers, and keeps it for later ones.
+pub(crate) fn keep(event: EncodedEvent) {
+    let mut recent = RECENT.lock();
+    if recent.len() >= LAG_MAX {
+        recent.pop_front();
+    }
+    recent.push_back(event.clone());
+    broadcast(|| event);
 }
 
 /// Sends an event to all subscribers. `encode` is not called if there are none.

@@ -73,6 +73,7 @@ struct Outgoing {
     output: BytesMut,
     /// Also set while only the TLS layer holds output.
     needs_flush: bool,
+    last_sent: Instant,
     version: ProtocolVersion,
 }
 
@@ -110,6 +111,7 @@ impl Link {
             writer,
             output: BytesMut::new(),
             needs_flush: false,
+            last_sent: Instant::now(),
             version,
         };
         outgoing.enqueue(&Packet::Connect(Box::new(connect)))?;
@@ -224,6 +226,11 @@ impl Link {
         self.incoming.last_received.elapsed()
     }
 
+    /// Returns the time since the last packet to the broker.
+    pub(super) fn unused_for(&self) -> Duration {
+        self.outgoing.last_sent.elapsed()
+    }
+
     /// Returns the limits for publishers that the broker set in CONNACK.
     pub(super) fn limits(&self) -> TargetLimits {
         let connack = &self.connack;
@@ -266,7 +273,7 @@ impl Incoming {
 
 impl Outgoing {
     fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
-        self.needs_flush = true;
+        (self.needs_flush, self.last_sent) = (true, Instant::now());
         Ok(encode(packet, self.version, &mut self.output)?)
     }
 

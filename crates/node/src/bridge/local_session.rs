@@ -116,7 +116,7 @@ fn connect_packet(client_id: &ClientId, clean_start: bool) -> Connect {
 }
 
 /// Opens a byte stream to this node over a socket pair.
-fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Stream>, BridgeError> {
+pub(super) fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Stream>, BridgeError> {
     let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
     let origin = Origin::of_bridge(name);
     let deadline = tokio::time::Instant::now() + broker.config.mqtt.connect_timeout;

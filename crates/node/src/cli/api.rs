@@ -154,11 +154,35 @@ impl Api {
     pub(super) fn stream_lines(
         &self,
         path: &str,
-        mut on_line: impl FnMut(&str) -> Result<(), serde_json::Error>,
+        on_line: impl FnMut(&str) -> Result<(), serde_json::Error>,
     ) -> Result<(), CliError> {
         let request = self.agent.get(self.url_of(path)).config();
         let request = self.authorize(request.timeout_global(None).build());
-        let mut response = self.expect_ok(path, request.call())?;
+        self.read_lines(path, request.call(), on_line)
+    }
+
+    /// Like [`Self::stream_lines`], with a `POST`.
+    pub(super) fn post_for_lines(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        on_line: impl FnMut(&str) -> Result<(), serde_json::Error>,
+    ) -> Result<(), CliError> {
+        let request = self.agent.post(self.url_of(path)).config();
+        self.read_lines(
+            path,
+            self.send(request.timeout_global(None).build(), body),
+            on_line,
+        )
+    }
+
+    fn read_lines(
+        &self,
+        path: &str,
+        sent: Result<HttpResponse, ureq::Error>,
+        mut on_line: impl FnMut(&str) -> Result<(), serde_json::Error>,
+    ) -> Result<(), CliError> {
+        let mut response = self.expect_ok(path, sent)?;
         for line in BufReader::new(response.body_mut().as_reader()).lines() {
             let line = line.map_err(|error| self.unreachable(error.into()))?;
             on_line(&line).map_err(|source| self.invalid_response(path, source))?;

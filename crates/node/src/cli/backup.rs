@@ -155,7 +155,17 @@ pub(super) async fn backup(
         }
         BackupCommand::Verify { file } => {
             let input = Input::open(file)?;
-            let verified = block_in_place(|| input.verify(raft_store::UnknownRows::Reject))?;
+            let verified = block_in_place(|| input.verify(raft_store::UnknownRows::Count))?;
+            let contents = &verified.contents;
+            if contents.is_newer {
+                super::confirm::warn(
+                    "the checksums are valid, but only a later release can restore this backup",
+                );
+            } else if contents.unknown_rows > 0 {
+                return Err(
+                    input.invalid(raft_store::BackupError::InvalidRows(contents.unknown_rows))
+                );
+            }
             print_line(&summary(&verified, Some(&input.name), format));
         }
         BackupCommand::Restore {

@@ -9,9 +9,9 @@ use clap_complete::Shell;
 use super::output::{OutputFormat, print_diagnostic, print_line, print_result};
 use super::run::RunArguments;
 use super::{
-    Arguments, CliError, Command, Failure, backup, check, compare, config, drain, groups,
-    hash_password, import, members, monitor, mqtt, recover, reference, retained, rules, sessions,
-    status, tls, trace, upgrade, users,
+    Arguments, CliError, Command, Failure, activity, backup, bans, check, compare, config, drain,
+    groups, hash_password, import, members, monitor, mqtt, queue, recover, reference, retained,
+    rules, sessions, status, tls, topics, trace, upgrade, users,
 };
 use crate::api::probes::BuildInfo;
 use crate::config::logging;
@@ -69,7 +69,11 @@ fn execute(command: &Command, format: OutputFormat) -> Result<(), CliError> {
         Command::Sessions(arguments) => sessions::sessions(arguments, format),
         Command::Subscriptions(arguments) => sessions::subscriptions(arguments, format),
         Command::Groups(arguments) => groups::groups(arguments, format),
-        Command::Topics(arguments) => sessions::topics(arguments, format),
+        Command::Top(arguments) => activity::top(arguments, format),
+        Command::Refusals(arguments) => activity::refusals(arguments, format),
+        Command::Bans(arguments) => bans::bans(arguments, format),
+        Command::Queue(arguments) => queue::queue(arguments, format),
+        Command::Topics(arguments) => topics::topics(arguments, format),
         Command::Retained(arguments) => retained::retained(arguments, format),
         Command::Trace(arguments) => trace::trace(arguments, format),
         Command::Publish(arguments) => runtime()?.block_on(mqtt::publish(arguments, format)),

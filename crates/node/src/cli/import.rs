@@ -261,5 +261,10 @@ fn validate(written: &Path) -> Result<(), CliError> {
         file: Some(written.to_owned()),
         ..Sources::default()
     };
-    Loaded::load(&sources).map(drop).map_err(CliError::from)
+    let rules = Loaded::load(&sources)?.config.acl;
+    let warnings = rules
+        .iter()
+        .flat_map(|rule| crate::config::topic_warnings(&rule.topics));
+    warnings.for_each(|warning| super::confirm::warn(&warning));
+    Ok(())
 }

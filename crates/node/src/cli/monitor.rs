@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::api::{ApiArguments, Document};
+use super::api::{ApiArguments, Document, query};
 use super::output::{OutputFormat, cell, print_json, print_line, print_result, table};
 use super::{CliError, example};
 use crate::api::alerts::Alerts;
@@ -33,6 +33,9 @@ pub(super) struct BridgesArguments {
 pub(super) struct EventsArguments {
     #[command(flatten)]
     api: ApiArguments,
+    /// Start with the latest cluster events that the node has seen.
+    #[arg(long)]
+    recent: bool,
 }
 
 /// Arguments of `holdfast log`.
@@ -139,20 +142,24 @@ pub(super) fn bridges(arguments: &BridgesArguments, format: OutputFormat) -> Res
 pub(super) fn events(arguments: &EventsArguments, format: OutputFormat) -> Result<(), CliError> {
     let mut name = String::new();
     // Server-sent events: a line with the name, followed by a line with the data.
-    arguments.api.api()?.stream_lines("/api/v1/events", |line| {
-        if let Some(event) = line.strip_prefix("event:") {
-            event.trim().clone_into(&mut name);
-        } else if let Some(data) = line.strip_prefix("data:") {
-            match format {
-                OutputFormat::Text => print_line(&format!("{name} {}", data.trim())),
-                OutputFormat::Json => print_json(&EventLine {
-                    event: &name,
-                    data: serde_json::from_str(data)?,
-                }),
+    let recent = query(&[("recent", arguments.recent.then(|| true.to_string()))]);
+    arguments
+        .api
+        .api()?
+        .stream_lines(&format!("/api/v1/events{recent}"), |line| {
+            if let Some(event) = line.strip_prefix("event:") {
+                event.trim().clone_into(&mut name);
+            } else if let Some(data) = line.strip_prefix("data:") {
+                match format {
+                    OutputFormat::Text => print_line(&format!("{name} {}", data.trim())),
+                    OutputFormat::Json => print_json(&EventLine {
+                        event: &name,
+                        data: serde_json::from_str(data)?,
+                    }),
+                }
             }
-        }
-        Ok(())
-    })
+            Ok(())
+        })
 }
 
 /// Runs `holdfast log …`.

@@ -1,4 +1,4 @@
-//! `holdfast sessions`, `subscriptions` and `topics`: clients and their subscriptions.
+//! `holdfast sessions` and `subscriptions`: clients and their subscriptions.
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
@@ -87,28 +87,6 @@ enum SubscriptionsCommand {
         /// Show only subscriptions of clients whose ID matches this pattern; `*` is a wildcard.
         #[arg(long, value_name = "PATTERN")]
         client: Option<String>,
-        #[command(flatten)]
-        list: ListArguments,
-    },
-}
-
-/// Arguments of `holdfast topics`.
-#[derive(Debug, Args)]
-#[command(after_help = example("holdfast topics match sensors/7/temperature"))]
-pub(super) struct TopicsArguments {
-    #[command(subcommand)]
-    command: TopicsCommand,
-}
-
-#[derive(Debug, Subcommand)]
-enum TopicsCommand {
-    /// List the subscriptions that would receive a message on a topic.
-    #[command(after_help = example("holdfast topics match sensors/7/temperature"))]
-    Match {
-        #[command(flatten)]
-        api: ApiArguments,
-        /// Topic name to match.
-        topic: String,
         #[command(flatten)]
         list: ListArguments,
     },
@@ -361,20 +339,6 @@ pub(super) fn subscriptions(
         parameters: &[("topic", topic.clone()), ("client", client.clone())],
     };
     subscriptions.print::<SubscriptionPage>(list, format)
-}
-
-/// Runs `holdfast topics …`.
-///
-/// # Errors
-/// The node is unreachable or rejects the request.
-pub(super) fn topics(arguments: &TopicsArguments, format: OutputFormat) -> Result<(), CliError> {
-    let TopicsCommand::Match { api, topic, list } = &arguments.command;
-    let matching = List {
-        api: &api.api()?,
-        path: "/api/v1/topics/match",
-        parameters: &[("topic", Some(topic.clone()))],
-    };
-    matching.print::<SubscriptionPage>(list, format)
 }
 
 fn show(api: &Api, id: &str, format: OutputFormat) -> Result<(), CliError> {

@@ -247,7 +247,7 @@ fn confirm_if_last(api: &Api, names: &[String]) -> Result<(), CliError> {
 /// last error, and prints the others.
 fn remove_all(api: &Api, names: &[String], format: OutputFormat) -> Result<(), CliError> {
     let mut result = Ok(());
-    for name in names {
+    for (index, name) in names.iter().enumerate() {
         let Err(error) = remove(api, name, format) else {
             continue;
         };
@@ -256,6 +256,8 @@ fn remove_all(api: &Api, names: &[String], format: OutputFormat) -> Result<(), C
             warn(&earlier.to_string());
         }
         if affects_all {
+            let rest = names.get(index..).unwrap_or_default().join(", ");
+            warn(&format!("these users may not have been removed: {rest}"));
             break;
         }
     }

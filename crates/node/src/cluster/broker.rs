@@ -24,6 +24,7 @@ use crate::cluster::health::Health;
 use crate::cluster::histories::Histories;
 use crate::cluster::last_heard::LastHeard;
 use crate::cluster::lease::Lease;
+use crate::cluster::message_ages::MessageAges;
 use crate::cluster::overload::Overload;
 use crate::cluster::partitions::Partitions;
 use crate::cluster::peer_reports::PeerReports;
@@ -97,6 +98,8 @@ pub(crate) struct Broker {
     pub(crate) responsiveness: Responsiveness,
     /// Whether disk space is low.
     pub(crate) disk: Disk,
+    /// When the stored messages arrived.
+    pub(crate) ages: MessageAges,
     /// What this node has observed of the shared subscriptions.
     pub(crate) groups: Groups,
     /// The status of the bridges on this node.

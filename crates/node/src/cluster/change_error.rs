@@ -69,6 +69,9 @@ pub(crate) enum ChangeError {
     /// The change would exceed the maximum number of users.
     #[error("the cluster can store at most {max} users: use tokens or auth.password_file instead")]
     TooManyUsers { max: usize },
+    /// The change would exceed the maximum number of bans.
+    #[error("the cluster can store at most {max} bans: remove some, or use auth.ban_file")]
+    TooManyBans { max: usize },
     /// The change would exceed the maximum number of traces.
     #[error("the cluster can store at most {max} traces: stop some first")]
     TooManyTraces { max: usize },
@@ -145,6 +148,7 @@ impl ChangeError {
             | Self::UnparsableUser { .. }
             | Self::RulesChanged
             | Self::TooManyUsers { .. }
+            | Self::TooManyBans { .. }
             | Self::TooManyTraces { .. }
             | Self::VersionTooLow { .. }
             | Self::OutdatedMembers { .. }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use self::backlog::BodyClock;
 use crate::api::groups::GroupMember;
 
 /// A member that owes an acknowledgement and has sent none for this long is stalled.
@@ -21,7 +20,6 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct Groups {
     /// The local members that no shard knows about: those with clean sessions, and stalled ones.
     members: Mutex<Vec<GroupMember>>,
-    clock: Mutex<BodyClock>,
 }
 
 impl Groups {

@@ -68,6 +68,7 @@ async fn end_session(
         will_author: None,
         // Connect as the session's owner, because no other user may end it.
         owner: view.owner.clone(),
+        presence: None,
     }));
     let response = propose(local, shard, &connect).await?;
     let Response::Connected { epoch, .. } = response else {
@@ -79,6 +80,7 @@ async fn end_session(
         epoch,
         session_expiry_interval_s: None,
         ending: Ending::Normal,
+        reason: None,
     });
     propose(local, shard, &disconnect).await?;
     Ok(())

@@ -33,6 +33,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const USERS_MAX: usize = 200_000;
 /// Maximum number of traces, including expired ones.
 const TRACES_MAX: usize = 10_000;
+/// Maximum number of bans. Each CONNECT is compared with all banned networks.
+const BANS_MAX: usize = 10_000;
 
 /// New values by name; `None` removes the setting.
 pub(crate) type Wanted = BTreeMap<Utf8, Option<Bytes>>;
@@ -162,6 +164,9 @@ fn is_applied(settings: &Settings, wanted: &Wanted) -> bool {
 fn check_limits(settings: &Settings, wanted: &Wanted) -> Result<(), ChangeError> {
     if grows_beyond(settings, wanted, users::PREFIX, USERS_MAX) {
         return Err(ChangeError::TooManyUsers { max: USERS_MAX });
+    }
+    if grows_beyond(settings, wanted, access::cluster_bans::PREFIX, BANS_MAX) {
+        return Err(ChangeError::TooManyBans { max: BANS_MAX });
     }
     if grows_beyond(settings, wanted, trace::PREFIX, TRACES_MAX) {
         return Err(ChangeError::TooManyTraces { max: TRACES_MAX });

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{Message, Qos, TopicFilter, TopicName};
+use codec::{Message, Qos, Timestamp, TopicFilter, TopicName};
 use raft_store::{
     Command, DueWill, Epoch, Incarnation, NodeId, OutboxTarget, Response, ShardId, model::command,
 };
@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout_at};
 use crate::access::will_author::WillDenied;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::overload;
+use crate::cluster::{overload, presence};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
@@ -98,7 +98,7 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         if broker.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos) {
             losses.push((commands.len(), will, None));
         }
-        commands.push(publish_will(&local, will, routes, retained_version));
+        commands.push(publish_will(&local, will, routes, retained_version, now));
     }
     match broker.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
@@ -137,7 +137,11 @@ fn authorize(broker: &Broker, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill,
     let check = broker.will_check(&policy);
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
     for will in due {
-        match check.due(&will) {
+        match will
+            .presence
+            .as_ref()
+            .map_or_else(|| check.due(&will), |_| Ok(()))
+        {
             Ok(()) => allowed.push(will),
             Err(reason) => denied.push((will, reason)),
         }
@@ -218,6 +222,7 @@ fn discard_will(will: &DueWill) -> Command {
             nodes: Vec::new(),
             shared: Vec::new(),
         },
+        payload: None,
     })
 }
 
@@ -227,8 +232,9 @@ fn publish_will(
     will: &DueWill,
     routes: Routes,
     retained_version: Option<u64>,
+    now: Timestamp,
 ) -> Command {
-    let qos = will.message.qos;
+    let (qos, event) = (will.message.qos, will.presence.as_ref());
     Command::PublishWill(command::PublishWill {
         epoch: will.epoch,
         retained_version,
@@ -237,6 +243,7 @@ fn publish_will(
             nodes: incarnations(local, &routes.nodes),
             shared: shared_targets(local, routes.shared, qos),
         },
+        payload: event.map(|event| presence::payload(&will.message.payload, event, now)),
     })
 }
 

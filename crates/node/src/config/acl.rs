@@ -306,9 +306,16 @@ fn who(text: &str) -> Option<Who> {
 pub(crate) fn topic_warnings<T: AsRef<str>>(topics: &[T]) -> impl Iterator<Item = String> {
     topics.iter().map(AsRef::as_ref).filter_map(|topic| {
         let is_placeholder = |text: &str| topic.to_ascii_lowercase().contains(text);
-        let problem = if ["${", "{username}", "{clientid}", "{client_id}"]
-            .into_iter()
-            .any(is_placeholder)
+        let problem = if [
+            "${",
+            "$username",
+            "$clientid",
+            "{username}",
+            "{clientid}",
+            "{client_id}",
+        ]
+        .into_iter()
+        .any(is_placeholder)
             || ["%U", "%C"].iter().any(|text| topic.contains(text))
         {
             "has text that is not substituted: use %u for the username and %c for the client ID"

@@ -12,6 +12,8 @@ pub(crate) struct SysTopicsConfig {
     pub(crate) enabled: bool,
     /// `interval`, 1s..1h: how often changed values are published. Default 10s, as in Mosquitto.
     pub(crate) interval: Duration,
+    /// `presence`: whether connects and disconnects are published. Default false.
+    pub(crate) presence: bool,
 }
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> SysTopicsConfig {
@@ -20,6 +22,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> SysTopicsConfig {
     let config = SysTopicsConfig {
         enabled: section.boolean("enabled", true),
         interval: section.duration("interval", second * 10, second..=second * 3_600),
+        presence: section.boolean("presence", false),
     };
     section.finish();
     config

@@ -9,7 +9,9 @@ use raft_store::{Command, Epoch, Holder, ShardId, model::command};
 use crate::access::AccessPolicy;
 use crate::access::Principal;
 use crate::access::acl::Rights;
+use crate::api::activity::RefusedAction;
 use crate::cluster::broker::Broker;
+use crate::config::Actions;
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Identity;
 use crate::delivery::connection_status::ConnectionDetails;
@@ -18,6 +20,7 @@ use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
+use crate::metrics::refusals::{self, Rejection};
 use crate::transport::Origin;
 
 /// One client on one connection.
@@ -88,6 +91,7 @@ impl Client {
             epoch: self.epoch,
             session_expiry_interval_s,
             ending,
+            reason: end.presence_reason(broker),
         });
         local.propose(self.shard, &command, CommandWaiter::None);
     }
@@ -112,6 +116,33 @@ impl Client {
     /// Records that a message published by this client was rejected.
     pub(super) fn message_refused(&self, topic: &TopicName, reason: LossCause) {
         self.record_loss(topic, reason, Direction::FromClient);
+        self.record_refusal(RefusedAction::Publish, topic.as_str(), reason);
+    }
+
+    /// Records a rejected PUBLISH or SUBSCRIBE for operators, with the ACL rule that decided.
+    pub(super) fn record_refusal(&self, action: RefusedAction, topic: &str, reason: LossCause) {
+        let (client_id, is_publish) = (self.client_id.as_str(), action == RefusedAction::Publish);
+        let actions = Actions {
+            publish: is_publish,
+            subscribe: !is_publish,
+        };
+        let rejection = Rejection {
+            action,
+            client_id: Some(client_id),
+            user: self.principal.user(),
+            address: self.origin.address.ip(),
+            listener: &self.origin.listener,
+            topic: Some(topic),
+            cause: reason.row(),
+        };
+        refusals::record(rejection, || {
+            let explain = || {
+                self.policy
+                    .acl
+                    .explain_denial(self.principal.subject(client_id), actions, topic)
+            };
+            (reason == LossCause::Acl).then(explain)
+        });
     }
 
     /// Records that a message for this client was dropped.

@@ -375,6 +375,7 @@ async fn close_when_open(
             session_expiry_interval_s: None,
             // The connection was never accepted, so its will must not be published.
             ending: Ending::Normal,
+            reason: codec::Utf8::try_from(End::NEVER_OPEN).ok(),
         });
         local.propose(shard, &command, CommandWaiter::None);
     }

@@ -50,6 +50,11 @@ impl Connection {
                 Resend::Publish { position, .. } | Resend::Pubrel { position, .. } => *position,
             });
             hosted.resumed_position = positions.max().unwrap_or(0);
+            let publishes = resend.iter().filter_map(|resend| match resend {
+                Resend::Publish { position, .. } => Some(*position),
+                Resend::Pubrel { .. } => None,
+            });
+            hosted.resumed_window_end = publishes.take(hosted.window.into()).max().unwrap_or(0);
             hosted.sent_position = hosted.sent_position.max(hosted.resumed_position);
             hosted.resend = resend.into();
             hosted.awaiting_pubrel.extend(awaiting_pubrel);
@@ -397,6 +402,10 @@ impl Connection {
             self.owed.sent(packet_id, qos, is_repeated);
         }
         self.tally.sent(qos);
+        self.mailbox
+            .traffic
+            .delivered
+            .add(self.now, message.payload.len());
         if let Some(since) = self.sends_since {
             self.tally.timed(qos, since);
         }

@@ -1,9 +1,10 @@
 //! The reasons why a connection ends, and how they are reported to the client and the operator.
 
-use codec::{DecodeError, Disconnect, ProtocolVersion, ReasonCode};
+use codec::{DecodeError, Disconnect, ProtocolVersion, ReasonCode, Utf8};
 use raft_store::{CloseReason, Ending};
 
 use crate::api::events::Event;
+use crate::cluster::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::metrics::causes::CloseCause;
@@ -38,6 +39,25 @@ pub(super) enum End {
 }
 
 impl End {
+    /// The reason in the presence event of a client that was rejected after its session was opened.
+    pub(super) const NEVER_OPEN: &str = "rejected";
+
+    /// Returns the reason for the presence event, if this node writes such events.
+    pub(super) fn presence_reason(&self, broker: &Broker) -> Option<Utf8> {
+        let reason = || match self {
+            Self::Disconnected { .. } => "disconnect",
+            Self::ClientGone => "connection_lost",
+            Self::Closed { .. } | Self::Revoked(_) | Self::IncarnationOver => {
+                self.cause().row().label
+            }
+        };
+        broker
+            .config
+            .sys_topics
+            .presence
+            .then(|| Utf8::try_from(reason()).ok())?
+    }
+
     /// Returns the end of a connection that the broker closes for `cause`.
     pub(super) fn closed(cause: CloseCause) -> Self {
         Self::Closed {

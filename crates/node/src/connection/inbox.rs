@@ -132,6 +132,8 @@ impl Connection {
         }
         let buffered = self.wire.count();
         self.mailbox.set_buffered(buffered);
+        let traffic = &self.mailbox.traffic;
+        traffic.set_backlog(self.now, self.owed.len(), self.wire.output.len());
         self.mailbox
             .member
             .set_progress(self.owed.received_count(), self.owed.len() > 0);

@@ -54,6 +54,8 @@ impl Connection {
         // No task can find this connection's mailbox after this.
         self.local.registry.close(self.client.holder.connection);
         self.ticket = None;
+        // Returning its shared messages ends a transient session, which then has no filters to retract.
+        self.session_store.leave(&self.local);
         self.return_shared();
         self.mailbox.abandon();
         let recorded_end = self.recorded_end(&end);
@@ -77,7 +79,6 @@ impl Connection {
                 .recipient()
                 .send_with_reason(&mut wire, disconnect, end.explanation());
         }
-        session_store.leave(&local);
         // Closing the socket may take long, and unsent messages count toward the buffer budget.
         drop(session_store);
         // Runs concurrently with closing the socket, because the client's next connection may be

@@ -15,6 +15,7 @@ use crate::access::sys_topics;
 use crate::access::will_author::WillAuthor;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
+use crate::cluster::presence;
 use crate::config::QueueStorage;
 use crate::connection::admission::{Admitted, keep_alive};
 use crate::connection::enhanced_auth::{Identity, Proof};
@@ -170,6 +171,14 @@ impl Negotiated {
             queue_bytes_max: limits.queue_bytes_max,
             ..self.limits
         };
+        let has_events = broker.config.sys_topics.presence && !origin.is_bridge;
+        let subject = presence::Subject {
+            client_id: self.client_id.as_str(),
+            user: admitted.principal.user(),
+            address: origin.address,
+            listener: &origin.listener,
+            node: broker.node.0,
+        };
         Command::Connect(Box::new(raft_store::Connect {
             client_id: self.client_id.clone(),
             holder,
@@ -183,6 +192,7 @@ impl Negotiated {
             }),
             will_author: connect.will.as_ref().map(|will| author(will).encode()),
             owner: admitted.principal.user.clone(),
+            presence: has_events.then(|| presence::drafts(&subject)).flatten(),
         }))
     }
 

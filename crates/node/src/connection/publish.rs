@@ -21,6 +21,7 @@ use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
+use crate::metrics::rates;
 use crate::trace;
 
 impl Connection {
@@ -29,6 +30,11 @@ impl Connection {
     pub(super) fn on_publish(&mut self, publish: Publish) -> Result<(), End> {
         self.tally.received(publish.qos);
         let topic = self.topic_of(&publish)?;
+        self.mailbox
+            .traffic
+            .published
+            .add(self.now, publish.payload.len());
+        rates::add_to_topic(self.now, topic.as_str(), publish.payload.len());
         self.check_publish(&publish)?;
         if self.is_stalled(publish.qos) || self.is_skipped_by_drain(publish.qos) {
             return Ok(());

@@ -3,12 +3,14 @@
 use codec::{Connack, Connect, DecodeError, Packet, ProtocolVersion, ReasonCode};
 
 use crate::access::refused::Refused;
+use crate::api::activity::RefusedAction;
 use crate::connection::Connection;
 use crate::connection::login;
 use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
+use crate::metrics::refusals::{self, Rejection};
 use crate::transport::Origin;
 use crate::transport::WireProtocol;
 
@@ -31,6 +33,12 @@ pub(super) async fn refuse(
         tracing::info!(client_id, user, %address, ?reason_code, cause, "CONNECT rejected");
     }
     count::connection_rejected(&origin.listener, refused.cause);
+    let rejection = Rejection {
+        client_id: Some(client_id),
+        user,
+        ..rejected_connection(origin, refused.cause)
+    };
+    refusals::record(rejection, || None);
     if let Some(code) = refused.code(connect.version) {
         let connack = Packet::Connack(Box::new(Connack::refusal(code)));
         Recipient::of(connect).send_with_reason(&mut wire, connack, row.text);
@@ -38,6 +46,19 @@ pub(super) async fn refuse(
     wire.shutdown().await;
     wire.close().await;
     None
+}
+
+/// Describes the rejection of a client whose CONNECT is not known.
+pub(crate) fn rejected_connection(origin: &Origin, cause: RejectCause) -> Rejection<'_> {
+    Rejection {
+        action: RefusedAction::Connect,
+        client_id: None,
+        user: None,
+        address: origin.address.ip(),
+        listener: &origin.listener,
+        topic: None,
+        cause: cause.row(),
+    }
 }
 
 /// Returns whether a cause affects many clients at the same time. These are counted in the metrics
@@ -69,6 +90,9 @@ pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &De
     );
     count::connection_rejected(&origin.listener, RejectCause::Protocol);
     count::violation(reason_code);
+    refusals::record(rejected_connection(origin, RejectCause::Protocol), || {
+        Some(rule)
+    });
     let code = match (version, error) {
         (Some(ProtocolVersion::V5), _) => Some((ProtocolVersion::V5, reason_code)),
         // Bridges of older versions set the highest bit.

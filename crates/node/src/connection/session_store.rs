@@ -16,7 +16,7 @@ use crate::delivery::incarnation::LocalIncarnation;
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "one per connection, and read for every message"
+    reason = "a box would add an indirection to every delivery"
 )]
 pub(super) enum SessionStore {
     /// Replicated in the client's shard.
@@ -46,6 +46,8 @@ pub(super) struct HostedSession {
     pub(super) withheld: Option<Box<Withheld>>,
     /// The highest position that an earlier connection may have sent.
     pub(super) resumed_position: u64,
+    /// The end of the first window of those messages. The later ones were probably assigned ahead.
+    pub(super) resumed_window_end: u64,
     /// In flight in the shard and not yet sent on this connection, in order.
     pub(super) resend: VecDeque<Resend>,
     /// Sent from `resend` and not yet acknowledged. Never exceeds `window` while `resend` is not

@@ -13,6 +13,7 @@ use session::{Input, Subscription};
 
 use crate::access::acl::Grant;
 use crate::access::suspended;
+use crate::api::activity::RefusedAction;
 use crate::base::clock;
 use crate::cluster::overload::{Request, SessionKind};
 use crate::cluster::visibility::wait_until_seen;
@@ -22,6 +23,7 @@ use crate::connection::reason_string;
 use crate::connection::retained::FilterRead;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
+use crate::metrics::causes::LossCause;
 use crate::metrics::count::{self, AclAction};
 
 mod pending;
@@ -234,6 +236,10 @@ impl Connection {
         }
         let grant = rights.grant(filter, qos);
         self.filters_deliveries |= grant == Grant::Partial;
+        if grant == Grant::Denied {
+            self.client
+                .record_refusal(RefusedAction::Subscribe, filter.as_str(), LossCause::Acl);
+        }
         count::acl_check(AclAction::Subscribe, grant != Grant::Denied)
     }
 

@@ -268,13 +268,14 @@ impl Connection {
     }
 
     /// Returns whether a message counts as never sent. An earlier connection is assumed to have
-    /// sent it [MQTT-4.4.0-1], unless a recent ACL denied it.
+    /// sent it [MQTT-4.4.0-1], unless a recent ACL denied it, or it has QoS 1 and is beyond the window.
     fn is_unsent(&mut self, position: u64, delivery: &Delivery) -> bool {
         let stored = self.content(&delivery.body);
         let (SessionStore::Hosted(hosted), Some(stored)) = (&mut self.session_store, stored) else {
             return false;
         };
-        position > hosted.resumed_position || {
+        let is_ahead = delivery.qos == Qos::AtLeastOnce && position > hosted.resumed_window_end;
+        position > hosted.resumed_position || is_ahead || {
             let withheld = hosted.withheld.get_or_insert_default();
             withheld.earlier(&self.client).denied(&stored.message.topic)
         }

@@ -343,6 +343,11 @@ impl Mailbox {
         self.buffered.store(bytes, Ordering::Relaxed);
     }
 
+    /// Returns the live messages that have not been sent.
+    pub(crate) fn unsent(&self) -> Backlog {
+        self.lock().waits()
+    }
+
     /// Returns the bytes queued and buffered for this connection.
     pub(crate) fn held_bytes(&self) -> usize {
         let waits = self.lock().waits();

@@ -178,6 +178,13 @@ impl Registry {
             .collect()
     }
 
+    /// Returns the mailboxes of all connections.
+    pub(crate) fn mailboxes(&self) -> Vec<(ConnectionId, Arc<Mailbox>)> {
+        let all = self.mailboxes.iter();
+        all.map(|entry| (*entry.key(), Arc::clone(entry.value())))
+            .collect()
+    }
+
     /// Returns the mailbox of an open connection.
     pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<Arc<Mailbox>> {
         self.mailboxes

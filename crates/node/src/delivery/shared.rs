@@ -17,7 +17,7 @@ use raft_store::{
     Command, Epoch, Incarnation, NodeId, Refusal, Response, ShardId, encode_message,
     is_group_queue, model::command,
 };
-use router::{Affinity, Strategy};
+use router::Affinity;
 
 pub(crate) use self::claim::Claimed;
 use self::claim::Unclaimed;
@@ -213,6 +213,12 @@ impl LocalIncarnation {
         if shared.unclaimed.is_some() {
             return self.least_loaded_node(shared);
         }
+        // A message from the queue of a declared group returns there only if no member can take it.
+        if is_group_queue(&shared.publisher)
+            && let Some(node) = self.least_loaded_node(shared)
+        {
+            return Some(node);
+        }
         let (qos, affinity) = (shared.message.qos, self.affinity_of(shared));
         let picked = self
             .routes
@@ -222,10 +228,7 @@ impl LocalIncarnation {
 
     fn affinity_of(&self, shared: &SharedMessage) -> Option<Affinity> {
         let (strategies, topic) = (&self.routes.strategies, &shared.message.topic);
-        // A message from the queue of a declared group no longer knows its publisher.
-        let is_by_publisher = || strategies.of(&shared.filter) == Strategy::Publisher;
-        let affinity = strategies.affinity(&shared.filter, &shared.publisher, topic);
-        affinity.filter(|_| !(is_group_queue(&shared.publisher) && is_by_publisher()))
+        strategies.affinity(&shared.filter, &shared.publisher, topic)
     }
 
     fn offer_to_shard(self: &Arc<Self>, shard: ShardId, shared: SharedMessage) {

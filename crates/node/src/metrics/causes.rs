@@ -362,6 +362,8 @@ pub(crate) enum LossCause {
     Offline,
     PayloadFormat,
     PeerQueueFull,
+    /// An operator has purged the queue.
+    Purged,
     QueueFull,
     /// The topic is under `$SYS`. Shares the label and reason code of `Acl`.
     Reserved,
@@ -407,6 +409,7 @@ impl LossCause {
                 "the Payload Format Indicator specifies UTF-8, but the payload is not valid UTF-8",
             ),
             Self::PeerQueueFull => row("peer_queue_full", ReasonCode::Success, ""),
+            Self::Purged => row("purged", ReasonCode::Success, ""),
             Self::QueueFull => row(
                 "queue_full",
                 ReasonCode::QuotaExceeded,

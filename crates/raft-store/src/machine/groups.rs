@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use codec::{ClientId, Qos, ReasonCode, TopicFilter};
+use codec::{ClientId, Qos, ReasonCode, SubscriptionIdentifier, TopicFilter};
+use router::Affinity;
 use session::{Delivery, Input, Resend};
 
 use super::Machine;
@@ -66,6 +67,28 @@ pub fn group_queue_id(filter: &TopicFilter) -> Option<ClientId> {
 pub fn is_group_queue(client_id: &ClientId) -> bool {
     let filter = client_id.as_str().strip_prefix(QUEUE_PREFIX);
     filter.is_some_and(|filter| filter.starts_with("$share/"))
+}
+
+/// Returns the Subscription Identifier in which the queue of a declared group keeps the affinity of a
+/// message. The queue never sends, and a delivery does not know its publisher.
+pub(super) fn stored_affinity(
+    member: &ClientId,
+    affinity: Affinity,
+) -> Option<SubscriptionIdentifier> {
+    let number = u32::from(affinity.short()).saturating_add(1);
+    SubscriptionIdentifier::new(number).filter(|_| is_group_queue(member))
+}
+
+/// Returns the publisher of a delivery that leaves a member. From the queue of a declared group, it is
+/// the same for all messages with the same affinity.
+pub(super) fn moved_publisher(member: &ClientId, delivery: &Delivery) -> ClientId {
+    let affinity = delivery
+        .identifiers
+        .first()
+        .filter(|_| is_group_queue(member));
+    let publisher =
+        affinity.and_then(|it| ClientId::new(&format!("{QUEUE_PREFIX}$share/{}", it.get())).ok());
+    publisher.unwrap_or_else(|| member.clone())
 }
 
 impl Machine {

@@ -14,6 +14,7 @@ use session::{Body, Delivery, DropCause, Input, Output};
 
 use super::Machine;
 use super::bodies::{NewBody, Referrers};
+use super::groups::moved_publisher;
 use super::outbox::Item;
 use super::shared::SharedCopy;
 use crate::model::command::{
@@ -242,7 +243,7 @@ impl Machine {
     /// item takes over the delivery's reference to the body.
     pub(super) fn reassign(&mut self, member: &ClientId, delivery: Delivery) {
         let item = Item {
-            publisher: member.clone(),
+            publisher: moved_publisher(member, &delivery),
             body: delivery.body.reference(),
             share: delivery.share,
         };

@@ -62,6 +62,7 @@ impl Machine {
             will: None,
             will_author: None,
             owner: import.owner,
+            presence: None,
         };
         let Response::Connected { epoch, .. } = self.connect(connect, effects) else {
             return Err(Refusal::Malformed);
@@ -78,6 +79,7 @@ impl Machine {
             epoch,
             session_expiry_interval_s: None,
             ending: Ending::Normal,
+            reason: None,
         };
         self.disconnect(&disconnect, effects);
         Ok(())

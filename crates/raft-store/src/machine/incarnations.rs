@@ -216,6 +216,7 @@ impl Machine {
                 epoch,
                 session_expiry_interval_s: None,
                 ending: Ending::Abnormal,
+                reason: None,
             };
             self.disconnect(&disconnect, effects);
         }

@@ -8,7 +8,7 @@ use session::{Backlog, BacklogExtent, Delivery, DropCause, Input, Output, Sessio
 
 use super::segments::Segments;
 use super::{Machine, SessionRecord};
-use crate::model::command::{Effect, OutboxTarget};
+use crate::model::command::{Effect, OutboxTarget, Refusal, Response};
 use crate::model::paging::{EndedQueue, FREED_BODY, PagedQueue, Paging};
 use crate::model::state::StateKey;
 
@@ -187,6 +187,47 @@ impl Machine {
         };
         session.drop_expired(self.time, &mut backlog, outputs);
         backlog.popped
+    }
+
+    /// Drops the queued messages before a position, as far as the budget allows, and responds with
+    /// their number. Messages in flight stay.
+    pub(super) fn purge(
+        &mut self,
+        client_id: &ClientId,
+        before: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Response {
+        let may_purge = self.maintains_queues();
+        let record = self.sessions.get_mut(client_id);
+        let Some(record) = record.filter(|record| may_purge && !record.is_unpaged()) else {
+            return Response::Refused(Refusal::Malformed);
+        };
+        let mut count = 0_u64;
+        if let (Some(session), Some(queue)) = (&mut record.session, &mut record.queue) {
+            while count < self.budget.allowance()
+                && queue.first < before
+                && let Some(delivery) = self.segments.pop_front(queue)
+            {
+                self.bodies.release(delivery.body.id());
+                count = count.saturating_add(1);
+            }
+            session.skip_backlog(count);
+            record.queue.take_if(|queue| queue.len == 0);
+        }
+        self.budget.spend(count);
+        self.process_outputs(client_id, &mut Vec::new(), effects);
+        self.report_if_emptied(client_id, effects);
+        Response::Published {
+            matched: count.try_into().unwrap_or(u32::MAX),
+            rejected: false,
+        }
+    }
+
+    /// Returns the positions of the messages in a session's paged queue.
+    #[must_use]
+    pub fn queued_positions(&self, client_id: &ClientId) -> Option<std::ops::Range<u64>> {
+        let queue = self.sessions.get(client_id)?.queue.as_ref()?;
+        Some(queue.first..queue.first.saturating_add(queue.len))
     }
 
     /// Wakes the connection of a session whose queue is now empty, which it may be waiting for.

@@ -82,6 +82,17 @@ impl Machine {
         self.retained.version_of(topic)
     }
 
+    /// Passes a few thousand of the retained topics that match a filter to `visit`. Returns the topic
+    /// after which the next call continues, or `None` at the end.
+    pub fn visit_retained_topics(
+        &self,
+        filter: &TopicFilter,
+        after: Option<&TopicName>,
+        visit: &mut dyn FnMut(&TopicName),
+    ) -> Option<TopicName> {
+        self.retained.visit_topics(filter, after, visit)
+    }
+
     /// Returns the number of topics with a retained message.
     #[must_use]
     pub fn retained_count(&self) -> usize {

@@ -248,6 +248,18 @@ impl RetainedMessages {
         }
     }
 
+    /// Passes one page of the topics that match a filter to `visit`, and returns where it ends.
+    pub(super) fn visit_topics(
+        &self,
+        filter: &TopicFilter,
+        after: Option<&TopicName>,
+        visit: &mut dyn FnMut(&TopicName),
+    ) -> Option<TopicName> {
+        let page = self.topics.matching(filter, after, usize::MAX);
+        page.found.into_iter().for_each(|(topic, _)| visit(topic));
+        page.continue_after.cloned()
+    }
+
     /// Returns the record of a topic whose message is cached.
     pub(super) fn record(&self, topic: &TopicName) -> Option<StateRecord> {
         let indexed = self.topics.get(topic)?;

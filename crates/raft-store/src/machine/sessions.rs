@@ -4,6 +4,7 @@ use codec::ClientId;
 use session::will::SessionEnd;
 use session::{Input, Resend, Session};
 
+use super::presence::{NODE_DOWN, TAKEOVER};
 use super::routes::Change;
 use super::{Machine, SessionRecord};
 use crate::model::command::{
@@ -59,8 +60,7 @@ impl Machine {
             ..
         } = connect;
         let client_id = self.stored_client_id(&client_id);
-        let epoch = Epoch(self.next_epoch);
-        self.next_epoch = self.next_epoch.saturating_add(1);
+        let epoch = self.open_epoch(connect.presence);
         let newest_transient_former = self.newest_transient_connection(&client_id);
         let (formers, previous) = self.take_over(&client_id, effects);
         let unsaved_from = previous.as_ref().map(|previous| previous.unsaved_from);
@@ -194,6 +194,7 @@ impl Machine {
         };
         if let Some(holder) = record.holder {
             formers.push((record.epoch, holder));
+            self.end_presence(record.epoch, TAKEOVER);
             effects.push(Effect::Close {
                 holder,
                 reason: CloseReason::TakenOver,
@@ -275,6 +276,7 @@ impl Machine {
             epoch,
             session_expiry_interval_s,
             ending,
+            ..
         } = disconnect;
         let (epoch, ending) = (*epoch, *ending);
         let session_expiry_interval_s = *session_expiry_interval_s;
@@ -287,6 +289,8 @@ impl Machine {
         let Some(holder) = record.holder.take() else {
             return Response::Refused(Refusal::StaleEpoch);
         };
+        let reason = disconnect.reason.as_ref();
+        self.end_presence(epoch, reason.map_or(NODE_DOWN, codec::Utf8::as_str));
         self.forget_held(client_id, &holder);
         self.changes.insert(StateKey::Session(client_id.clone()));
         let Some(record) = self.sessions.get_mut(client_id) else {

@@ -16,6 +16,7 @@ use session::{Body, BodyRef, Delivery, DropCause, Session, effective_qos};
 
 use super::Machine;
 use super::bodies::Referrers;
+use super::groups::stored_affinity;
 use super::publish::Offered;
 use crate::model::command::{Effect, PublishShared, Refusal, Response};
 
@@ -275,11 +276,14 @@ impl Machine {
     fn shared_delivery(&self, member: &ClientId, copy: &SharedCopy<'_>) -> Option<Delivery> {
         let subscription = self.session(member)?.subscription(copy.share)?;
         let qos = effective_qos(copy.qos, subscription.options.qos);
+        let identifier = subscription
+            .identifier
+            .or_else(|| stored_affinity(member, copy.affinity?));
         (qos != Qos::AtMostOnce).then(|| Delivery {
             body: Body::Stored(copy.body),
             qos,
             retain: subscription.options.retain_as_published && copy.retain,
-            identifiers: subscription.identifier.into_iter().collect(),
+            identifiers: identifier.into_iter().collect(),
             share: Some(Arc::clone(copy.share)),
         })
     }

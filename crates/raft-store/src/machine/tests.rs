@@ -171,6 +171,7 @@ impl Tested {
             will: None,
             will_author: None,
             owner: None,
+            presence: None,
         };
         connect(&mut command);
         self.apply(&Command::Connect(Box::new(command)))
@@ -187,6 +188,7 @@ impl Tested {
             epoch,
             session_expiry_interval_s: None,
             ending,
+            reason: None,
         });
         self.apply(&command).1
     }

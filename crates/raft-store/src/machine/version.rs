@@ -26,10 +26,12 @@ const SUPPORTS_LAYOUT: u32 = 6;
 /// From this version on, a read of retained messages evicts tracked topics instead of refusing live
 /// messages.
 const EVICTS_TRACKED_TOPICS: u32 = 7;
-/// From this version on, a leader may propose `SetQueueLimits`, `ExpireMessages` and `MoveShared`.
+/// From this version on, a leader may propose the commands that maintain queues.
 const MAINTAINS_QUEUES: u32 = 7;
 /// From this version on, `ImportSession` can continue an earlier one.
 const CONTINUES_IMPORTS: u32 = 7;
+/// From this version on, `Connect` can carry presence events.
+const PUBLISHES_PRESENCE: u32 = 7;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -75,10 +77,15 @@ impl Machine {
         self.cluster_version >= SUPPORTS_LAYOUT
     }
 
-    /// Returns whether every member can apply `SetQueueLimits`, `ExpireMessages` and `MoveShared`.
+    /// Returns whether every member can apply `SetQueueLimits`, `ExpireMessages`, `MoveShared` and
+    /// `PurgeQueue`.
     #[must_use]
     pub fn maintains_queues(&self) -> bool {
         self.cluster_version >= MAINTAINS_QUEUES && self.paging.is_some()
+    }
+
+    pub(super) fn publishes_presence(&self) -> bool {
+        self.cluster_version >= PUBLISHES_PRESENCE
     }
 
     pub(super) fn continues_imports(&self) -> bool {

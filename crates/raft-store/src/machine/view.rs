@@ -238,6 +238,7 @@ mod tests {
                 will: None,
                 will_author: None,
                 owner: None,
+                presence: None,
             };
             machine.apply(
                 index,

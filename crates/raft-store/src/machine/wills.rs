@@ -23,6 +23,7 @@ use codec::{ClientId, Message, Timestamp, Utf8, Will};
 use session::will::{SessionEnd, due_at};
 
 use super::Machine;
+use super::presence::{self, PresenceEvent};
 use crate::model::command::{Effect, Ending, PublishWill, Response};
 use crate::model::ids::Epoch;
 use crate::model::state::{StateKey, StateRecord};
@@ -110,6 +111,8 @@ pub struct DueWill {
     pub message: Message,
     /// What is known about the client's identity.
     pub origin: WillOrigin,
+    /// Set if the message is the draft of a presence event.
+    pub presence: Option<PresenceEvent>,
 }
 
 /// What a shard knows about the identity of the client that set a will.
@@ -164,6 +167,10 @@ impl Wills {
     pub(super) fn record_published(&mut self, client_id: &ClientId, now: Timestamp) {
         self.published.forget_old(now);
         self.published.insert(client_id, now);
+    }
+
+    pub(super) fn get_mut(&mut self, epoch: Epoch) -> Option<&mut KeptWill> {
+        self.kept.get_mut(&epoch)
     }
 
     /// Returns whether any will has a due time.
@@ -226,6 +233,7 @@ impl Machine {
                 let kept = self.wills.kept.get(epoch)?;
                 Some(DueWill {
                     epoch: *epoch,
+                    presence: kept.presence(*epoch),
                     client_id: kept.client_id.clone(),
                     message: kept.will.message.clone(),
                     origin: kept
@@ -335,16 +343,20 @@ impl Machine {
             epoch,
             retained_version,
             targets,
+            payload,
         } = will;
         let now = self.time;
         let kept = self.wills.kept.get(&epoch);
         if kept.is_none_or(|kept| kept.due.is_none_or(|due| due > now)) {
             return Response::Claimed { claimed: false };
         }
-        let Some(kept) = self.wills.remove(epoch) else {
+        let Some(mut kept) = self.wills.remove(epoch) else {
             return Response::Claimed { claimed: false };
         };
         self.changes.insert(StateKey::Will(epoch));
+        if let Some(payload) = payload.filter(|_| kept.is_presence()) {
+            presence::complete(&mut kept.will.message, payload);
+        }
         let KeptWill {
             client_id, will, ..
         } = kept;

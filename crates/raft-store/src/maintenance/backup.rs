@@ -87,6 +87,14 @@ pub enum BackupError {
          version of holdfast"
     )]
     NewerFormat(u32),
+    /// The cluster that wrote the backup has a newer cluster version.
+    #[error(
+        "the backup was written by a later release: restore it with that release or a newer one"
+    )]
+    NewerRelease,
+    /// A row cannot be decoded, although the cluster version is known.
+    #[error("the backup is damaged: {0} rows are invalid; use another copy, or take a new backup")]
+    InvalidRows(u64),
     /// The databases cannot be read or written.
     #[error("{0}")]
     Store(#[from] StoreError),

@@ -20,8 +20,8 @@ pub use messages::{
     Publish, PublishShared, PublishWill, ReceiveExactlyOnce, SetRetained, TakeOutbox, Targets,
 };
 pub use sessions::{
-    Connect, DeliverRetained, Disconnect, Ending, ImportSession, MoveShared, QueuedMessage,
-    RetainedCopy, RetainedRest, SetWindow, Subscribe,
+    Connect, DeliverRetained, Disconnect, Ending, ImportSession, MoveShared, Presence,
+    QueuedMessage, RetainedCopy, RetainedRest, SetWindow, Subscribe,
 };
 
 /// One deterministic state change of a shard.
@@ -154,6 +154,13 @@ pub enum Command {
     },
     /// Takes deliveries of a shared subscription from a member. Requires cluster version 7.
     MoveShared(MoveShared),
+    /// Drops queued messages of a session, as far as the budget allows. Requires cluster version 7.
+    PurgeQueue {
+        /// Client whose queue is purged.
+        client_id: ClientId,
+        /// The first position that is kept.
+        before: u64,
+    },
     /// Refuses further commands from older connections of a client whose session is hosted
     /// elsewhere.
     Fence {

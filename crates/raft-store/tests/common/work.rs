@@ -30,6 +30,7 @@ pub(crate) fn connect(name: &str, node: NodeId) -> Command {
         will: None,
         will_author: None,
         owner: None,
+        presence: None,
     }))
 }
 
@@ -95,6 +96,7 @@ impl Cluster {
             epoch: *epoch,
             session_expiry_interval_s: None,
             ending: Ending::Normal,
+            reason: None,
         });
         self.run(shard, &[subscribe, disconnect]).await;
     }

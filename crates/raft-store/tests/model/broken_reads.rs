@@ -367,6 +367,7 @@ impl Race {
             epoch: reader.epoch,
             session_expiry_interval_s: None,
             ending: Ending::Abnormal,
+            reason: None,
         }));
     }
 
@@ -390,6 +391,7 @@ impl Race {
             will: None,
             will_author: None,
             owner: None,
+            presence: None,
         })));
         let Response::Connected { epoch, .. } = answer else {
             panic!("{answer:?}");

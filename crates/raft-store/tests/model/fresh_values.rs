@@ -134,6 +134,7 @@ impl Race {
             will: None,
             will_author: None,
             owner: None,
+            presence: None,
         })));
         race
     }

@@ -205,6 +205,7 @@ impl NaiveShard {
             | Command::SetQueueLimits(_)
             | Command::ExpireMessages { .. }
             | Command::MoveShared(_)
+            | Command::PurgeQueue { .. }
             | Command::Compare => {}
             Command::Barrier => {
                 let version = self.versions;
@@ -224,6 +225,7 @@ impl NaiveShard {
                 epoch,
                 session_expiry_interval_s,
                 ending,
+                ..
             }) => {
                 return self.disconnect(&client_id, epoch, session_expiry_interval_s, ending);
             }
@@ -286,6 +288,7 @@ impl NaiveShard {
                         nodes,
                         shared,
                     },
+                ..
             }) => {
                 return self.publish_will(epoch, retained_version, (&shards, &nodes, &shared));
             }

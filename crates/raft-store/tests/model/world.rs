@@ -139,6 +139,7 @@ impl World {
                 pick,
                 interval_s,
                 ending,
+                ..
             } => return self.disconnect(pick, interval_s, ending),
             Action::Subscribe {
                 pick,
@@ -557,6 +558,7 @@ impl World {
             will,
             will_author: terms.has_name.then(|| "author".into()),
             owner: terms.has_name.then(|| Utf8::try_from("alice").unwrap()),
+            presence: None,
         };
         self.submit(
             home,
@@ -606,6 +608,7 @@ impl World {
                 epoch,
                 session_expiry_interval_s,
                 ending,
+                reason: None,
             }),
         );
         Ok(())

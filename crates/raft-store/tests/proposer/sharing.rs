@@ -404,6 +404,7 @@ impl Sharing {
             will,
             will_author: None,
             owner: None,
+            presence: None,
         };
         let answer = self.commit(shard, &Command::Connect(Box::new(connect)))?;
         match answer {
@@ -488,6 +489,7 @@ impl Sharing {
             epoch,
             session_expiry_interval_s,
             ending: Ending::Abnormal,
+            reason: None,
         });
         self.commit(shard, &disconnect)?;
         Ok(())
@@ -814,6 +816,7 @@ impl Sharing {
                     nodes: Vec::new(),
                     shared: Vec::new(),
                 },
+                payload: None,
             });
             self.shards[shard].propose(&publish);
         }

@@ -115,10 +115,8 @@ impl<'a> Commands<'a> {
                 client_id: self.client(),
                 epoch: self.epoch(),
                 session_expiry_interval_s: self.option(Self::seconds),
-                ending: match self.flag() {
-                    true => Ending::Normal,
-                    false => Ending::Abnormal,
-                },
+                ending: [Ending::Abnormal, Ending::Normal][usize::from(self.flag())],
+                reason: None,
             }),
             6 => Command::Subscribe(command::Subscribe {
                 client_id: self.client(),
@@ -186,6 +184,7 @@ impl<'a> Commands<'a> {
                 epoch: self.epoch(),
                 retained_version: self.option(Self::number),
                 targets: self.targets(),
+                payload: None,
             }),
             14 => Command::Place {
                 number: self.number(),
@@ -279,6 +278,7 @@ impl<'a> Commands<'a> {
             }),
             will_author: Some("author".into()),
             owner: self.option(|it| Utf8::try_from(it.pick(["u", "v"])).expect("legal")),
+            presence: None,
         }
     }
 

@@ -4,7 +4,7 @@ use codec::{Qos, TopicFilter, TopicName, Will};
 use router::{covers, overlap};
 
 use super::{Acl, Matching, QosSet, Rule, Subject, compile};
-use crate::config::{Permission, WideSubscriptions};
+use crate::config::{Actions, Permission, RuleText, WideSubscriptions};
 
 /// The permissions of one connection, valid until the ACL rules change.
 #[derive(Debug, PartialEq, Eq)]
@@ -129,6 +129,52 @@ impl Rights {
         match self.wide_subscriptions {
             WideSubscriptions::Filter if has_allowed_part => Grant::Partial,
             WideSubscriptions::Filter | WideSubscriptions::Reject => Grant::Denied,
+        }
+    }
+}
+
+impl Acl {
+    /// Returns a sentence about the rule that has denied one of `actions` on a topic or a filter.
+    pub(crate) fn explain_denial(
+        &self,
+        subject: Subject<'_>,
+        actions: Actions,
+        topic: &str,
+    ) -> String {
+        let shared = topic.strip_prefix("$share/").filter(|_| actions.subscribe);
+        let shared = shared
+            .and_then(|rest| rest.split_once('/'))
+            .map(|(_, filter)| filter);
+        let denies = |rule: &Rule| {
+            let has_action = (rule.actions.publish && actions.publish)
+                || (rule.actions.subscribe && actions.subscribe);
+            // A shared subscription is rejected if any part of it is denied.
+            let decides = shared.map_or_else(|| rule.covers(topic), |filter| rule.overlaps(filter));
+            rule.permission == Permission::Deny && has_action && decides
+        };
+        if compile(&[], subject).iter().any(denies) {
+            return "denied by a rule from auth.http".to_owned();
+        }
+        let subject = Subject {
+            rules: &[],
+            ..subject
+        };
+        let mut rules = self.rules.iter();
+        match rules.find(|rule| {
+            compile(std::slice::from_ref(rule), subject)
+                .iter()
+                .any(denies)
+        }) {
+            Some(rule) => {
+                let RuleText {
+                    who, deny, topics, ..
+                } = RuleText::of(rule);
+                format!(
+                    "denied by the ACL rule: deny {} on {topics:?} for {who}",
+                    deny.join(" and ")
+                )
+            }
+            None => "no ACL rule allows it".to_owned(),
         }
     }
 }

@@ -271,7 +271,7 @@ fn qos_set(value: &Value) -> Result<QosSet, Unsupported> {
         Some(levels) => levels.iter().map(text).collect(),
         None => text(value).split(',').map(str::to_owned).collect(),
     };
-    let qos = |level: &String| Qos::try_from(level.parse::<u8>().ok()?).ok();
+    let qos = |level: &String| Qos::try_from(level.trim().parse::<u8>().ok()?).ok();
     let set: Option<QosSet> = levels.iter().map(qos).collect();
     set.filter(|_| !levels.is_empty())
         .ok_or(Unsupported::value("qos", "a list of 0, 1 and 2"))

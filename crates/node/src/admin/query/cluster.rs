@@ -10,6 +10,7 @@ use raft_store::{ConnectionId, Holder, Incarnation, NodeId, PeerChannel, PerPeer
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use super::activity::{self, Question, Report};
 use super::{TransferFailure, connections, kick, steps, transfer};
 use crate::admin::rules_preview::SCAN_TIMEOUT;
 use crate::admin::user_warnings::login_sources;
@@ -17,9 +18,9 @@ use crate::api::nodes::{Node, NodeHistory};
 use crate::api::rules::RulesPreview;
 use crate::base::proto::query::query_client::QueryClient;
 use crate::base::proto::query::{
-    Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest, LastEnd,
-    LoginSourcesReply, LoginSourcesRequest, NodeRequest, PreviewRulesRequest, TrailRequest,
-    TrailStep, TransferRequest, UndrainRequest,
+    ActivityRequest, Connection, ConnectionsRequest, DrainRequest, EndedRequest, KickRequest,
+    LastEnd, LoginSourcesReply, LoginSourcesRequest, NodeRequest, PreviewRulesRequest,
+    TrailRequest, TrailStep, TransferRequest, UndrainRequest,
 };
 use crate::cluster::broker::Broker;
 use crate::delivery::recent_disconnects;
@@ -27,7 +28,7 @@ use crate::metrics::history;
 
 /// A peer that does not respond within this time counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout of a query whose result is only a warning.
+/// The timeout of a query whose result is useful without some of the nodes.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than the five seconds that a leadership transfer may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -418,6 +419,33 @@ impl Cluster {
             )
         });
         join_all(queries).await
+    }
+
+    /// Returns the reports of all members, and the IDs of those that did not respond.
+    pub(in crate::admin) async fn activity(&self, question: &Question) -> (Vec<Report>, Vec<u16>) {
+        let request = &ActivityRequest {
+            cluster: self.name(),
+            question: serde_json::to_vec(question).unwrap_or_default().into(),
+        };
+        let fetch = async |node: NodeId| {
+            if node == self.broker.node {
+                return activity::report(&self.broker, question.clone()).await;
+            }
+            let reply = timeout(
+                WARNING_TIMEOUT,
+                self.peer(node).ok()?.activity(request.clone()),
+            )
+            .await;
+            serde_json::from_slice(&reply.ok()?.ok()?.into_inner().document).ok()
+        };
+        let nodes: Vec<NodeId> = self.broker.members().members.keys().copied().collect();
+        let reports = join_all(nodes.iter().copied().map(fetch)).await;
+        let missing = nodes
+            .iter()
+            .zip(&reports)
+            .filter(|(_, report)| report.is_none());
+        let incomplete = missing.map(|(node, _)| node.0).collect();
+        (reports.into_iter().flatten().collect(), incomplete)
     }
 
     /// Cancels the drain of a node.

@@ -38,6 +38,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         id: broker.node.0,
         name: broker.config.node.name.clone(),
         address: address(broker),
+        admin_port: Some(broker.config.admin.bind.port()),
         version: version::VERSION.to_owned(),
         revision: version::REVISION.to_owned(),
         uptime_s: uptime.as_secs(),

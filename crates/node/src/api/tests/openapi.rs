@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::shape::{Comparison, Direction, Shape, resolve};
 use crate::api::{
-    Empty, alerts, bridges, clients, cluster, config, events, groups, messages, nodes, probes,
-    problem, rules, sessions, shards, trace, users,
+    Empty, activity, alerts, bans, bridges, clients, cluster, config, events, groups, messages,
+    nodes, probes, problem, rules, sessions, shards, trace, users,
 };
 
 const OPENAPI: &str = include_str!("../../../../../docs/api/openapi.yaml");
@@ -24,6 +24,8 @@ fn request_type(operation: &str) -> Option<Shape> {
         | "backup" | "confirmBackup" => shape::<Empty>(),
         "drainNode" => shape::<nodes::DrainRequest>(),
         "importSession" => shape::<sessions::NewSession>(),
+        "addBan" => shape::<bans::NewBan>(),
+        "tailTopics" => shape::<activity::NewTail>(),
         "declareGroup" => shape::<groups::NewGroup>(),
         "publish" => shape::<messages::NewMessage>(),
         "addUsers" => shape::<users::NewUsers>(),
@@ -42,6 +44,13 @@ fn response_type(operation: &str) -> Option<Shape> {
         "getMe" => shape::<users::Caller>(),
         "getAlerts" => shape::<alerts::Alerts>(),
         "listBridges" => shape::<bridges::Bridges>(),
+        "getTop" => shape::<activity::Top>(),
+        "listRefusals" => shape::<activity::Refusals>(),
+        "listTopics" => shape::<activity::TopicPage>(),
+        "listBans" => shape::<bans::BanPage>(),
+        "addBan" => shape::<bans::Ban>(),
+        "removeBan" => shape::<bans::BanRemoved>(),
+        "purgeQueue" => shape::<sessions::QueuePurged>(),
         "listGroups" => shape::<groups::GroupPage>(),
         "declareGroup" | "removeGroup" => shape::<groups::GroupChanged>(),
         "getCluster" => shape::<cluster::Cluster>(),

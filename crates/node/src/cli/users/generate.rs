@@ -230,7 +230,13 @@ fn parse_names(text: &str) -> Result<Vec<String>, UsageError> {
             return Err(UsageError::InvalidListedUser { line });
         }
         // Probably a spreadsheet export or an annotated list.
-        if name.contains(['"', ',', ';']) || text_file::without_comment(name) != name {
+        let is_quoted = name.starts_with(['\'', '‘']) || name.contains(['"', '“', '”']);
+        let has_columns = name.contains([',', ';']) || name.contains("  ");
+        if is_quoted
+            || has_columns
+            || name.contains("# ")
+            || text_file::without_comment(name) != name
+        {
             return Err(UsageError::AmbiguousListedUser { line });
         }
         let is_new = seen.insert(name);

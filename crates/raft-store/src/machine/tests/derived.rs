@@ -169,6 +169,7 @@ fn connect(client: u8, clean_start: bool) -> Command {
         will: None,
         will_author: None,
         owner: None,
+        presence: None,
     }))
 }
 

@@ -33,6 +33,7 @@ impl Tested {
             will: None,
             will_author: None,
             owner: user(name),
+            presence: None,
         })))
     }
 

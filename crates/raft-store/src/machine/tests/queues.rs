@@ -399,3 +399,28 @@ fn retained_payloads_leave_memory_once_saved() {
         .map(|stored| &stored.message.payload[..]);
     assert!(payloads.eq([b"old", b"new"]));
 }
+
+#[test]
+fn a_purge_is_bounded_and_keeps_later_messages() {
+    let mut tested = Tested::paged(4, 10);
+    tested.answer(&Command::RaiseVersion { version: 7 });
+    queue(&mut tested, 50, None);
+    let (client_id, mut purged) = (client("c"), Vec::new());
+    let before = tested.machine.queued_positions(&client_id).unwrap().end - 3;
+    let purge = Command::PurgeQueue { client_id, before };
+    while let Response::Published {
+        matched: matched @ 1..,
+        ..
+    } = tested.answer(&purge)
+    {
+        purged.push(matched);
+        tested.restart();
+    }
+    assert!(
+        purged.len() > 1 && purged.iter().sum::<u32>() == 47,
+        "{purged:?}"
+    );
+    assert_eq!(drain(&mut tested), numbers(47..50));
+    tested.restart();
+    assert_eq!(count_rows(&tested, is_of_a_message), 0);
+}

@@ -226,6 +226,7 @@ impl Run {
             will: None,
             will_author: None,
             owner: None,
+            presence: None,
         })));
         let Response::Connected { epoch, .. } = response else {
             panic!("{response:?}");
@@ -296,6 +297,7 @@ impl Run {
                         epoch,
                         session_expiry_interval_s: None,
                         ending: Ending::Normal,
+                        reason: None,
                     }));
                 }
             }

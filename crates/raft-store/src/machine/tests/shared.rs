@@ -366,6 +366,7 @@ fn a_qos_0_will_waits_for_no_place() {
                 (share(), NODE),
             ],
         },
+        payload: None,
     }));
     let lost = |effect: &&Effect| matches!(effect, Effect::Dropped { .. });
     assert_eq!(effects.iter().filter(lost).count(), 3);

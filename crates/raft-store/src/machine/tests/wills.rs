@@ -25,6 +25,7 @@ fn take(tested: &mut Tested, epoch: Epoch) -> Response {
             nodes: vec![],
             shared: vec![],
         },
+        payload: None,
     }))
 }
 
@@ -201,6 +202,7 @@ fn a_will_does_not_expire_while_it_waits() {
             nodes: vec![],
             shared: vec![],
         },
+        payload: None,
     }));
     let items = tested.waiting(OutboxTarget::Shard(OTHER));
     let expires_at = tested.now().plus(std::time::Duration::from_secs(10));
@@ -252,6 +254,7 @@ fn a_published_will_is_remembered_over_a_restart_while_it_waits_in_the_outbox() 
             nodes: vec![],
             shared: vec![],
         },
+        payload: None,
     }));
     assert_eq!(tested.machine.outbox_ends(), [(OTHER, 1)]);
     tested.machine = tested.reload();
@@ -312,4 +315,40 @@ fn a_will_keeps_its_author_from_cluster_version_6() {
     );
     tested.apply(&Command::RaiseVersion { version: 6 });
     assert_eq!(origin_after_loss(&mut tested, 0), [author(), author()]);
+}
+
+#[test]
+fn presence_events_are_due_in_order_across_a_takeover_and_a_restart() {
+    let with_events = |tested: &mut Tested| {
+        let (connected, disconnected) = (will(0), will(0));
+        let presence = Box::new(command::Presence {
+            connected,
+            disconnected,
+        });
+        tested
+            .connect_with(|connect| connect.presence = Some(presence))
+            .0
+    };
+    let mut tested = Tested::new();
+    let before_version_7 = with_events(&mut tested);
+    tested.disconnect("c", before_version_7, Ending::Abnormal);
+    tested.answer(&Command::RaiseVersion { version: 7 });
+    let (first, second) = (with_events(&mut tested), with_events(&mut tested));
+    tested.restart();
+    tested.disconnect("c", second, Ending::Normal);
+    tested.disconnect("c", first, Ending::Abnormal);
+    let events = tested.machine.due_wills(tested.now(), 10).into_iter();
+    let events = events.map(|will| will.presence.unwrap());
+    let events: Vec<_> = events
+        .map(|it| (it.connection, it.reason.is_some()))
+        .collect();
+    assert_eq!(
+        events,
+        [
+            (first, false),
+            (first, true),
+            (second, false),
+            (second, true)
+        ]
+    );
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{BackupDamage, BackupError, FORMAT, MANIFEST, Manifest};
-use crate::model::encoding::{decode_key, decode_record};
+use crate::model::encoding::{BATCH_FORMAT, decode_key, decode_record};
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 use crate::proto::holdfast::raft::v1 as wire;
@@ -31,6 +31,8 @@ pub struct Contents {
     pub retained: u64,
     /// Rows with a valid checksum that this release cannot decode. They are not in the counts above.
     pub unknown_rows: u64,
+    /// Whether its cluster version is newer than this release supports.
+    pub is_newer: bool,
 }
 
 /// What to do with a row that has a valid checksum, but cannot be decoded.
@@ -83,6 +85,9 @@ impl Contents {
                         (Err(_), UnknownRows::Count) => self.unknown_rows += 1,
                         (result, _) => result?,
                     }
+                    if self.is_newer && unknown == UnknownRows::Reject {
+                        return Err(BackupError::NewerRelease);
+                    }
                 }
             }
             Part::End(end) => std::mem::take(verifier).finish(end)?,
@@ -94,6 +99,7 @@ impl Contents {
         let value = Bytes::copy_from_slice(value);
         let key = decode_key(key).map_err(BackupDamage::Row)?;
         let record = decode_record(&key, value).map_err(BackupDamage::Row)?;
+        self.is_newer |= matches!(record, StateRecord::ClusterVersion(it) if it > BATCH_FORMAT);
         if let StateRecord::Session {
             hosted: Some(_),
             queue,
@@ -132,6 +138,7 @@ pub(crate) fn read(
         deliveries: 0,
         retained: 0,
         unknown_rows: 0,
+        is_newer: false,
     };
     let shards = contents.manifest.shards;
     let mut order = Order::default();

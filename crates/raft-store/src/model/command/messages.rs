@@ -74,6 +74,8 @@ pub struct PublishWill {
     pub retained_version: Option<u64>,
     /// The destinations of the message.
     pub targets: Targets,
+    /// Replaces the payload of a presence event.
+    pub payload: Option<bytes::Bytes>,
 }
 
 /// Items from another shard's outbox, numbered without gaps from `first`.

@@ -29,6 +29,17 @@ pub struct Connect {
     /// The authenticated username; `None` for an anonymous client. The command is refused if an
     /// existing session belongs to another user.
     pub owner: Option<Utf8>,
+    /// The events to publish for this connection. Has no effect below cluster version 7.
+    pub presence: Option<Box<Presence>>,
+}
+
+/// The drafts of a connection's presence events. The leader completes each payload when it is due.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Presence {
+    /// Due immediately.
+    pub connected: Will,
+    /// Due when the connection is closed or taken over.
+    pub disconnected: Will,
 }
 
 /// Records that a connection is closed and that all of its commands have completed.
@@ -42,6 +53,8 @@ pub struct Disconnect {
     pub session_expiry_interval_s: Option<u32>,
     /// How the connection ended, which decides whether its will is published.
     pub ending: Ending,
+    /// The reason for its presence event, if it has one.
+    pub reason: Option<Utf8>,
 }
 
 /// A new in-flight window for the rest of a connection. A node that withholds messages widens the

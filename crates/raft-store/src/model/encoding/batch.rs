@@ -42,9 +42,8 @@ const TAGS_OF_5: [[u8; 2]; 5] = [
 /// fields 31 to 33, length-delimited.
 const TAGS_OF_6: [[u8; 2]; 3] = [[0xFA, 0x01], [0x82, 0x02], STEP_TAG];
 const STEP_TAG: [u8; 2] = [0x8A, 0x02];
-/// The first bytes of an encoded `Command::SetQueueLimits`, `Command::ExpireMessages` and
-/// `Command::MoveShared`: fields 34 to 36, length-delimited.
-const TAGS_OF_7: [[u8; 2]; 3] = [[0x92, 0x02], [0x9A, 0x02], [0xA2, 0x02]];
+/// The first bytes of the commands that version 7 adds: fields 34 to 37, length-delimited.
+const TAGS_OF_7: [[u8; 2]; 4] = [[0x92, 0x02], [0x9A, 0x02], [0xA2, 0x02], [0xAA, 0x02]];
 
 /// Returns whether an encoded command is `Command::Step`.
 #[must_use]

@@ -6,7 +6,7 @@ use session::Subscription;
 
 use super::connection::{
     connect_from_proto, connect_to_proto, disconnect_from_proto, disconnect_to_proto,
-    set_window_from_proto, set_window_to_proto,
+    move_shared_from_proto, set_window_from_proto, set_window_to_proto,
 };
 use super::field::{
     client_epoch_from_proto, client_epoch_to_proto, client_id_from_proto, client_id_to_proto,
@@ -35,7 +35,7 @@ use super::retained::{
 use super::session_parts::{release_from_proto, subscription_from_proto, subscription_to_proto};
 use super::settings::{set_settings_from_proto, set_settings_to_proto};
 use super::{EncodingError, from_bytes, proto, to_bytes};
-use crate::model::command::{self, Acknowledgement, Command, MoveShared};
+use crate::model::command::{self, Acknowledgement, Command};
 use crate::model::ids::{Epoch, ReplicaId};
 
 /// Encodes `command` in one allocation of the exact size. Copies the payload once.
@@ -169,6 +169,10 @@ fn command_to_proto(command: &Command) -> Kind {
         Command::SetLayout(layout) => Kind::SetLayout(layout_to_proto(*layout)),
         Command::Step => Kind::Step(proto::Nothing {}),
         Command::SetQueueLimits(limits) => Kind::SetQueueLimits(queue_limits_to_proto(*limits)),
+        Command::PurgeQueue { client_id, before } => Kind::PurgeQueue(proto::PurgeQueue {
+            client_id: client_id_to_proto(client_id),
+            before: *before,
+        }),
         Command::MoveShared(order) => Kind::MoveShared(proto::MoveShared {
             client_id: client_id_to_proto(&order.client_id),
             epoch: order.epoch.0,
@@ -195,6 +199,7 @@ fn command_to_proto(command: &Command) -> Kind {
         }
         Command::PublishWill(command::PublishWill {
             epoch,
+            payload,
             retained_version,
             targets:
                 command::Targets {
@@ -203,6 +208,7 @@ fn command_to_proto(command: &Command) -> Kind {
                     shared,
                 },
         }) => Kind::PublishWill(proto::PublishWill {
+            payload: payload.clone(),
             epoch: epoch.0,
             retained_version: *retained_version,
             shards: shards_to_proto(shards),
@@ -301,11 +307,7 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
             Command::FenceEnd { client_id, epoch }
         }
         Kind::TakeOutbox(take) => take_outbox_from_proto(take)?,
-        Kind::Taken(taken) => Command::Taken {
-            target: outbox_target_from_proto(present("Taken.target", taken.target)?)?,
-            upto: taken.upto,
-            refused: taken.refused,
-        },
+        Kind::Taken(taken) => taken_from_proto(taken)?,
         Kind::SetRetained(set) => set_retained_from_proto(set)?,
         Kind::DeliverRetained(deliver) => deliver_retained_from_proto(deliver)?,
         Kind::Barrier(proto::Nothing {}) => Command::Barrier,
@@ -313,7 +315,11 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::SetLayout(layout) => Command::SetLayout(layout_from_proto(layout)?),
         Kind::Step(proto::Nothing {}) => Command::Step,
         Kind::SetQueueLimits(limits) => Command::SetQueueLimits(queue_limits_from_proto(limits)?),
-        Kind::MoveShared(order) => move_shared_from_proto(order)?,
+        Kind::PurgeQueue(proto::PurgeQueue { client_id, before }) => {
+            let client_id = client_id_from_proto("PurgeQueue.client_id", &client_id)?;
+            Command::PurgeQueue { client_id, before }
+        }
+        Kind::MoveShared(order) => Command::MoveShared(move_shared_from_proto(order)?),
         Kind::ExpireMessages(expire) => Command::ExpireMessages {
             client_id: client_id_from_proto("ExpireMessages.client_id", &expire.client_id)?,
             from: expire.from,
@@ -349,13 +355,12 @@ fn publish_from_proto(publish: proto::Publish) -> Result<Command, EncodingError>
     }))
 }
 
-fn move_shared_from_proto(order: proto::MoveShared) -> Result<Command, EncodingError> {
-    Ok(Command::MoveShared(MoveShared {
-        client_id: client_id_from_proto("MoveShared.client_id", &order.client_id)?,
-        epoch: Epoch(order.epoch),
-        filter: filter_from_proto("MoveShared.filter", order.filter)?,
-        max: order.max,
-    }))
+fn taken_from_proto(taken: proto::Taken) -> Result<Command, EncodingError> {
+    Ok(Command::Taken {
+        target: outbox_target_from_proto(present("Taken.target", taken.target)?)?,
+        upto: taken.upto,
+        refused: taken.refused,
+    })
 }
 
 fn subscribe_from_proto(subscribe: proto::Subscribe) -> Result<Command, EncodingError> {
@@ -432,6 +437,7 @@ fn receive_exactly_once_from_proto(
 
 fn publish_will_from_proto(publish: proto::PublishWill) -> Result<Command, EncodingError> {
     Ok(Command::PublishWill(command::PublishWill {
+        payload: publish.payload,
         epoch: Epoch(publish.epoch),
         retained_version: publish.retained_version,
         targets: command::Targets {

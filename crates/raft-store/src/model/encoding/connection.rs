@@ -1,13 +1,13 @@
 //! Encoding of the commands that open, change and close a connection.
 
 use super::field::{
-    client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow,
-    owner_from_proto, present,
+    client_id_from_proto, client_id_to_proto, filter_from_proto, holder_from_proto,
+    holder_to_proto, narrow, owner_from_proto, present,
 };
 use super::message::{will_from_proto, will_to_proto};
 use super::session_parts::{limits_from_proto, limits_to_proto};
 use super::{EncodingError, proto};
-use crate::model::command::{Connect, Disconnect, Ending, SetWindow};
+use crate::model::command::{Connect, Disconnect, Ending, MoveShared, Presence, SetWindow};
 use crate::model::ids::Epoch;
 
 pub(super) fn connect_to_proto(connect: &Connect) -> proto::Connect {
@@ -20,6 +20,10 @@ pub(super) fn connect_to_proto(connect: &Connect) -> proto::Connect {
         limits: Some(limits_to_proto(connect.limits)),
         will: connect.will.as_ref().map(will_to_proto),
         will_author: connect.will_author.clone(),
+        presence: connect.presence.as_deref().map(|presence| proto::Presence {
+            connected: Some(will_to_proto(&presence.connected)),
+            disconnected: Some(will_to_proto(&presence.disconnected)),
+        }),
         owner: connect.owner.as_ref().map(codec::Utf8::to_bytes),
     }
 }
@@ -34,8 +38,16 @@ pub(super) fn connect_from_proto(connect: proto::Connect) -> Result<Connect, Enc
         limits: limits_from_proto(present("Connect.limits", connect.limits)?)?,
         will: connect.will.map(will_from_proto).transpose()?,
         will_author: connect.will_author,
+        presence: connect.presence.map(presence_from_proto).transpose()?,
         owner: owner_from_proto("Connect.owner", connect.owner)?,
     })
+}
+
+fn presence_from_proto(presence: proto::Presence) -> Result<Box<Presence>, EncodingError> {
+    Ok(Box::new(Presence {
+        connected: will_from_proto(present("Presence.connected", presence.connected)?)?,
+        disconnected: will_from_proto(present("Presence.disconnected", presence.disconnected)?)?,
+    }))
 }
 
 pub(super) fn set_window_to_proto(set: &SetWindow) -> proto::SetWindow {
@@ -60,6 +72,7 @@ pub(super) fn disconnect_to_proto(disconnect: &Disconnect) -> proto::Disconnect 
         epoch: disconnect.epoch.0,
         session_expiry_interval_s: disconnect.session_expiry_interval_s,
         normal: disconnect.ending == Ending::Normal,
+        reason: disconnect.reason.as_ref().map(codec::Utf8::to_bytes),
     }
 }
 
@@ -70,10 +83,22 @@ pub(super) fn disconnect_from_proto(
         client_id: client_id_from_proto("Disconnect.client_id", &disconnect.client_id)?,
         epoch: Epoch(disconnect.epoch),
         session_expiry_interval_s: disconnect.session_expiry_interval_s,
+        reason: owner_from_proto("Disconnect.reason", disconnect.reason.clone())?,
         ending: if disconnect.normal {
             Ending::Normal
         } else {
             Ending::Abnormal
         },
+    })
+}
+
+pub(super) fn move_shared_from_proto(
+    order: proto::MoveShared,
+) -> Result<MoveShared, EncodingError> {
+    Ok(MoveShared {
+        client_id: client_id_from_proto("MoveShared.client_id", &order.client_id)?,
+        epoch: Epoch(order.epoch),
+        filter: filter_from_proto("MoveShared.filter", order.filter)?,
+        max: order.max,
     })
 }

@@ -257,6 +257,7 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
             will: None,
             will_author: None,
             owner: owner.map(|name| Utf8::try_from(name).unwrap()),
+            presence: None,
         })))
     };
     let format = |commands: Vec<Bytes>| {

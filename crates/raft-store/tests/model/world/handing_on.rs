@@ -225,6 +225,7 @@ impl World {
                     nodes,
                     shared,
                 },
+                payload: None,
             });
             let answer = self.apply_one(shard, command)?;
             if answer == (Response::Claimed { claimed: true }) {

@@ -312,6 +312,12 @@ fn connect() -> BoxedStrategy<Connect> {
                     session_expiry_interval_s: expiry,
                     receive_maximum,
                     limits,
+                    presence: will.clone().map(|will| {
+                        Box::new(command::Presence {
+                            connected: will.clone(),
+                            disconnected: will,
+                        })
+                    }),
                     will_author: will.as_ref().map(|will| will.message.payload.clone()),
                     will,
                     owner,
@@ -337,6 +343,7 @@ fn client_command() -> BoxedStrategy<Command> {
                     } else {
                         Ending::Abnormal
                     },
+                    reason: None,
                 })
             }
         ),
@@ -507,7 +514,9 @@ fn cluster_command() -> BoxedStrategy<Command> {
             layout().prop_map(Command::SetLayout),
             queue_limits().prop_map(Command::SetQueueLimits),
             (client_id(), any::<u64>())
-                .prop_map(|(client_id, from)| Command::ExpireMessages { client_id, from })
+                .prop_map(|(client_id, from)| Command::ExpireMessages { client_id, from }),
+            (client_id(), any::<u64>())
+                .prop_map(|(client_id, before)| Command::PurgeQueue { client_id, before })
         ],
         (client_id(), filter(), any::<u32>()).prop_map(|(client_id, filter, max)| {
             let epoch = Epoch(max.into());
@@ -588,7 +597,8 @@ fn placing_command() -> BoxedStrategy<Command> {
                         shards,
                         nodes,
                         shared
-                    }
+                    },
+                    payload: retained_version.map(|_| "event".into()),
                 }
             )
         ),

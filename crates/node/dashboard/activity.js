@@ -1,0 +1,100 @@
+// The Activity view: who is flooding, and who is slow.
+
+import {
+  bytes,
+  ClientLink,
+  count,
+  duration,
+  ErrorMessage,
+  html,
+  Incomplete,
+  Table,
+  useParameter,
+  usePolled,
+} from "./parts.js";
+
+const ORDERS = [
+  ["messages", "Messages"],
+  ["bytes", "Bytes"],
+  ["age", "Age of the oldest message"],
+];
+
+export const rateCells = (rate) => [count(rate.messages_per_s), bytes(rate.bytes_per_s)];
+
+function Section({ label, ...table }) {
+  return html`<h2>${label}</h2>
+    <${Table} label=${label} ...${table} />`;
+}
+
+function Rates({ label, clients, empty }) {
+  const head = ["Client ID", "Messages/s", "Bytes/s", "User", "Address", "Node"];
+  const rows = clients.map((client) => [
+    html`<${ClientLink} id=${client.client_id} />`,
+    ...rateCells(client.rate),
+    client.user,
+    client.address,
+    client.node,
+  ]);
+  return html`<${Section} label=${label} head=${head} rows=${rows} empty=${empty} />`;
+}
+
+function Consumers({ consumers }) {
+  const head = ["Client ID", "Queued", "Size", "In flight", "Oldest", "Session", "Node"];
+  const rows = consumers.map((consumer) => [
+    html`<${ClientLink} id=${consumer.client_id} />`,
+    count(consumer.queued),
+    bytes(consumer.queued_bytes),
+    count(consumer.in_flight),
+    duration(consumer.oldest_age_s),
+    consumer.is_persistent ? "persistent" : "clean",
+    consumer.node ?? html`<span class="muted">offline</span>`,
+  ]);
+  return html`<${Section} label="Backlogs" head=${head} rows=${rows} empty="No client is behind." />`;
+}
+
+function TopicRates({ topics }) {
+  const head = ["Topic", "Messages/s", "Bytes/s"];
+  const rows = topics.map(({ topic, rate }) => [html`<code>${topic}</code>`, ...rateCells(rate)]);
+  return html`<${Section} label="Topics" head=${head} rows=${rows} empty="No topic is active." />`;
+}
+
+function Groups() {
+  const groups = usePolled("groups").data?.groups ?? [];
+  const head = ["Group", "Messages", "Oldest", "Connected", "Stalled"];
+  const stalled = ({ client_id: id, state }) =>
+    state === "stalled" && html`<${ClientLink} id=${id} />${" "}`;
+  const rows = groups.map((group) => [
+    html`<code>${group.filter}</code>`,
+    count(group.messages),
+    duration(group.oldest_age_s),
+    group.members_connected,
+    group.members.map(stalled),
+  ]);
+  return (
+    rows.length > 0 && html`<${Section} label="Shared subscriptions" head=${head} rows=${rows} />`
+  );
+}
+
+export function Activity() {
+  const [order, setOrder] = useParameter("sort", "messages");
+  const polled = usePolled(`top?sort=${encodeURIComponent(order)}`);
+  const top = polled.data ?? polled.previous;
+  const tables =
+    top &&
+    html`<${Incomplete} nodes=${top.incomplete} />
+      <${Rates} label="Publishers" clients=${top.publishers} empty="No client is publishing." />
+      <${Consumers} consumers=${top.consumers} />
+      <${TopicRates} topics=${top.topics} />
+      <${Rates} label="Receivers" clients=${top.receivers} empty="No client is receiving." />`;
+  return html`<div class="buttons">
+      <label>
+        Sort by
+        <select value=${order} onChange=${(event) => setOrder(event.target.value)}>
+          ${ORDERS.map(([value, name]) => html`<option value=${value}>${name}</option>`)}
+        </select>
+      </label>
+    </div>
+    <${ErrorMessage} error=${polled.error} />
+    ${tables}
+    <${Groups} />`;
+}

@@ -1,0 +1,122 @@
+// The Refusals view: why clients could not connect, publish or subscribe, and the bans.
+
+import { query, request } from "./api.js";
+import {
+  Action,
+  ClientLink,
+  count,
+  ErrorMessage,
+  html,
+  Incomplete,
+  PAGE_SIZE,
+  Pager,
+  Table,
+  time,
+  usePaged,
+  useParameter,
+  usePolled,
+} from "./parts.js";
+
+const DURATIONS = [
+  [3600, "1 hour"],
+  [86400, "1 day"],
+  [604800, "1 week"],
+  ["", "Permanent"],
+];
+
+/** Lists the rejections that match `search`, which has the parameters of the API. */
+export function RefusalTable({ search, empty }) {
+  const polled = usePolled(`refusals?${query({ ...search, limit: PAGE_SIZE })}`);
+  const shown = polled.data ?? polled.previous;
+  const head = ["Last", "Count", "Client ID", "User", "Address", "Node", "Action", "Reason"];
+  const rows = (shown?.refusals ?? []).map((refusal) => [
+    time(refusal.at),
+    count(refusal.count),
+    refusal.client_id !== null && html`<${ClientLink} id=${refusal.client_id} />`,
+    refusal.user,
+    refusal.address,
+    refusal.node,
+    html`${refusal.action} <code>${refusal.topic}</code>`,
+    refusal.detail || refusal.reason,
+  ]);
+  return html`<${ErrorMessage} error=${polled.error} />
+    <${Incomplete} nodes=${shown?.incomplete} />
+    ${shown && html`<${Table} label="Refusals" head=${head} rows=${rows} empty=${empty} />`}`;
+}
+
+/** A button that bans `target`, or the target that the operator enters. */
+export function Ban({ name, target, done }) {
+  const entry = html`<label>
+    Target
+    <input name="target" required placeholder="client:ID, user:NAME or net:192.0.2.0/24" />
+  </label>`;
+  const fields = html`${!target && entry}
+    <label>Reason <input name="reason" /></label>
+    <label>
+      Duration
+      <select name="seconds">
+        ${DURATIONS.map(([value, text]) => html`<option value=${value}>${text}</option>`)}
+      </select>
+    </label>`;
+  const run = ({ seconds, ...values }) => {
+    const body = { target, ...values, for_s: seconds ? Number(seconds) : undefined };
+    return request("POST", "bans", { body });
+  };
+  return html`<${Action}
+    name=${name}
+    danger
+    confirmation=${`Ban ${target ?? "a client, user or network"} and close its connections?`}
+    fields=${fields}
+    run=${run}
+    done=${done}
+  />`;
+}
+
+function Bans({ role }) {
+  const list = usePaged("bans");
+  const bans = list.data?.bans ?? [];
+  const remove = (target) => html`<${Action}
+    name="Remove"
+    confirmation=${`Remove the ban of ${target}?`}
+    run=${() => request("DELETE", `bans?${query({ target })}`)}
+    done=${list.refresh}
+  />`;
+  const head = ["Target", "Reason", "Expires", "Set by", ""];
+  const rows = bans.map(({ target, reason, expires, by }) => [
+    html`<code>${target}</code>`,
+    reason,
+    expires ? time(expires) : "never",
+    by,
+    role === "admin" && remove(target),
+  ]);
+  const keys = bans.map((ban) => ban.target);
+  const empty = "No bans are stored in the cluster.";
+  return html`<h2>Bans</h2>
+    <${ErrorMessage} error=${list.error} />
+    ${list.data && html`<${Table} label="Bans" head=${head} rows=${rows} keys=${keys} empty=${empty} />`}
+    ${(list.cursors.length > 0 || list.data?.next_cursor) && html`<${Pager} list=${list} />`}
+    <div class="buttons">
+      ${role !== "viewer" && html`<${Ban} name="Add ban" done=${list.refresh} />`}
+    </div>`;
+}
+
+export function Refusals({ role }) {
+  const [client, user, address] = ["client", "user", "address"].map((it) => useParameter(it));
+  const field = (label, [value, set], placeholder) => html`<label>
+    ${label}
+    <input
+      type="search"
+      value=${value}
+      placeholder=${placeholder}
+      onInput=${(event) => set(event.target.value)}
+    />
+  </label>`;
+  const containing = ([text]) => text && `*${text}*`;
+  const search = { client: containing(client), user: containing(user), address: address[0] };
+  return html`<form class="search" onSubmit=${(event) => event.preventDefault()}>
+      ${field("Client ID", client, "Search")} ${field("User", user, "Search")}
+      ${field("Address", address, "192.0.2.0/24")}
+    </form>
+    <${RefusalTable} search=${search} empty="No matching rejections since the nodes started." />
+    <${Bans} role=${role} />`;
+}

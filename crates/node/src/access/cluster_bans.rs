@@ -1,0 +1,140 @@
+//! The bans that are stored in the cluster, as the settings `ban/client:ID`, `ban/user:NAME` and
+//! `ban/net:NETWORK`. Each node compares the expiry with its own clock.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::time::SystemTime;
+
+use codec::Utf8;
+use ipnet::IpNet;
+use raft_store::Settings;
+use serde::{Deserialize, Serialize};
+
+use crate::base::timestamp::millis;
+
+pub(crate) const PREFIX: &str = "ban/";
+/// The longest client ID or username that can be banned.
+const NAME_BYTES_MAX: usize = 65_000;
+
+/// Who is banned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Client(String),
+    User(String),
+    Network(IpNet),
+}
+
+/// The value of a setting.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Terms {
+    pub(crate) reason: String,
+    /// The name of the admin token that set the ban.
+    pub(crate) by: String,
+    pub(crate) created_ms: u64,
+    pub(crate) expires_ms: Option<u64>,
+}
+
+impl Target {
+    /// Parses `client:ID`, `user:NAME` or `net:NETWORK`. Names are taken literally.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (kind, name) = text.split_once(':')?;
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || Utf8::try_from(name).is_err() {
+            return None;
+        }
+        match kind {
+            "client" => Some(Self::Client(name.to_owned())),
+            "user" => Some(Self::User(name.to_owned())),
+            "net" => network(name).map(Self::Network),
+            _ => None,
+        }
+    }
+
+    /// Returns the name of its setting.
+    pub(crate) fn setting(&self) -> Utf8 {
+        Utf8::try_from(format!("{PREFIX}{self}").as_str()).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Client(id) => write!(f, "client:{id}"),
+            Self::User(name) => write!(f, "user:{name}"),
+            Self::Network(network) => write!(f, "net:{network}"),
+        }
+    }
+}
+
+impl Terms {
+    /// An unreadable value is a ban without an expiry.
+    fn read(value: &[u8]) -> Self {
+        serde_json::from_slice(value).unwrap_or_default()
+    }
+
+    pub(crate) fn is_in_force(&self) -> bool {
+        self.expires_ms
+            .is_none_or(|at| millis(SystemTime::now()) < at)
+    }
+}
+
+/// Parses an address or a network, and returns it in the form in which addresses are compared.
+pub(crate) fn network(text: &str) -> Option<IpNet> {
+    let one = || text.parse::<IpAddr>().ok().map(IpNet::from);
+    let network = text.parse::<IpNet>().ok().or_else(one)?.trunc();
+    let address = network.addr().to_canonical();
+    if address == network.addr() {
+        return Some(network);
+    }
+    IpNet::new(address, network.prefix_len().checked_sub(96)?).ok()
+}
+
+/// Returns the bans from the name `from` on, in order, including expired ones.
+pub(crate) fn starting_at<'a>(
+    settings: &'a Settings,
+    from: &str,
+) -> impl Iterator<Item = (Target, Terms)> + use<'a> {
+    let first = Utf8::try_from(format!("{PREFIX}{from}").as_str()).unwrap_or_default();
+    let all = settings
+        .range(first..)
+        .map_while(|(name, setting)| Some((name.as_str().strip_prefix(PREFIX)?, setting)));
+    all.filter_map(|(target, setting)| Some((Target::parse(target)?, Terms::read(&setting.value))))
+}
+
+/// Returns the banned networks, which cannot be found by name.
+pub(crate) fn networks(settings: &Settings) -> Vec<IpNet> {
+    let networks = starting_at(settings, "net:").map_while(|(target, _)| match target {
+        Target::Network(network) => Some(network),
+        Target::Client(_) | Target::User(_) => None,
+    });
+    networks.collect()
+}
+
+/// Returns the first of these bans that exists and is in force.
+pub(crate) fn find(
+    settings: &Settings,
+    targets: impl Iterator<Item = Target>,
+) -> Option<(Target, Terms)> {
+    let stored = |target: Target| {
+        let terms = Terms::read(&settings.get(&target.setting())?.value);
+        Some((target, terms))
+    };
+    targets
+        .filter_map(stored)
+        .find(|(_, terms)| terms.is_in_force())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_has_one_spelling() {
+        for text in ["net:192.0.2.7/24", "net:::ffff:192.0.2.0/120"] {
+            assert_eq!(Target::parse(text).unwrap().to_string(), "net:192.0.2.0/24");
+        }
+        for text in ["net:example.com", "client:", "meter-7", "host:a"] {
+            assert_eq!(Target::parse(text), None, "{text}");
+        }
+    }
+}

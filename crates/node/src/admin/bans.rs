@@ -1,0 +1,131 @@
+//! `/bans`: keeps clients, users and networks out of the whole cluster.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use axum::Extension;
+use axum::extract::State;
+use bytes::Bytes;
+use raft_store::Settings;
+use serde::Deserialize;
+
+use super::problem::Problem;
+use super::request::{Json, NoParams, Params, limit};
+use super::response::{Reply, ok};
+use super::sessions::PageParams;
+use super::{AdminState, cursor};
+use crate::access::cluster_bans::{self, Target, Terms};
+use crate::api::bans::{Ban, BanPage, BanRemoved, NewBan};
+use crate::api::users::Caller;
+use crate::base::timestamp::{millis, rfc_3339};
+use crate::cluster::settings::Wanted;
+
+/// The cluster version from which every node enforces the bans.
+const WITH_BANS: u32 = 7;
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// Query of `DELETE /bans`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RemoveParams {
+    target: String,
+}
+
+/// Handles `GET /bans`.
+pub(super) async fn list(
+    State(state): State<Arc<AdminState>>,
+    Params(params): Params<PageParams>,
+) -> Reply<BanPage> {
+    let limit = limit(params.limit)?;
+    let from: Option<String> = cursor::decode(params.cursor.as_deref())?;
+    let policy = state.cluster()?.broker.current_access().await?;
+    let all = cluster_bans::starting_at(&policy.users.settings, &from.unwrap_or_default());
+    let mut all = all.filter(|(_, terms)| terms.is_in_force()).map(describe);
+    ok(BanPage {
+        bans: all.by_ref().take(limit).collect(),
+        next_cursor: all.next().and_then(|next| cursor::encode(&next.target)),
+    })
+}
+
+/// Handles `POST /bans`: adds or replaces a ban, and returns once every node enforces it.
+pub(super) async fn add(
+    State(state): State<Arc<AdminState>>,
+    Extension(caller): Extension<Caller>,
+    _: Params<NoParams>,
+    Json(body): Json<NewBan>,
+) -> Reply<Ban> {
+    let (broker, target) = (&state.cluster()?.broker, parse(&body.target)?);
+    let reason = body.reason.unwrap_or_default();
+    if reason.len() > REASON_BYTES_MAX {
+        let detail = format!("the reason is too long: the limit is {REASON_BYTES_MAX} bytes");
+        return Err(Problem::bad_request(detail));
+    }
+    if body.for_s == Some(0) {
+        return Err(Problem::bad_request(
+            "invalid --for (API: for_s) of 0 seconds: omit it for a permanent ban",
+        ));
+    }
+    broker.current_access().await?;
+    broker
+        .require_version(WITH_BANS, "banning a client")
+        .await?;
+    let now = SystemTime::now();
+    let terms = Terms {
+        reason,
+        by: caller.name,
+        created_ms: millis(now),
+        expires_ms: body
+            .for_s
+            .map(|seconds| millis(now + Duration::from_secs(seconds.into()))),
+    };
+    let value = Bytes::from(serde_json::to_vec(&terms).map_err(|_json| Problem::internal())?);
+    let add = |settings: &Settings| {
+        let expired = cluster_bans::starting_at(settings, "").filter(|(_, it)| !it.is_in_force());
+        let mut wanted: Wanted = expired
+            .map(|(target, _)| (target.setting(), None))
+            .collect();
+        wanted.insert(target.setting(), Some(value.clone()));
+        Ok(wanted)
+    };
+    broker.change_settings(add).await?;
+    ok(describe((target, terms)))
+}
+
+/// Handles `DELETE /bans`.
+pub(super) async fn remove(
+    State(state): State<Arc<AdminState>>,
+    Params(params): Params<RemoveParams>,
+) -> Reply<BanRemoved> {
+    let (broker, target) = (&state.cluster()?.broker, parse(&params.target)?);
+    let policy = broker.current_access().await?;
+    if cluster_bans::find(&policy.users.settings, [target.clone()].into_iter()).is_none() {
+        return Err(Problem::not_found(format!(
+            "no ban of {:?} is stored in the cluster: see also auth.ban_file",
+            target.to_string()
+        )));
+    }
+    let remove = |_: &Settings| Ok(Wanted::from([(target.setting(), None)]));
+    broker.change_settings(remove).await?;
+    ok(BanRemoved {
+        removed: target.to_string(),
+    })
+}
+
+fn parse(text: &str) -> Result<Target, Problem> {
+    Target::parse(text).ok_or_else(|| {
+        Problem::bad_request(format!(
+            "invalid target {text:?}: expected client:ID, user:NAME or net:NETWORK"
+        ))
+    })
+}
+
+fn describe((target, terms): (Target, Terms)) -> Ban {
+    let time = |ms: u64| rfc_3339(SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
+    Ban {
+        target: target.to_string(),
+        reason: terms.reason,
+        by: terms.by,
+        created: time(terms.created_ms),
+        expires: terms.expires_ms.map(time),
+    }
+}

@@ -1,0 +1,95 @@
+//! `POST /topics/tail`: streams the messages on a topic filter as server-sent events.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use axum::extract::State;
+use axum::response::Response;
+use axum::response::sse::Event;
+use codec::{Publish, TopicFilter};
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+
+use super::problem::Problem;
+use super::request::{Json, NoParams, Params};
+use super::{AdminState, events};
+use crate::api::activity::{NewTail, TailedMessage};
+use crate::base::timestamp::rfc_3339_millis;
+use crate::cluster::broker::Broker;
+
+/// The size of the part of a payload that is shown.
+const PREVIEW_BYTES_MAX: usize = 1_024;
+
+/// Subscribes to a filter at QoS 0 until the stream is dropped. `None` if the node does not allow it.
+pub(crate) type Subscriber =
+    fn(Arc<Broker>, TopicFilter) -> BoxFuture<'static, Option<BoxStream<'static, Publish>>>;
+
+/// Handles `POST /topics/tail`.
+pub(super) async fn tail(
+    State(state): State<Arc<AdminState>>,
+    _: Params<NoParams>,
+    Json(NewTail { filter: text }): Json<NewTail>,
+) -> Result<Response, Problem> {
+    let broker = &state.cluster()?.broker;
+    let filter = TopicFilter::try_from(text.as_str())
+        .map_err(|error| Problem::bad_request(format!("invalid filter {text:?}: {error}")))?;
+    if filter.is_shared() {
+        return Err(Problem::bad_request(
+            "invalid filter: remove the $share/NAME/ prefix, or the tail would take the group's messages",
+        ));
+    }
+    broker.serving().ok_or_else(Problem::no_quorum)?;
+    let permit = events::admit_stream(&state)?;
+    let subscribe = state
+        .subscriber
+        .get()
+        .ok_or_else(Problem::reload_unavailable)?;
+    let messages = subscribe(Arc::clone(broker), filter).await;
+    let messages = messages.ok_or_else(|| {
+        Problem::unavailable("this node rejected the subscription: see `holdfast refusals`")
+    })?;
+    let events = messages.map(move |publish| {
+        let _held = &permit;
+        to_event(&publish)
+    });
+    Ok(events::respond(
+        events.take_until(state.stop.clone().cancelled_owned()),
+    ))
+}
+
+fn to_event(publish: &Publish) -> Event {
+    let message = TailedMessage {
+        at: rfc_3339_millis(SystemTime::now()),
+        topic: publish
+            .topic
+            .as_ref()
+            .map_or("", |topic| topic.as_str())
+            .to_owned(),
+        retain: publish.retain,
+        payload_bytes: publish.payload.len(),
+        preview: preview(&publish.payload),
+    };
+    let json = serde_json::to_string(&message).unwrap_or_default();
+    Event::default().event("message").data(json)
+}
+
+/// Returns the start of a payload as text, with `\xNN` for each byte that is not UTF-8.
+pub(super) fn preview(payload: &[u8]) -> String {
+    let start = payload.get(..PREVIEW_BYTES_MAX).unwrap_or(payload);
+    let parts = start
+        .utf8_chunks()
+        .map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()));
+    parts.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preview_is_limited_and_escapes_binary_data() {
+        assert_eq!(preview(b"a\xFF\xC3\xA4"), "a\\xffä");
+        assert_eq!(preview(&[b'x'; 2_000]).len(), PREVIEW_BYTES_MAX);
+    }
+}
