@@ -1,10 +1,10 @@
 //! Encoding of the commands that open, change and close a connection.
 
 use super::field::{
-    client_id_from_proto, client_id_to_proto, filter_from_proto, holder_from_proto,
-    holder_to_proto, narrow, owner_from_proto, present,
+    client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow,
+    owner_from_proto, present,
 };
-use super::message::{will_from_proto, will_to_proto};
+use super::message::{filter_from_proto, will_from_proto, will_to_proto};
 use super::session_parts::{limits_from_proto, limits_to_proto};
 use super::{EncodingError, proto};
 use crate::model::command::{Connect, Disconnect, Ending, MoveShared, Presence, SetWindow};
