@@ -97,6 +97,8 @@ pub struct ClusterOptions {
     pub shared: bool,
     /// Nodes start with the fsync shim.
     pub shim: bool,
+    /// The shim copies all synced data, which a simulated power failure needs.
+    pub mirror: bool,
     /// Nodes are started, and are not expected to become ready.
     pub unready: bool,
     /// Nodes reach each other through proxies, so that links can be cut. Each has its own IP
@@ -156,6 +158,7 @@ impl Default for ClusterOptions {
             alone: false,
             shared: false,
             shim: false,
+            mirror: true,
             unready: false,
             proxied: false,
             named: false,

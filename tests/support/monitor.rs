@@ -137,6 +137,14 @@ impl Monitor {
         acknowledged.map(|one| one.node).collect()
     }
 
+    /// The nodes that have reported "healthy" since this time.
+    #[must_use]
+    pub fn healthy_since(&self, since: Duration) -> Nodes {
+        let observations = self.timeline.since(since).into_iter();
+        let healthy = observations.filter(|one| matches!(one.event, Event::Healthy { .. }));
+        healthy.map(|one| one.node).collect()
+    }
+
     /// The longest time between two acknowledgements of one of these nodes since this time.
     #[must_use]
     pub fn longest_pause(&self, since: Duration, nodes: &Nodes) -> Duration {

@@ -20,6 +20,7 @@ use std::time::Duration;
 pub struct Shim {
     directory: PathBuf,
     data_dir: PathBuf,
+    is_mirrored: bool,
 }
 
 impl Shim {
@@ -37,6 +38,16 @@ impl Shim {
         Self {
             directory,
             data_dir,
+            is_mirrored: true,
+        }
+    }
+
+    /// Sets whether synced data is mirrored; without that, fsyncs can only be blocked and delayed.
+    #[must_use]
+    pub fn mirrored(self, is_mirrored: bool) -> Self {
+        Self {
+            is_mirrored,
+            ..self
         }
     }
 
@@ -46,13 +57,16 @@ impl Shim {
     /// When the shim does not compile.
     #[must_use]
     pub fn environment(&self) -> Vec<(OsString, OsString)> {
-        vec![
+        let mut environment = vec![
             ("LD_PRELOAD".into(), library().into()),
             ("HOLDFAST_SHIM_HOLD".into(), self.hold_file().into()),
             ("HOLDFAST_SHIM_DELAY".into(), self.delay_file().into()),
             ("HOLDFAST_SHIM_DIR".into(), self.data_dir.clone().into()),
-            ("HOLDFAST_SHIM_MIRROR".into(), self.mirror().into()),
-        ]
+        ];
+        if self.is_mirrored {
+            environment.push(("HOLDFAST_SHIM_MIRROR".into(), self.mirror().into()));
+        }
+        environment
     }
 
     /// The environment variables that also kill the process before its `change`th change to a file,
@@ -73,6 +87,9 @@ impl Shim {
     /// # Panics
     /// When the files can't be written.
     pub fn begin_incarnation(&self) {
+        if !self.is_mirrored {
+            return;
+        }
         if self.mirror().exists() {
             fs::remove_dir_all(self.mirror()).expect("the mirror is ours");
         }

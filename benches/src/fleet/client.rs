@@ -212,6 +212,27 @@ impl Client {
         }
     }
 
+    /// Publishes one message at QoS 2, and waits for its PUBCOMP.
+    pub(super) async fn publish_exactly_once(&mut self, message: Publish) -> Result<(), LoadError> {
+        let ack = || Ack::success(PacketId::MIN);
+        let publish = Packet::Publish(Publish {
+            qos: Qos::ExactlyOnce,
+            packet_id: Some(PacketId::MIN),
+            ..message
+        });
+        for (request, expected) in [
+            (publish, Packet::Pubrec(ack())),
+            (Packet::Pubrel(ack()), Packet::Pubcomp(ack())),
+        ] {
+            self.send(&request);
+            let packet = self.receive().await?;
+            if packet != expected {
+                return Err(self.violation(&format!("expected {expected:?}, received {packet:?}")));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the next message, and acknowledges it.
     pub(super) async fn take(&mut self) -> Result<Publish, LoadError> {
         let packet = self.receive().await?;

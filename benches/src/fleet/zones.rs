@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
-use codec::{Connect, ProtocolVersion, Publish, RetainHandling};
+use codec::{Connect, ProtocolVersion, Publish, Qos, RetainHandling};
 use testkit::proxy::Mode;
 use testkit::{Cluster, ClusterOptions};
 use tokio::time::sleep;
@@ -40,6 +40,7 @@ impl Zones {
         let options = ClusterOptions {
             binary: trial.binary.to_owned(),
             shim: true,
+            mirror: false,
             proxied: true,
             ..ClusterOptions::default()
         };
@@ -112,7 +113,7 @@ pub(super) async fn fan_in(trial: &Trial<'_>, measured: &mut Measured) -> Result
         zones.publish(FAN_IN_PUBLISHERS, FAN_IN_WINDOW, each),
         consume(&mut consumer, FAN_IN_PUBLISHERS, each)
     )?;
-    measured.record("Rate", rate, Unit::PerSecond, Target::AtLeast(15_000.0));
+    measured.record("Rate", rate, Unit::PerSecond, Target::AtLeast(20_000.0));
     Ok(())
 }
 
@@ -124,7 +125,7 @@ pub(super) async fn latency(trial: &Trial<'_>, measured: &mut Measured) -> Resul
         .await?
         .disconnect()
         .await?;
-    let timed = async |number: u32, count: u32| {
+    let timed = async |number: u32, count: u32, qos: Qos| {
         let connect = persistent(&format!("publisher-{number}"))?;
         let mut client = Client::connect(&zones.endpoints, number, &connect).await?;
         let (mut times_ms, mut due) = (Vec::new(), Instant::now());
@@ -134,22 +135,30 @@ pub(super) async fn latency(trial: &Trial<'_>, measured: &mut Measured) -> Resul
             );
             sleep(due.saturating_duration_since(Instant::now())).await;
             let sent = Instant::now();
-            client.publish(1, [message].into_iter()).await.result?;
+            if qos == Qos::ExactlyOnce {
+                client.publish_exactly_once(message).await?;
+            } else {
+                client.publish(1, [message].into_iter()).await.result?;
+            }
             times_ms.push(sent.elapsed().as_secs_f64() * 1e3);
         }
         Ok(times_ms)
     };
-    let lone = for_each(3, 1, async |number| timed(number, trial.scaled(40)).await).await?;
-    let steady = async |number| timed(number, trial.scaled(300)).await;
-    let loaded = for_each(STEADY_PUBLISHERS, STEADY_PUBLISHERS, steady).await?;
-    let lone = percentile(&lone, 50);
+    let lone = async |number| timed(number, trial.scaled(40), Qos::AtLeastOnce).await;
+    let lone = percentile(&for_each(3, 1, lone).await?, 50);
     measured.report("A lone PUBACK, p50", lone, Unit::Milliseconds);
-    for (percent, target) in [(50, 1.3), (99, 2.0)] {
-        let (name, ratio) = (
-            format!("PUBACK, p{percent}"),
-            percentile(&loaded, percent) / lone,
-        );
-        measured.record(&name, ratio, Unit::Ratio, Target::Aim(target));
+    let loaded = async |qos| {
+        let steady = async |number| timed(number, trial.scaled(300), qos).await;
+        for_each(STEADY_PUBLISHERS, STEADY_PUBLISHERS, steady).await
+    };
+    let puback = loaded(Qos::AtLeastOnce).await?;
+    let pubcomp = loaded(Qos::ExactlyOnce).await?;
+    for (name, time_ms, limit) in [
+        ("PUBACK, p50", percentile(&puback, 50), 1.3),
+        ("PUBACK, p99", percentile(&puback, 99), 2.0),
+        ("PUBCOMP, p50", percentile(&pubcomp, 50), 2.8),
+    ] {
+        measured.record(name, time_ms / lone, Unit::Ratio, Target::Must(limit));
     }
     Ok(())
 }

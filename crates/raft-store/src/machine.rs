@@ -38,7 +38,7 @@
 //! | `recover` | recovery from one node's data |
 //! | `version` | the cluster version and the behavior that it enables |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use codec::{ClientId, Timestamp, Utf8};
@@ -189,6 +189,8 @@ struct NodeRecord {
     down: bool,
     last_sequence: u64,
     answers: Responses,
+    /// The responses to the batches before the last one, oldest first.
+    earlier: VecDeque<Responses>,
 }
 
 /// A client's registration, and its session if it lives in this shard.
@@ -346,12 +348,10 @@ impl Machine {
         if record.incarnation > incarnation || record.down {
             return Admission::Refuse(Refusal::StaleIncarnation);
         }
-        // 0 is not a valid sequence number: it means that the incarnation has applied no batch.
-        if batch.sequence == record.last_sequence && batch.sequence > 0 {
-            return Admission::Repeat(Arc::clone(&record.answers));
+        if let Some(answers) = record.answers_to(batch.sequence) {
+            return Admission::Repeat(Arc::clone(answers));
         }
-        // An older sequence number is a late duplicate that no proposer waits for. There are no
-        // gaps, because each proposer has one batch in flight.
+        // An older batch is a late duplicate. One after a gap is sent again after its predecessor.
         if batch.sequence != record.last_sequence.saturating_add(1) {
             return Admission::Refuse(Refusal::Malformed);
         }
@@ -378,13 +378,13 @@ impl Machine {
                 response
             })
             .collect();
+        let kept = self.batches_in_flight_max();
         // A command may have started a newer incarnation of the node, which has its own stream.
         if let ProposerId::Node { node, incarnation } = batch.proposer
             && let Some(record) = self.nodes.get_mut(&node)
             && record.incarnation == incarnation
         {
-            record.last_sequence = batch.sequence;
-            record.answers = Arc::clone(&answers);
+            record.advance(Arc::clone(&answers), kept);
             self.changes.insert(StateKey::Node(node));
         }
         answers

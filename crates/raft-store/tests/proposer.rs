@@ -1,5 +1,5 @@
 //! Streams of batches over a network that drops, duplicates, delays and reorders, with changing
-//! leaders. Every command takes effect once and in order, and its caller receives the response of
+//! leaders and snapshots. Every command takes effect once and in order, and its caller receives the response of
 //! that application.
 
 #![expect(
@@ -47,6 +47,7 @@ struct Node {
     answered: Vec<(u64, Response)>,
     machine: Machine,
     applied: usize,
+    has_skipped: bool,
 }
 
 struct Streams {
@@ -71,10 +72,21 @@ enum Step {
         node: usize,
         count: usize,
     },
-    /// The batch in flight once more, or the next one.
+    /// All batches in flight once more, and the next one.
     Send {
         node: usize,
     },
+    /// Only the next batch, if the stream may have another in flight.
+    SendNext {
+        node: usize,
+    },
+    /// A node installs a snapshot, and so misses the responses in some entries.
+    Skip {
+        node: usize,
+        count: usize,
+    },
+    /// Allows several batches in flight.
+    RaiseVersion,
     /// A node's replica applies some more of the log.
     Apply {
         node: usize,
@@ -94,7 +106,10 @@ fn step() -> impl Strategy<Value = Step> {
     let node = || 0..NODES;
     prop_oneof![
         6 => (node(), 1..4_usize).prop_map(|(node, count)| Step::Submit { node, count }),
-        8 => node().prop_map(|node| Step::Send { node }),
+        4 => node().prop_map(|node| Step::Send { node }),
+        8 => node().prop_map(|node| Step::SendNext { node }),
+        2 => (node(), 1..12_usize).prop_map(|(node, count)| Step::Skip { node, count }),
+        2 => Just(Step::RaiseVersion),
         6 => (node(), 1..6_usize).prop_map(|(node, count)| Step::Apply { node, count }),
         1 => node().prop_map(|node| Step::Restart { node }),
         1 => node().prop_map(|node| Step::DeclareDown { node }),
@@ -133,6 +148,7 @@ impl Streams {
             answered: Vec::new(),
             machine: Machine::new(ShardId::ZERO),
             applied: 0,
+            has_skipped: false,
         }
     }
 
@@ -140,6 +156,12 @@ impl Streams {
         match *step {
             Step::Submit { node, count } => (0..count).for_each(|_| self.submit(node)),
             Step::Send { node } => self.send(node),
+            Step::SendNext { node } => self.send_next(node),
+            Step::Skip { node, count } => self.skip(node, count),
+            Step::RaiseVersion => {
+                let command = encode_command(&Command::RaiseVersion { version: 7 });
+                self.raft.network.push(idempotent(vec![command]));
+            }
             Step::Apply { node, count } => self.apply(node, count)?,
             Step::Restart { node } => self.nodes[node] = self.begin_incarnation(node),
             Step::DeclareDown { node } => {
@@ -168,9 +190,26 @@ impl Streams {
     }
 
     fn send(&mut self, node: usize) {
-        let core = &mut self.nodes[node].core;
-        let batch = core.in_flight().cloned().or_else(|| core.next_batch());
-        self.raft.network.extend(batch);
+        self.raft
+            .network
+            .extend(self.nodes[node].core.in_flight().cloned());
+        self.send_next(node);
+    }
+
+    fn send_next(&mut self, node: usize) {
+        let Node { core, machine, .. } = &mut self.nodes[node];
+        self.raft
+            .network
+            .extend(core.next_batch(machine.batches_in_flight_max()));
+    }
+
+    fn skip(&mut self, node: usize, count: usize) {
+        let node = &mut self.nodes[node];
+        for batch in self.raft.log.iter().skip(node.applied).take(count) {
+            node.machine.apply(node.applied as u64, batch);
+            node.applied += 1;
+        }
+        node.has_skipped = true;
     }
 
     /// What `Proposer::on_applied` does.
@@ -192,7 +231,7 @@ impl Streams {
             for (number, response) in node.core.on_answers(applied.sequence, &applied.answers) {
                 let expected = node.submitted.get(node.answered.len());
                 prop_assert_eq!(Some(&number), expected, "answers come once and in order");
-                check_answer(&response, self.effects.get(&number))?;
+                check_answer(&response, self.effects.get(&number), node.has_skipped)?;
                 node.answered.push((number, response));
             }
         }
@@ -261,7 +300,7 @@ impl Streams {
         }
         for node in &self.nodes {
             prop_assert_eq!(node.core.waiting_bytes(), 0);
-            prop_assert!(node.core.in_flight().is_none());
+            prop_assert!(node.core.in_flight().next().is_none());
             let took_effect = self
                 .order
                 .get(&node.incarnation_id)
@@ -273,18 +312,23 @@ impl Streams {
                 prop_assert_eq!(&took_effect, &node.submitted);
             }
             for (number, response) in &node.answered {
-                check_answer(response, self.effects.get(number))?;
+                check_answer(response, self.effects.get(number), node.has_skipped)?;
             }
         }
         Ok(())
     }
 }
 
-/// The answer is that of the application, or a refusal of what never took effect.
-fn check_answer(response: &Response, effect: Option<&(NodeIncarnation, Epoch)>) -> TestCaseResult {
+/// The answer is that of the application, or a refusal of what never took effect. After a snapshot,
+/// an incarnation that has ended does not learn what did.
+fn check_answer(
+    response: &Response,
+    effect: Option<&(NodeIncarnation, Epoch)>,
+    has_skipped: bool,
+) -> TestCaseResult {
     match (response, effect) {
         (Response::Connected { epoch, .. }, Some((_, given))) => prop_assert_eq!(epoch, given),
-        (Response::Refused(Refusal::StaleIncarnation), None) => {}
+        (Response::Refused(Refusal::StaleIncarnation), _) if effect.is_none() || has_skipped => {}
         (_, _) => prop_assert!(false, "{response:?} for {effect:?}"),
     }
     Ok(())
@@ -318,11 +362,14 @@ fn one_batch_is_in_flight_and_large_waits_are_cut() {
         assert_eq!(core.waiting_bytes(), count * bytes);
         let mut answered = Vec::new();
         for sequence in 1.. {
-            let Some(batch) = core.next_batch() else {
+            let Some(batch) = core.next_batch(1) else {
                 break;
             };
             assert_eq!(batch.sequence, sequence);
-            assert_eq!((core.next_batch(), core.in_flight()), (None, Some(&batch)));
+            assert_eq!(
+                (core.next_batch(1), core.in_flight().next()),
+                (None, Some(&batch))
+            );
             let sizes = batch.commands.iter().map(Bytes::len);
             assert!(
                 batch.commands.len() <= 1_024 && sizes.sum::<usize>() < 1_048_576 + bytes.max(1)
@@ -343,4 +390,23 @@ fn one_batch_is_in_flight_and_large_waits_are_cut() {
         assert_eq!(answered, (0..count).collect::<Vec<_>>());
         assert_eq!(core.waiting_bytes(), 0);
     }
+}
+
+#[test]
+fn a_shard_repeats_the_responses_of_as_many_batches_as_may_be_in_flight() {
+    let mut streams = Streams::new();
+    streams.step(&Step::RaiseVersion).unwrap();
+    streams.raft.heal();
+    streams.apply(0, 1).unwrap();
+    for _ in 0..10 {
+        streams.submit(0);
+        streams.send_next(0);
+    }
+    assert_eq!(streams.nodes[0].core.in_flight().count(), 8);
+    streams.raft.heal();
+    streams.witness().unwrap();
+    streams.skip(0, 100);
+    streams.settle().unwrap();
+    let is_connected = |(_, it): &(u64, Response)| matches!(it, Response::Connected { .. });
+    assert!(streams.nodes[0].answered.iter().all(is_connected));
 }

@@ -24,7 +24,8 @@ impl Node {
         let data_dir = directory.join(format!("node-{id}"));
         let shim = options
             .shim
-            .then(|| Shim::new(&directory.join(format!("shim-{id}")), &data_dir));
+            .then(|| Shim::new(&directory.join(format!("shim-{id}")), &data_dir))
+            .map(|shim| shim.mirrored(options.mirror));
         let mut environment = shim.as_ref().map(Shim::environment).unwrap_or_default();
         let variables = options.environment.iter();
         environment.extend(variables.map(|&(name, value)| (name.into(), value.into())));

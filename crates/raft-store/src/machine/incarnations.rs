@@ -1,6 +1,6 @@
 //! PURE. The start and end of node incarnations, and the fences between connections.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use codec::ClientId;
@@ -8,17 +8,40 @@ use session::Session;
 
 use super::steps::SESSION_COST;
 use super::{Machine, NodeRecord};
-use crate::model::command::{CloseReason, Disconnect, Effect, Ending, Refusal, Response};
+use crate::model::command::{
+    CloseReason, Disconnect, Effect, Ending, Refusal, Response, Responses,
+};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId};
 use crate::model::state::{StateKey, StateRecord};
 
 impl NodeRecord {
+    /// Returns the responses to a batch that was applied recently.
+    pub(super) fn answers_to(&self, sequence: u64) -> Option<&Responses> {
+        let age = usize::try_from(self.last_sequence.checked_sub(sequence)?).ok()?;
+        let mut kept = std::iter::once(&self.answers).chain(self.earlier.iter().rev());
+        // 0 is not a valid sequence number: it means that the incarnation has applied no batch.
+        kept.nth(age).filter(|_| sequence > 0)
+    }
+
+    /// Records the next batch, and keeps the responses to the last `kept` ones.
+    pub(super) fn advance(&mut self, answers: Responses, kept: usize) {
+        let previous = std::mem::replace(&mut self.answers, answers);
+        if self.last_sequence > 0 && kept > 1 {
+            self.earlier.push_back(previous);
+        }
+        if self.earlier.len() >= kept {
+            self.earlier.pop_front();
+        }
+        self.last_sequence = self.last_sequence.saturating_add(1);
+    }
+
     pub(super) fn record(&self) -> StateRecord {
         StateRecord::Node {
             incarnation: self.incarnation,
             down: self.down,
             last_sequence: self.last_sequence,
             answers: Arc::clone(&self.answers),
+            earlier: self.earlier.clone(),
         }
     }
 }
@@ -65,6 +88,7 @@ impl Machine {
             down: false,
             last_sequence: 0,
             answers: Arc::new([]),
+            earlier: VecDeque::new(),
         };
         self.nodes.insert(node, record);
         self.changes.insert(StateKey::Node(node));
@@ -83,13 +107,14 @@ impl Machine {
             down: false,
             last_sequence: 0,
             answers: Arc::new([]),
+            earlier: VecDeque::new(),
         });
         if record.incarnation > incarnation || (record.incarnation == incarnation && record.down) {
             return;
         }
         record.incarnation = incarnation;
         record.down = true;
-        record.answers = Arc::new([]);
+        (record.answers, record.earlier) = (Arc::new([]), VecDeque::new());
         self.changes.insert(StateKey::Node(node));
         self.end_incarnations(node, incarnation, effects);
         effects.push(Effect::NodeDown { node, incarnation });

@@ -168,6 +168,7 @@ impl Machine {
                     down,
                     last_sequence,
                     answers,
+                    earlier,
                 },
             ) => {
                 let known = NodeRecord {
@@ -175,6 +176,7 @@ impl Machine {
                     down,
                     last_sequence,
                     answers,
+                    earlier,
                 };
                 self.nodes.insert(node, known);
             }

@@ -5,6 +5,7 @@
 //! uses the new behavior from that entry on, and none does before it.
 
 use super::Machine;
+use crate::model::batch::batches_in_flight_max;
 use crate::model::command::Response;
 use crate::model::state::{StateKey, StateRecord};
 
@@ -82,6 +83,12 @@ impl Machine {
     #[must_use]
     pub fn maintains_queues(&self) -> bool {
         self.cluster_version >= MAINTAINS_QUEUES && self.paging.is_some()
+    }
+
+    /// Returns the number of batches that a stream may have in flight.
+    #[must_use]
+    pub fn batches_in_flight_max(&self) -> usize {
+        batches_in_flight_max(self.cluster_version)
     }
 
     pub(super) fn publishes_presence(&self) -> bool {

@@ -44,3 +44,9 @@ pub struct Batch {
 pub(crate) fn weight(commands: usize, bytes: usize) -> usize {
     commands.saturating_add(bytes / 512)
 }
+
+/// Returns the most batches that a numbered stream may have in flight at a cluster version. A shard
+/// keeps the responses to that many.
+pub(crate) const fn batches_in_flight_max(cluster_version: u32) -> usize {
+    if cluster_version >= 7 { 8 } else { 1 }
+}

@@ -120,6 +120,8 @@ pub enum StateRecord {
         last_sequence: u64,
         /// Responses to the last applied batch, in case the proposer resends it.
         answers: Responses,
+        /// Responses to the batches before it that may be resent too, oldest first.
+        earlier: VecDeque<Responses>,
     },
     /// How far this shard has taken another shard's outbox.
     Taken {

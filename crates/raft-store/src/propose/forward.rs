@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tonic::{Request, Response as GrpcResponse, Status, Streaming};
 
-use crate::model::batch::Batch;
+use crate::model::batch::{Batch, batches_in_flight_max};
 use crate::model::command::Responses;
 use crate::model::encoding::{decode_responses, encode_batch, encode_responses};
 use crate::model::ids::{NodeId, ShardId};
@@ -85,6 +85,15 @@ impl Forwarder {
             }
             _ = moved => Err(WriteError::Unknown),
         }
+    }
+
+    /// Returns how many batches the shard's cluster version allows a stream to have in flight.
+    pub(crate) fn batches_in_flight_max(&self, shard: ShardId) -> usize {
+        let version = self
+            .shards
+            .shard(shard)
+            .map(|it| it.overview().cluster_version);
+        batches_in_flight_max(version.unwrap_or(0))
     }
 
     /// Returns the dialer, which opens connections to the peers.
@@ -260,7 +269,8 @@ async fn take_replies(
     Ok(())
 }
 
-/// Maximum concurrent writes for one peer; each of its proposers has at most one.
+/// Maximum concurrent writes for one peer; each of its proposers has at most eight. They start in
+/// the order of their arrival; if one overtook another, the shard would refuse it, and it would be resent.
 const IN_FLIGHT_MAX: usize = 4096;
 
 /// Serves peers that forward their batches to this node.

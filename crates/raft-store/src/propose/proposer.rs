@@ -2,15 +2,20 @@
 //! shard.
 //!
 //! [`ProposerCore`] forms the batches. A single command is sent immediately; under load, [`Linger`]
-//! decides how long a batch may wait to grow. A batch is resent, unchanged, until the local replica
-//! has applied it. The shard stores the last batch of each stream and its responses.
+//! decides how long a batch may wait to grow, and whether it may follow the previous one before that
+//! is committed. A batch is resent, unchanged, until the local replica has applied it. The shard
+//! stores the responses to the last batches of each stream.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -67,7 +72,7 @@ pub struct Proposer<W> {
     enough: AtomicUsize,
     /// Wakes the driver when the first command is queued, or enough for a batch.
     submitted: Notify,
-    /// Signals that the batch in flight has its responses.
+    /// Signals that the local replica has applied a batch in flight.
     answered: Notify,
     /// The queue fell below its bound.
     drained: Notify,
@@ -78,6 +83,25 @@ struct Queue<W> {
     core: ProposerCore<W>,
     /// The earliest send deadline among the queued commands.
     due: Option<Instant>,
+    /// Whether a batch was applied or refused before its predecessor had its responses.
+    is_out_of_order: bool,
+}
+
+/// A batch in flight, as the driver sees it.
+struct Sent<'a> {
+    batch: Batch,
+    began: Instant,
+    /// Completes when it is time to send the batch again.
+    attempt: BoxFuture<'a, ()>,
+}
+
+/// What the next batch must wait for.
+#[derive(Clone, Copy)]
+struct Pace {
+    /// The most batches in flight.
+    depth: usize,
+    /// When the newest batch in flight was first sent.
+    last_sent: Option<Instant>,
 }
 
 /// Bytes that may be queued in one stream before connections stop reading.
@@ -93,6 +117,7 @@ impl<W: Waiter> Proposer<W> {
             queue: Mutex::new(Queue {
                 core: ProposerCore::new(id),
                 due: None,
+                is_out_of_order: false,
             }),
             deferred: Mutex::default(),
             enough: AtomicUsize::new(1),
@@ -179,11 +204,15 @@ impl<W: Waiter> Proposer<W> {
         if applied.proposer != self.id {
             return Vec::new();
         }
-        let answered = self
-            .lock()
-            .core
-            .on_answers(applied.sequence, &applied.answers);
-        if answered.is_empty() && !applied.answers.is_empty() {
+        let answered = {
+            let mut queue = self.lock();
+            if queue.core.is_behind_oldest(applied.sequence) {
+                queue.is_out_of_order = true;
+                self.answered.notify_one();
+            }
+            queue.core.on_answers(applied.sequence, &applied.answers)
+        };
+        if answered.is_empty() {
             return Vec::new();
         }
         self.answered.notify_one();
@@ -203,36 +232,75 @@ impl<W: Waiter> Proposer<W> {
     /// Drives the stream until the task is aborted.
     pub async fn run(self: Arc<Self>, forwarder: Arc<Forwarder>) {
         let mut linger = Linger::default();
+        let mut sent: VecDeque<Sent<'_>> = VecDeque::new();
+        let attempt = |batch: &Batch| self.send_once(&forwarder, batch.clone()).boxed();
         loop {
-            let batch = self.next_batch(&linger).await;
-            self.drained.notify_waiters();
-            let began = Instant::now();
-            while self.is_in_flight(batch.sequence) {
-                tokio::select! {
-                    () = self.answered.notified() => {}
-                    () = self.send_once(&forwarder, &batch) => {}
-                }
-            }
-            let bytes = batch.commands.iter().map(Bytes::len).sum();
-            let load = Load {
-                weight: weight(batch.commands.len(), bytes),
-                sources: 1,
+            let pace = Pace {
+                depth: linger
+                    .pipelining()
+                    .map_or(1, |_| forwarder.batches_in_flight_max(self.shard)),
+                last_sent: sent.back().map(|it| it.began),
             };
-            linger.record(load, began.elapsed());
+            let must_resend = tokio::select! {
+                // A batch must be on its way before the next one is taken.
+                biased;
+                () = self.answered.notified() => {
+                    let (oldest, is_out_of_order) = self.progress();
+                    while let Some(done) = sent.pop_front_if(|it| it.batch.sequence < oldest) {
+                        linger.record(load_of(&done.batch), done.began.elapsed());
+                    }
+                    is_out_of_order
+                }
+                () = any_attempt_ends(&mut sent) => true,
+                batch = self.next_batch(&linger, pace) => {
+                    self.drained.notify_waiters();
+                    sent.push_back(Sent { attempt: attempt(&batch), batch, began: Instant::now() });
+                    false
+                }
+            };
+            if must_resend {
+                sent.iter_mut()
+                    .for_each(|it| it.attempt = attempt(&it.batch));
+            }
         }
     }
 
-    async fn next_batch(&self, linger: &Linger) -> Batch {
-        self.enough.store(linger.enough(), Ordering::Relaxed);
+    /// Returns the sequence number of the oldest batch in flight, and takes `is_out_of_order`.
+    fn progress(&self) -> (u64, bool) {
+        let mut queue = self.lock();
+        let oldest = queue
+            .core
+            .in_flight()
+            .next()
+            .map_or(u64::MAX, |it| it.sequence);
+        (oldest, std::mem::take(&mut queue.is_out_of_order))
+    }
+
+    /// Waits until a batch is due. Cancel-safe.
+    async fn next_batch(&self, linger: &Linger, pace: Pace) -> Batch {
+        if pace.depth == 1 && pace.last_sent.is_some() {
+            // The response to the batch in flight restarts this wait.
+            std::future::pending::<()>().await;
+        }
+        let spaced = linger
+            .pipelining()
+            .zip(pace.last_sent)
+            .map(|(it, at)| at + it.between_batches);
+        let enough = if pace.depth == 1 { linger.enough() } else { 1 };
+        self.enough.store(enough, Ordering::Relaxed);
         loop {
             let wait = {
                 let mut queue = self.lock();
+                let paced = match pace.depth {
+                    1 => linger.wait(queue.load()),
+                    _ => spaced.filter(|until| Instant::now() < *until),
+                };
                 let wait = match queue.core.waiting_bytes() < BATCH_BYTES_MAX {
-                    true => linger.wait(queue.load()).max(queue.delayed_until()),
+                    true => paced.max(queue.delayed_until()),
                     false => None,
                 };
                 if wait.is_none()
-                    && let Some(batch) = queue.next_batch()
+                    && let Some(batch) = queue.next_batch(pace.depth)
                 {
                     return batch;
                 }
@@ -247,7 +315,7 @@ impl<W: Waiter> Proposer<W> {
     }
 
     /// Makes one attempt, and returns when it is time for the next one.
-    async fn send_once(&self, forwarder: &Forwarder, batch: &Batch) {
+    async fn send_once(&self, forwarder: &Forwarder, batch: Batch) {
         let mut installs = forwarder.installs_watch(self.shard);
         // `run` cancels this wait when the local replica applies the batch. A batch covered by a
         // snapshot is never applied locally, so it is resent to get its stored responses.
@@ -259,7 +327,7 @@ impl<W: Waiter> Proposer<W> {
         };
         tokio::pin!(installed);
         let sent = tokio::select! {
-            sent = forwarder.send(self.shard, batch) => sent,
+            sent = forwarder.send(self.shard, &batch) => sent,
             () = &mut installed => return,
         };
         match sent {
@@ -271,15 +339,31 @@ impl<W: Waiter> Proposer<W> {
         }
     }
 
-    fn is_in_flight(&self, sequence: u64) -> bool {
-        self.lock()
-            .core
-            .in_flight()
-            .is_some_and(|batch| batch.sequence == sequence)
-    }
-
     fn lock(&self) -> parking_lot::MutexGuard<'_, Queue<W>> {
         self.queue.lock()
+    }
+}
+
+/// Waits until the attempt of any batch has ended. Attempts start in the order of their batches.
+async fn any_attempt_ends(sent: &mut VecDeque<Sent<'_>>) {
+    poll_fn(|context| {
+        let has_ended = sent
+            .iter_mut()
+            .any(|it| it.attempt.poll_unpin(context).is_ready());
+        if has_ended {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
+}
+
+fn load_of(batch: &Batch) -> Load {
+    let bytes = batch.commands.iter().map(Bytes::len).sum();
+    Load {
+        weight: weight(batch.commands.len(), bytes),
+        sources: 1,
     }
 }
 
@@ -296,8 +380,8 @@ impl<W> Queue<W> {
         }
     }
 
-    fn next_batch(&mut self) -> Option<Batch> {
-        let batch = self.core.next_batch()?;
+    fn next_batch(&mut self, depth: usize) -> Option<Batch> {
+        let batch = self.core.next_batch(depth)?;
         // The remainder is sent in the next batch, without delay.
         self.due = (self.core.waiting_weight() > 0).then(Instant::now);
         Some(batch)
@@ -324,6 +408,10 @@ mod tests {
         Proposer::new(ShardId::ZERO, id)
     }
 
+    const IDLE: Pace = Pace {
+        depth: 1,
+        last_sent: None,
+    };
     const LONG: Duration = Duration::from_secs(600);
 
     async fn commands(batch: impl Future<Output = Batch>) -> usize {
@@ -335,7 +423,7 @@ mod tests {
     async fn a_delayed_command_is_sent_with_the_next_urgent_one() {
         let proposer = proposer();
         let linger = Linger::default();
-        let mut next = Box::pin(proposer.next_batch(&linger));
+        let mut next = Box::pin(proposer.next_batch(&linger, IDLE));
         proposer.propose_delayed(LONG, &Command::Hello, NoopWaiter);
         assert!(futures::poll!(next.as_mut()).is_pending());
         proposer.propose(&Command::Hello, NoopWaiter);
@@ -346,7 +434,7 @@ mod tests {
     async fn a_delayed_command_is_sent_alone_when_hurried_or_due() {
         let linger = Linger::default();
         let hurried = proposer();
-        let mut next = Box::pin(hurried.next_batch(&linger));
+        let mut next = Box::pin(hurried.next_batch(&linger, IDLE));
         hurried.propose_delayed(LONG, &Command::Hello, NoopWaiter);
         assert!(futures::poll!(next.as_mut()).is_pending());
         hurried.hurry();
@@ -354,6 +442,6 @@ mod tests {
 
         let delayed = proposer();
         delayed.propose_delayed(Duration::from_millis(5), &Command::Hello, NoopWaiter);
-        assert_eq!(commands(delayed.next_batch(&linger)).await, 1);
+        assert_eq!(commands(delayed.next_batch(&linger, IDLE)).await, 1);
     }
 }

@@ -1,7 +1,9 @@
-//! The bookkeeping of one stream of batches: numbers them, keeps the one in flight, and matches its
+//! The bookkeeping of one stream of batches: numbers them, keeps those in flight, and matches their
 //! responses to their waiters.
 //!
-//! Only one batch is in flight, so there can be no gaps or reordering.
+//! Only the oldest batch in flight takes responses. All its predecessors are applied, so a shard never
+//! refuses it for a gap, and waiters get their responses in order. Responses to a later batch show
+//! that it has overtaken one, or that a snapshot has skipped one; all are then sent again.
 
 use std::collections::VecDeque;
 
@@ -16,7 +18,7 @@ pub const BATCH_COMMANDS_MAX: usize = 1024;
 /// Maximum bytes in one batch, exceeded by at most one command.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// The queued commands of one stream, and the batch in flight.
+/// The queued commands of one stream, and the batches in flight.
 ///
 /// `W` is the receiver of a command's response.
 #[derive(Debug)]
@@ -25,13 +27,15 @@ pub struct ProposerCore<W> {
     last_sequence: u64,
     waiting: VecDeque<(Bytes, W)>,
     waiting_bytes: usize,
-    in_flight: Option<InFlight<W>>,
+    /// Oldest first.
+    in_flight: VecDeque<InFlight<W>>,
 }
 
 #[derive(Debug)]
 struct InFlight<W> {
     batch: Batch,
     waiters: Vec<W>,
+    bytes: usize,
 }
 
 impl<W> ProposerCore<W> {
@@ -43,7 +47,7 @@ impl<W> ProposerCore<W> {
             last_sequence: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
-            in_flight: None,
+            in_flight: VecDeque::new(),
         }
     }
 
@@ -53,9 +57,11 @@ impl<W> ProposerCore<W> {
         self.waiting.push_back((command, waiter));
     }
 
-    /// Forms the next batch from the queued commands, unless a batch is in flight.
-    pub fn next_batch(&mut self) -> Option<Batch> {
-        if self.in_flight.is_some() || self.waiting.is_empty() {
+    /// Forms the next batch from the queued commands, unless `depth` batches are in flight, or
+    /// one batch's worth of bytes.
+    pub fn next_batch(&mut self, depth: usize) -> Option<Batch> {
+        let bytes: usize = self.in_flight.iter().map(|it| it.bytes).sum();
+        if self.in_flight.len() >= depth || bytes >= BATCH_BYTES_MAX || self.waiting.is_empty() {
             return None;
         }
         let mut commands = Vec::new();
@@ -77,29 +83,34 @@ impl<W> ProposerCore<W> {
             leader_time: Timestamp::ZERO,
             commands,
         };
-        self.in_flight = Some(InFlight {
+        self.in_flight.push_back(InFlight {
+            bytes,
             batch: batch.clone(),
             waiters,
         });
         Some(batch)
     }
 
-    /// Returns the batch to send, or resend, until its responses arrive.
-    #[must_use]
-    pub fn in_flight(&self) -> Option<&Batch> {
-        self.in_flight.as_ref().map(|in_flight| &in_flight.batch)
+    /// Returns the batches to send, or resend, until their responses arrive, oldest first.
+    pub fn in_flight(&self) -> impl Iterator<Item = &Batch> {
+        self.in_flight.iter().map(|in_flight| &in_flight.batch)
     }
 
-    /// Completes the batch in flight with its responses. Responses to any other batch are
-    /// duplicates, and are ignored.
+    /// Returns whether a batch is in flight behind the oldest one.
+    #[must_use]
+    pub fn is_behind_oldest(&self, sequence: u64) -> bool {
+        self.in_flight()
+            .skip(1)
+            .any(|batch| batch.sequence == sequence)
+    }
+
+    /// Completes the oldest batch in flight with its responses. Responses to any other batch are
+    /// ignored.
     pub fn on_answers(&mut self, sequence: u64, answers: &Responses) -> Vec<(W, Response)> {
-        let current = self.in_flight.as_ref().is_some_and(|in_flight| {
-            in_flight.batch.sequence == sequence && in_flight.waiters.len() == answers.len()
-        });
-        if !current {
-            return Vec::new();
-        }
-        let Some(in_flight) = self.in_flight.take() else {
+        let is_answered = |oldest: &mut InFlight<W>| {
+            oldest.batch.sequence == sequence && oldest.waiters.len() == answers.len()
+        };
+        let Some(in_flight) = self.in_flight.pop_front_if(is_answered) else {
             return Vec::new();
         };
         in_flight

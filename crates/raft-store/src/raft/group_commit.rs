@@ -2,11 +2,11 @@
 //! the next entry.
 //!
 //! An entry costs about a hundred times as much as a command in it: replication to each follower, a
-//! share of an fsync on each node, and task wake-ups. So each shard has one entry in flight at a
-//! time, and the batches of all proposers share the next one. A single batch is sent immediately;
+//! share of an fsync on each node, and task wake-ups. So each shard has at most two entries in
+//! flight, and the batches of all proposers share the next one. A single batch is sent immediately;
 //! after a large entry, the next one waits until it has grown ([`Linger`]).
 //!
-//! The queue is bounded: each proposer has one batch in flight, and a batch whose sender has
+//! The queue is bounded: each proposer has at most eight batches in flight, and a batch whose sender has
 //! stopped waiting is dropped.
 
 use std::sync::Arc;
@@ -23,6 +23,8 @@ use crate::storage::error::WriteError;
 /// Maximum bytes of one entry, exceeded by at most one batch. A follower should be able to
 /// acknowledge it within a heartbeat.
 const ENTRY_BYTES_MAX: usize = 2 << 20;
+/// Maximum batches of one entry, because each has a work budget of its own.
+const ENTRY_BATCHES_MAX: usize = 16;
 
 /// The batches queued for the next entry.
 #[derive(Default)]
@@ -106,9 +108,13 @@ impl GroupCommit {
 }
 
 fn load(waiting: &[Waiting]) -> Load {
+    let is_new_source = |(index, it): &(usize, &Waiting)| {
+        let mut earlier = waiting.iter().take(*index);
+        !earlier.any(|other| other.batch.shares_stream_with(&it.batch))
+    };
     Load {
         weight: waiting.iter().map(|waiting| waiting.batch.weight()).sum(),
-        sources: waiting.len(),
+        sources: waiting.iter().enumerate().filter(is_new_source).count(),
     }
 }
 
@@ -120,7 +126,7 @@ fn take_group(waiting: &mut Vec<Waiting>) -> Vec<Waiting> {
         bytes = bytes.saturating_add(waiting.batch.len_bytes());
         fits
     });
-    let count = fits.count();
+    let count = fits.take(ENTRY_BATCHES_MAX).count();
     waiting.drain(..count).collect()
 }
 
@@ -212,6 +218,22 @@ mod tests {
             assert_eq!(batches.len(), 1);
             waiters.respond(Ok(answers(1)));
         }
+    }
+
+    #[tokio::test]
+    async fn batches_beyond_the_limit_of_an_entry_go_into_the_next_one() {
+        let group_commit = GroupCommit::default();
+        let writes = (0..=ENTRY_BATCHES_MAX).map(|_| group_commit.write(batch(1)));
+        let commit = async {
+            for expected in [ENTRY_BATCHES_MAX, 1] {
+                let group = group_commit.next(&Linger::default()).await.unwrap();
+                let (batches, waiters) = group.into_parts();
+                assert_eq!(batches.len(), expected);
+                waiters.respond(Ok(answers(expected)));
+            }
+        };
+        let (written, ()) = tokio::join!(biased; futures::future::join_all(writes), commit);
+        assert!(written.iter().all(Result::is_ok));
     }
 
     fn batch_of(commands: usize) -> EncodedBatch {

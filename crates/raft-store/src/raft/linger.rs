@@ -11,7 +11,9 @@
 //!   last two batches. This wait is limited to the duration of the last batch and to
 //!   [`LINGER_MAX`].
 //!
-//! A single command is sent immediately.
+//! A single command is sent immediately. Where every commit is slow because of the network or the
+//! disks, waiting for the previous batch would double the latency. Batches then overlap instead, at
+//! fixed fractions of the commit time ([`Pipelining`]).
 
 use std::time::Duration;
 
@@ -24,6 +26,14 @@ const LARGE: usize = 64;
 const LINGER_MAX: Duration = Duration::from_millis(8);
 /// Interval between entries while several nodes contribute to each: two or three commits.
 const GAP: Duration = Duration::from_millis(3);
+/// Entries overlap only if even the fastest recent one took this long, which load alone rarely causes.
+const OVERLAP_FROM: Duration = Duration::from_millis(3);
+/// The fastest duration rises by this fraction of the difference to each slower one.
+const FASTEST_RISE_DIVISOR: u32 = 64;
+/// Overlapping batches of one proposer are at least this fraction of the fastest duration apart.
+const BATCHES_PER_COMMIT: u32 = 8;
+/// The same for the entries of a leader.
+const ENTRIES_PER_COMMIT: u32 = 3;
 
 /// The size of an actual or prospective entry.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,12 +44,23 @@ pub(crate) struct Load {
     pub(crate) sources: usize,
 }
 
-/// The batching state of one sequence of batches, of which one is in flight at a time.
+/// How soon a batch may follow one that is not committed yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pipelining {
+    /// At a proposer.
+    pub(crate) between_batches: Duration,
+    /// At the leader: about one fsync.
+    pub(crate) between_entries: Duration,
+}
+
+/// The batching state of one sequence of batches.
 #[derive(Debug, Default)]
 pub(crate) struct Linger {
     /// The larger weight of the last two batches.
     recent_weight: usize,
     last: Load,
+    /// The shortest recent duration of a batch.
+    fastest: Duration,
     /// The deadlines for waiting for more sources, and for more weight.
     until: Option<(Instant, Instant)>,
 }
@@ -54,6 +75,8 @@ impl Linger {
         // The steps of QoS 2 alternate between heavy and light ones.
         self.recent_weight = self.last.weight.max(load.weight);
         self.last = load;
+        let rise = took.saturating_sub(self.fastest).min(2 * OVERLAP_FROM) / FASTEST_RISE_DIVISOR;
+        self.fastest = took.min(self.fastest + rise);
         let sources_until = now + GAP.saturating_sub(took);
         self.until = Some((sources_until, now + took.min(LINGER_MAX)));
     }
@@ -70,6 +93,14 @@ impl Linger {
         let sources = (lacks_sources && now < sources_until).then_some(sources_until);
         let weight = (lacks_weight && now < weight_until).then_some(weight_until);
         sources.max(weight)
+    }
+
+    /// Returns the intervals at which batches overlap, or `None` if they do not.
+    pub(crate) fn pipelining(&self) -> Option<Pipelining> {
+        (self.fastest >= OVERLAP_FROM).then(|| Pipelining {
+            between_batches: self.fastest / BATCHES_PER_COMMIT,
+            between_entries: self.fastest / ENTRIES_PER_COMMIT,
+        })
     }
 
     /// Returns the weight that ends a wait.
@@ -92,6 +123,7 @@ impl Linger {
         Self {
             recent_weight: weight,
             last: Load { weight, sources: 1 },
+            fastest: Duration::ZERO,
             until: Some((until, until)),
         }
     }
@@ -143,5 +175,19 @@ mod tests {
         // After an entry from a single node, there is no wait for other nodes.
         linger.record_at(load(1, 1), TOOK, now);
         assert_eq!(linger.wait_at(load(1, 1), now), None);
+    }
+
+    #[test]
+    fn entries_overlap_only_while_every_commit_is_slow() {
+        let mut linger = Linger::default();
+        let mut spacing_after = |times_ms: &[u64]| {
+            for took_ms in times_ms.repeat(100) {
+                linger.record(Load::default(), Duration::from_millis(took_ms));
+            }
+            linger.pipelining().map(|it| it.between_entries)
+        };
+        assert_eq!(spacing_after(&[1, 50, 50, 50, 50]), None);
+        assert!(spacing_after(&[6]).is_some_and(|it| it <= Duration::from_millis(2)));
+        assert_eq!(spacing_after(&[1]), None);
     }
 }

@@ -98,6 +98,11 @@ impl EncodedBatch {
         }
     }
 
+    /// Returns whether both batches belong to the same numbered stream.
+    pub(crate) fn shares_stream_with(&self, other: &Self) -> bool {
+        self.is_numbered() && self.batch.proposer == other.batch.proposer
+    }
+
     /// Returns the size of this batch for adaptive batching
     /// ([`weight`](crate::model::batch::weight)).
     pub(crate) fn weight(&self) -> usize {

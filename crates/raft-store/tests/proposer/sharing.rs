@@ -835,7 +835,8 @@ impl Sharing {
 
     fn propose(&mut self, node: usize, shard: usize) {
         let core = &mut self.nodes[node].cores[shard];
-        let batch = core.in_flight().cloned().or_else(|| core.next_batch());
+        let batch = core.in_flight().next().cloned();
+        let batch = batch.or_else(|| core.next_batch(1));
         self.shards[shard].raft.network.extend(batch);
     }
 
@@ -911,7 +912,7 @@ impl Sharing {
         };
         let is_proposing = |node: &Node| {
             let mut cores = node.cores.iter();
-            cores.any(|core| core.in_flight().is_some() || core.waiting_bytes() > 0)
+            cores.any(|core| core.in_flight().next().is_some() || core.waiting_bytes() > 0)
         };
         self.shards.iter().any(is_waiting) || self.nodes.iter().any(is_proposing)
     }

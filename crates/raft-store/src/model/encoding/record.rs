@@ -19,7 +19,7 @@ use super::paging::{
     paging_from_proto, paging_to_proto, pass_from_proto, pass_to_proto, queue_from_proto,
     queue_to_proto,
 };
-use super::responses::{responses_from_proto, responses_to_proto};
+use super::responses::{answers_to_proto, responses_from_proto, responses_to_proto};
 use super::retained::{retained_rest_from_proto, retained_rest_to_proto};
 use super::segment::{decode_segment, encode_segment};
 use super::session_parts::{
@@ -73,7 +73,9 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             down,
             last_sequence,
             answers,
+            earlier,
         } => proto::NodeRecord {
+            earlier: earlier.iter().map(|it| answers_to_proto(it)).collect(),
             incarnation: incarnation.0,
             down: *down,
             last_sequence: *last_sequence,
@@ -279,7 +281,12 @@ fn taken_from_proto(taken: proto::TakenRecord) -> Result<StateRecord, EncodingEr
 }
 
 fn node_from_proto(node: proto::NodeRecord) -> Result<StateRecord, EncodingError> {
+    let earlier = node
+        .earlier
+        .into_iter()
+        .map(|it| responses_from_proto(it.responses));
     Ok(StateRecord::Node {
+        earlier: earlier.collect::<Result<_, _>>()?,
         incarnation: Incarnation(node.incarnation),
         down: node.down,
         last_sequence: node.last_sequence,

@@ -13,9 +13,13 @@ use crate::model::ids::{Epoch, Incarnation};
 /// Encodes the responses to a batch as protobuf.
 #[must_use]
 pub fn encode_responses(answers: &Arc<[Response]>) -> Bytes {
-    to_bytes(&proto::Answers {
+    to_bytes(&answers_to_proto(answers))
+}
+
+pub(super) fn answers_to_proto(answers: &[Response]) -> proto::Answers {
+    proto::Answers {
         responses: responses_to_proto(answers),
-    })
+    }
 }
 
 /// Decodes the responses to a batch from protobuf.

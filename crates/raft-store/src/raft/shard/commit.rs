@@ -1,84 +1,114 @@
-//! Commits the batches queued at the leader, one entry at a time.
+//! Commits the batches queued at the leader: one entry at a time or, where a commit takes long, two.
 
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::{Shard, WRITE_TIMEOUT, not_leader};
 use crate::model::command::Responses;
 use crate::raft::group_commit::Group;
-use crate::raft::linger::Linger;
+use crate::raft::linger::{Linger, Load};
 use crate::storage::entry::{EncodedBatch, Proposal};
 use crate::storage::error::WriteError;
 use crate::storage::type_config::TypeConfig;
 
-/// An entry submitted to openraft; completes with its responses, or when they are lost.
-type PendingEntry<'s> = BoxFuture<'s, Result<Arc<[Responses]>, WriteError>>;
+/// More entries in flight cost more fsyncs, and lower the latency only a little.
+const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 
 impl Shard {
-    /// Commits the queued batches, one entry at a time, until the node stops.
+    /// Commits the queued batches until the node stops.
     pub(crate) async fn commit_groups(&self, stop: CancellationToken) {
         let mut linger = Linger::default();
-        let mut overdue = None;
-        while let Some(Some(group)) = stop
-            .run_until_cancelled(self.next_group(&linger, &mut overdue))
-            .await
-        {
-            let (load, began) = (group.load(), Instant::now());
-            let (batches, waiters) = group.into_parts();
-            let answers = self.commit(batches, &mut overdue).await;
-            let took = began.elapsed();
-            self.counters.duration.record(took);
-            linger.record(load, took);
-            waiters.respond(answers);
+        let mut entries = FuturesUnordered::new();
+        let mut last_began = Instant::now();
+        loop {
+            let in_flight = entries.len();
+            tokio::select! {
+                // An entry must reach openraft before the next one is taken.
+                biased;
+                Some((load, took)) = entries.next() => linger.record(load, took),
+                () = stop.cancelled() => break,
+                group = self.next_group(&linger, in_flight, last_began) => {
+                    let Some(group) = group else { break };
+                    last_began = Instant::now();
+                    entries.push(self.commit(group, &stop));
+                }
+            }
         }
+        while entries.next().await.is_some() {}
         self.group_commit.close();
     }
 
     /// Returns the batches for the next entry. openraft keeps a submitted entry even if no caller
     /// waits for it, so nothing more is submitted while the disk is stalled or no quorum responds.
-    async fn next_group<'s>(
-        &'s self,
+    async fn next_group(
+        &self,
         linger: &Linger,
-        overdue: &mut Option<PendingEntry<'s>>,
+        in_flight: usize,
+        last_began: Instant,
     ) -> Option<Group> {
-        if let Some(entry) = overdue {
-            // Its callers were already notified that the outcome is unknown.
-            drop(entry.await);
+        let Some(pipelining) = linger.pipelining() else {
+            return match in_flight {
+                0 => self.group_commit.next(linger).await,
+                _ => pending().await,
+            };
+        };
+        // Proposers do not wait for their responses either, so there is nothing to linger for.
+        let immediately = Linger::default();
+        let next = self.group_commit.next(&immediately);
+        if in_flight == 0 {
+            return next.await;
         }
-        *overdue = None;
-        self.group_commit.next(linger).await
+        if in_flight < ENTRIES_IN_FLIGHT_MAX && last_began.elapsed() < WRITE_TIMEOUT {
+            let due = last_began + pipelining.between_entries;
+            if Instant::now() < due {
+                sleep_until(due).await;
+            }
+            if let Ok(group) = timeout_at(last_began + WRITE_TIMEOUT, next).await {
+                return group;
+            }
+        }
+        pending().await
     }
 
-    /// Commits one entry. If that times out, the pending write is left in `overdue`.
-    async fn commit<'s>(
-        &'s self,
+    /// Commits one entry, and responds to its callers. If that times out, they are notified that the
+    /// outcome is unknown, but the entry stays in flight.
+    async fn commit(&self, group: Group, stop: &CancellationToken) -> (Load, Duration) {
+        let (load, began) = (group.load(), Instant::now());
+        let (batches, waiters) = group.into_parts();
+        let mut entry = Box::pin(self.write_entry(batches));
+        let answers = timeout(WRITE_TIMEOUT, &mut entry).await;
+        let (took, is_overdue) = (began.elapsed(), answers.is_err());
+        self.counters.duration.record(took);
+        waiters.respond(answers.unwrap_or(Err(WriteError::Unknown)));
+        if is_overdue {
+            drop(stop.run_until_cancelled(entry).await);
+        }
+        (load, took)
+    }
+
+    async fn write_entry(
+        &self,
         batches: Vec<EncodedBatch>,
-        overdue: &mut Option<PendingEntry<'s>>,
     ) -> Result<Arc<[Responses]>, WriteError> {
         let own = self.leadership()?;
-        let leader_time = self.replica.clock.leader_time(own);
-        let proposal = Proposal::new(leader_time, batches);
-        let mut entry: PendingEntry<'s> = Box::pin(async move {
-            // An entry proposed in a lost term is completed by the next leader, or never.
-            let mut server = self.server.clone();
-            let lost =
-                async { while self.leadership() == Ok(own) && server.changed().await.is_ok() {} };
-            tokio::select! {
-                written = self.raft.client_write(proposal) => committed(written),
-                () = lost => Err(WriteError::Unknown),
-            }
-        });
-        if let Ok(answers) = tokio::time::timeout(WRITE_TIMEOUT, &mut entry).await {
-            return answers;
+        let proposal = Proposal::new(self.replica.clock.leader_time(own), batches);
+        // An entry proposed in a lost term is completed by the next leader, or never.
+        let mut server = self.server.clone();
+        let lost =
+            async { while self.leadership() == Ok(own) && server.changed().await.is_ok() {} };
+        tokio::select! {
+            written = self.raft.client_write(proposal) => committed(written),
+            () = lost => Err(WriteError::Unknown),
         }
-        *overdue = Some(entry);
-        Err(WriteError::Unknown)
     }
 }
 

@@ -7,7 +7,7 @@ use session::StoredMessage;
 use super::super::naive_session::{NaiveSession, has_passed};
 use super::super::records::Substance;
 use super::messages::stored;
-use super::{Client, NaiveShard, NaiveWill, NodeIncarnation, Retained, Routes, Source, Target};
+use super::{Client, NaiveShard, NaiveWill, Retained, Routes, Source, Target};
 
 impl NaiveShard {
     /// The route entries that this state stands for (DESIGN section 3).
@@ -42,18 +42,12 @@ impl NaiveShard {
             records.insert(key, (record, None));
         };
         for (node, known) in &self.incarnations {
-            let NodeIncarnation {
-                incarnation,
-                down,
-                last_sequence,
-                ..
-            } = *known;
-            let answers = known.answers.clone().into();
             let record = StateRecord::Node {
-                incarnation,
-                down,
-                last_sequence,
-                answers,
+                incarnation: known.incarnation,
+                down: known.down,
+                last_sequence: known.last_sequence,
+                answers: known.answers.clone().into(),
+                earlier: [].into(),
             };
             insert(StateKey::Node(*node), record);
         }

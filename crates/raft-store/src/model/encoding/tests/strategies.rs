@@ -855,6 +855,7 @@ fn node_record() -> impl Strategy<Value = StateRecord> {
             incarnation,
             down,
             last_sequence,
+            earlier: vec![answers.clone(); usize::from(down)].into(),
             answers,
         },
     )
