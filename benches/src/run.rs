@@ -3,6 +3,7 @@
 //! Resource usage is read before the first measured message and after the last delivery, while no
 //! message is in flight, so it covers exactly the measured messages.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,14 +15,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, Role};
 use crate::error::LoadError;
-use crate::ledger::Ledger;
 use crate::pacer;
 use crate::process;
 use crate::publisher::{Publisher, PublisherPlan};
 use crate::report::{BrokerCost, Checked, Report, per, per_s};
 use crate::scrape;
 use crate::shared::{Shared, Totals};
-use crate::subscriber::Subscriber;
+use crate::subscriber::{Ledgers, Subscriber};
 use crate::template::Template;
 use crate::workload::Workload;
 
@@ -162,11 +162,18 @@ impl<'a> Run<'a> {
 async fn start(workload: &Workload, shared: &Rc<Shared>) -> Result<Clients, LoadError> {
     let run = run_name();
     let mut subscribers = Vec::new();
+    let mut groups: BTreeMap<u32, Ledgers> = BTreeMap::new();
     for index in 0..workload.subscribers {
-        let name = topic(&run, workload.topic_of(index));
+        let number = workload.topic_of(index);
+        let (name, ledgers) = if workload.shared {
+            let name = format!("$share/{run}/{}", topic(&run, number));
+            (name, Rc::clone(groups.entry(number).or_default()))
+        } else {
+            (topic(&run, number), Ledgers::default())
+        };
         let filter = TopicFilter::try_from(name.as_str());
         let filter = filter.map_err(|error| LoadError::Usage(error.to_string()))?;
-        let role = Subscriber::new(filter, workload.qos, Rc::clone(shared));
+        let role = Subscriber::new(filter, workload.qos, ledgers, Rc::clone(shared));
         let who = Who {
             id: format!("{run}-s{index}"),
             index: workload.publishers + index,
@@ -356,7 +363,9 @@ async fn finish(shared: &Shared, clients: Clients, report: &mut Report) -> Resul
         checked.late += subscriber.late;
         checked.sessions_lost += subscriber.sessions_lost;
         pauses_ns.1 = pauses_ns.1.max(subscriber.pause.worst_ns);
-        enter_losses(shared, index, &subscriber.ledgers, checked);
+        if !shared.has_groups || index < shared.topics {
+            enter_losses(shared, index, &subscriber.ledgers, checked);
+        }
     }
     report.publisher_pause_ms = per(pauses_ns.0, 1_000_000);
     report.subscriber_pause_ms = per(pauses_ns.1, 1_000_000);
@@ -370,13 +379,14 @@ fn gone(error: JoinError) -> LoadError {
     LoadError::Protocol(error.to_string())
 }
 
-fn enter_losses(shared: &Shared, subscriber: u32, ledgers: &[Ledger], checked: &mut Checked) {
+fn enter_losses(shared: &Shared, subscriber: u32, ledgers: &Ledgers, checked: &mut Checked) {
     let topics = shared.topics;
-    for (publisher, (ledger, progress)) in (0_u32..).zip(ledgers.iter().zip(&shared.progress)) {
+    let mut ledgers = ledgers.borrow_mut();
+    for (publisher, progress) in (0_u32..).zip(&shared.progress) {
         if publisher % topics != subscriber % topics {
             continue;
         }
-        let sent = progress.sent.get();
+        let (ledger, sent) = (ledgers.entry(publisher).or_default(), progress.sent.get());
         checked.lost += ledger.missing(sent);
         if let (None, Some(number)) = (&checked.first_lost, ledger.first_missing(sent)) {
             let first =

@@ -21,6 +21,8 @@ pub struct Shared {
     pub finishing: Cell<bool>,
     /// How many topics there are: clients whose index is the same modulo this belong together.
     pub topics: u32,
+    /// Whether the subscribers of a topic share its messages, in no particular order.
+    pub has_groups: bool,
     /// Per publisher.
     pub progress: Vec<Progress>,
     /// How many subscribers have their SUBACK, how many publishers their CONNACK.
@@ -82,6 +84,7 @@ impl Shared {
             recording: Cell::new(false),
             finishing: Cell::new(false),
             topics: workload.topics,
+            has_groups: workload.shared,
             progress: (0..workload.publishers).map(progress).collect(),
             ready: Cell::new(0),
             ack_latencies: RefCell::default(),

@@ -1,5 +1,7 @@
 //! The subscriber: acknowledges each delivery and checks it against earlier ones.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
@@ -14,6 +16,9 @@ use crate::ledger::{Ledger, Verdict};
 use crate::payload::Stamp;
 use crate::shared::{Pause, Shared};
 
+/// What arrived from each publisher. The members of a shared subscription have one in common.
+pub type Ledgers = Rc<RefCell<BTreeMap<u32, Ledger>>>;
+
 /// A client that subscribes to one topic.
 #[derive(Debug)]
 pub struct Subscriber {
@@ -24,7 +29,7 @@ pub struct Subscriber {
     /// Packet ids of QoS 2 messages that wait for PUBREL.
     unreleased: IdSet,
     /// Per publisher.
-    pub ledgers: Vec<Ledger>,
+    pub ledgers: Ledgers,
     /// Deliveries of messages that were delivered before.
     pub repeated: u64,
     /// Of them, those without DUP.
@@ -40,8 +45,7 @@ pub struct Subscriber {
 impl Subscriber {
     /// Before its first connection.
     #[must_use]
-    pub fn new(filter: TopicFilter, qos: Qos, shared: Rc<Shared>) -> Self {
-        let ledgers = shared.progress.iter().map(|_| Ledger::default()).collect();
+    pub fn new(filter: TopicFilter, qos: Qos, ledgers: Ledgers, shared: Rc<Shared>) -> Self {
         Self {
             filter,
             qos,
@@ -81,17 +85,20 @@ impl Subscriber {
         let stamp = Stamp::decode(&publish.payload);
         let stamp = stamp.ok_or_else(|| refused("a message that nobody sent".to_owned()))?;
         let publisher = usize::try_from(stamp.publisher).unwrap_or(usize::MAX);
-        let (Some(ledger), Some(progress)) = (
-            self.ledgers.get_mut(publisher),
-            self.shared.progress.get(publisher),
-        ) else {
+        let Some(progress) = self.shared.progress.get(publisher) else {
             return Err(refused(format!("no publisher {publisher}")));
         };
         if stamp.sequence >= progress.sent.get() {
             return Err(refused(format!("{stamp:?} was never sent")));
         }
-        match ledger.receive(stamp.sequence) {
+        let mut ledgers = self.ledgers.borrow_mut();
+        match ledgers
+            .entry(stamp.publisher)
+            .or_default()
+            .receive(stamp.sequence)
+        {
             Verdict::New => {}
+            Verdict::Late if self.shared.has_groups => {}
             Verdict::Late => self.late += 1,
             Verdict::Repeated => {
                 self.repeated += 1;

@@ -2,6 +2,7 @@
 
 mod contents;
 mod rates;
+mod shapes;
 pub mod sweep;
 
 use std::hint::black_box;
@@ -62,6 +63,8 @@ pub enum Part {
     Failover,
     /// Large messages, retained messages, and offline queues.
     Contents,
+    /// Many clients: point-to-point, fan-out and shared fan-in.
+    Shapes,
     /// Each broker at many rates, for the chart.
     Sweep,
     /// Live messages at a fixed rate; fan-in. Not in the table.
@@ -110,6 +113,9 @@ impl Suite {
         if wanted(Part::Contents) {
             suite.contents(&bench)?;
         }
+        if wanted(Part::Shapes) {
+            suite.shapes(&bench)?;
+        }
         if wanted(Part::Sweep) {
             suite.sweep(&bench)?;
         }
@@ -126,9 +132,11 @@ impl Suite {
         for _ in 0..bench.plan.rounds {
             let reference = self.measure(bench, &bench.durable("mosquitto", &mosquitto, 1))?;
             let own = self.measure(bench, &bench.durable("holdfast", &holdfast, 1))?;
+            let reference_twice =
+                self.measure(bench, &bench.durable("mosquitto", &mosquitto, 2))?;
             let twice = self.measure(bench, &bench.durable("holdfast", &holdfast, 2))?;
             against_mosquitto.push((per_message(&own), per_message(&reference)));
-            qos2.push((per_message(&twice), per_message(&own)));
+            qos2.push((per_message(&twice), per_message(&reference_twice)));
             let per_node = own.broker.map(|broker| broker.fsyncs_per_1000_acknowledged);
             fsyncs.push(per_node.unwrap_or_default().into_iter().fold(0.0, f64::max));
         }
@@ -137,8 +145,8 @@ impl Suite {
             "us",
             &against_mosquitto,
             Limits {
-                must: 3.0,
-                aim: 1.25,
+                must: 0.9,
+                aim: 0.6,
             },
         ));
         self.rows.push(Row::absolute(
@@ -151,12 +159,12 @@ impl Suite {
             },
         ));
         self.rows.push(Row::ratio(
-            "durable QoS 2: CPU per message, against durable QoS 1",
+            "durable QoS 2: CPU per message",
             "us",
             &qos2,
             Limits {
-                must: 2.5,
-                aim: 1.5,
+                must: 0.8,
+                aim: 0.6,
             },
         ));
         Ok(())

@@ -22,6 +22,8 @@ pub struct Workload {
     pub retain: bool,
     /// Whether sessions outlive their connections.
     pub persistent: bool,
+    /// Whether the subscribers of a topic form a shared subscription.
+    pub shared: bool,
     /// How many clients publish.
     pub publishers: u32,
     /// How many clients subscribe.
@@ -71,6 +73,7 @@ impl Workload {
             qos: Qos::AtLeastOnce,
             retain: false,
             persistent: false,
+            shared: false,
             publishers: 10,
             subscribers: 10,
             topics: 10,
@@ -117,9 +120,14 @@ impl Workload {
     #[must_use]
     pub fn fan_out_of(&self, index: u32) -> u64 {
         let topic = self.topic_of(index);
-        (0..self.subscribers)
+        let subscribers: u64 = (0..self.subscribers)
             .map(|subscriber| u64::from(self.topic_of(subscriber) == topic))
-            .sum()
+            .sum();
+        if self.shared {
+            subscribers.min(1)
+        } else {
+            subscribers
+        }
     }
 
     /// The time from one publication of a publisher to its next, nanoseconds; `None` at full rate.

@@ -35,6 +35,9 @@ struct Arguments {
     /// Use persistent sessions.
     #[arg(long)]
     persistent: bool,
+    /// Make the subscribers of each topic a shared subscription.
+    #[arg(long)]
+    shared: bool,
     /// Number of publishers.
     #[arg(long, default_value_t = 10)]
     publishers: u32,
@@ -104,6 +107,7 @@ impl Arguments {
             qos: Qos::try_from(self.qos).unwrap_or_default(),
             retain: self.retain,
             persistent: self.persistent,
+            shared: self.shared,
             publishers: self.publishers,
             subscribers: self.subscribers,
             topics: self.topics,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use codec::{Publish, RetainHandling};
 
@@ -51,7 +52,7 @@ pub(super) async fn sessions(trial: &Trial<'_>, measured: &mut Measured) -> Resu
     let stored = Stored {
         noun: "session",
         count,
-        each_bytes: Target::Must(2_000.0),
+        each_bytes: Target::Must(1_800.0),
         settled_mb: Target::None,
     };
     stored.measure(&mut cluster, &before, measured).await?;
@@ -95,6 +96,10 @@ pub(super) async fn retained(trial: &Trial<'_>, measured: &mut Measured) -> Resu
         read_group(&endpoints, group, size(group)).await
     })
     .await?;
+    let started = Instant::now();
+    read_all(&endpoints, count).await?;
+    let replay_s = started.elapsed().as_secs_f64();
+    measured.report("Replay to one subscriber", replay_s, Unit::Seconds);
     let peak = cluster.peak()?.largest() / MB;
     measured.report("Peak memory, including reading all", peak, Unit::Megabytes);
     Ok(())
@@ -148,6 +153,16 @@ async fn publish_group(endpoints: &[SocketAddr], group: u32, size: u32) -> Resul
     });
     let messages: Vec<Publish> = messages.collect::<Result<_, LoadError>>()?;
     client.publish(WINDOW, messages.into_iter()).await.result?;
+    client.disconnect().await
+}
+
+/// Receives all `count` retained messages with one subscription.
+async fn read_all(endpoints: &[SocketAddr], count: u32) -> Result<(), LoadError> {
+    let mut client = Client::connect(endpoints, 0, &transient("reader")?).await?;
+    client.subscribe(&["state/#"], RetainHandling::Send).await?;
+    for _ in 0..count {
+        client.take().await?;
+    }
     client.disconnect().await
 }
 

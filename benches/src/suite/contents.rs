@@ -39,7 +39,7 @@ impl Suite {
             pairs.collect::<Vec<_>>()
         };
         let (large, large_ms) = (both(|of| of.large_cpu_us), own(|of| of.large_ms));
-        let (retained, queued) = (own(|of| of.retained_us), both(|of| of.filling_cpu_us));
+        let (retained, queued) = (both(|of| of.retained_us), both(|of| of.filling_cpu_us));
         self.rows.push(Row::ratio(
             "durable QoS 1, 4 KiB, full rate: CPU per message",
             "us",
@@ -58,13 +58,13 @@ impl Suite {
                 aim: 20.0,
             },
         ));
-        self.rows.push(Row::absolute(
+        self.rows.push(Row::ratio(
             "retained QoS 1 over one connection, window 20: time per message",
             "us",
             &retained,
             Limits {
-                must: 50.0,
-                aim: 20.0,
+                must: 2.0,
+                aim: 1.0,
             },
         ));
         self.rows.push(Row::ratio(

@@ -28,6 +28,10 @@ const LOW: Limits = Limits {
     must: 0.5,
     aim: 0.25,
 };
+const TWO_NODES: Limits = Limits {
+    must: 0.55,
+    aim: 0.25,
+};
 const IDLE: Limits = Limits {
     must: 5.0,
     aim: 2.0,
@@ -54,7 +58,7 @@ impl Suite {
         rustix::fs::sync();
         let mut rounds = Vec::new();
         let mut qos2 = Vec::new();
-        let mut idle = Vec::new();
+        let (mut idle, mut two_nodes) = (Vec::new(), Vec::new());
         for round in 0..bench.plan.rounds {
             let dir = directories.join(round.to_string());
             let holdfast = Brokers::holdfast(&bench.plan.binary, &dir.join("holdfast"), 3)?;
@@ -66,11 +70,16 @@ impl Suite {
             };
             let exactly_once = self.measure(bench, &exactly_once)?;
             qos2.push((p99_ms(&exactly_once), own.last().map_or(f64::NAN, p99_ms)));
+            let own_two = self.on_two_nodes(bench, "holdfast", &holdfast, bench.plan.version)?;
             drop(holdfast);
             let nats = Brokers::nats(&dir.join("nats"), 3)?;
             rounds.push((
                 own,
                 self.at_rates(bench, "nats", &nats, ProtocolVersion::V311)?,
+            ));
+            two_nodes.push((
+                own_two,
+                self.on_two_nodes(bench, "nats", &nats, ProtocolVersion::V311)?,
             ));
         }
         let compare = |of: fn(&Report) -> f64, index: usize| {
@@ -83,6 +92,9 @@ impl Suite {
             let cpu = compare(per_message, index);
             self.rows.push(Row::ratio(&workload, "us", &cpu, limits));
         }
+        let workload = "the same, publishers on one node and subscribers on another";
+        self.rows
+            .push(Row::ratio(workload, "us", &two_nodes, TWO_NODES));
         let latency = compare(p99_ms, RATES.len() - 1);
         self.rows.push(Row::ratio(
             "durable QoS 1 at 1000 msg/s: p99 from publisher to subscriber, against NATS",
@@ -105,6 +117,25 @@ impl Suite {
         let workload = "three idle nodes: total CPU, as a share of one core";
         self.rows.push(Row::absolute(workload, "%", &idle, IDLE));
         Ok(())
+    }
+
+    /// Returns the CPU time per message, with all publishers on one node and all subscribers on another.
+    fn on_two_nodes(
+        &mut self,
+        bench: &Bench<'_>,
+        who: &str,
+        brokers: &Brokers,
+        version: ProtocolVersion,
+    ) -> Result<f64, LoadError> {
+        let mut workload = Workload {
+            name: format!("{who}, durable QoS 1, 1000 msg/s, two nodes"),
+            version,
+            rate_per_s: Some(1_000.0),
+            ..bench.durable(who, brokers, 1)
+        };
+        workload.publish_to.truncate(1);
+        workload.subscribe_to.truncate(1);
+        Ok(per_message(&self.measure(bench, &workload)?))
     }
 
     fn at_rates(

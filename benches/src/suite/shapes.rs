@@ -1,0 +1,112 @@
+//! The three shapes of the Open MQTT Benchmark Suite, scaled to two cores, with persistent sessions.
+
+use super::{Bench, Suite, p99_ms, per_delivery};
+use crate::broker::Brokers;
+use crate::error::LoadError;
+use crate::payload::STAMP_BYTES;
+use crate::table::{Limits, Row};
+use crate::workload::Workload;
+
+/// Many clients, each of which publishes rarely.
+struct Shape {
+    name: &'static str,
+    publishers: u32,
+    subscribers: u32,
+    topics: u32,
+    shared: bool,
+    rate_per_s: f64,
+    /// CPU per delivery, against Mosquitto.
+    cpu: Limits,
+    p99_ms: Limits,
+}
+
+const SHAPES: [Shape; 3] = [
+    Shape {
+        name: "point-to-point, 5,000 pairs at 1 msg/s",
+        publishers: 5_000,
+        subscribers: 5_000,
+        topics: 5_000,
+        shared: false,
+        rate_per_s: 5_000.0,
+        cpu: Limits {
+            must: 3.0,
+            aim: 2.0,
+        },
+        p99_ms: Limits {
+            must: 15.0,
+            aim: 5.0,
+        },
+    },
+    Shape {
+        name: "fan-out, 5 publishers at 2 msg/s to 1,000 subscribers",
+        publishers: 5,
+        subscribers: 1_000,
+        topics: 1,
+        shared: false,
+        rate_per_s: 10.0,
+        cpu: Limits {
+            must: 3.0,
+            aim: 2.0,
+        },
+        p99_ms: Limits {
+            must: 50.0,
+            aim: 20.0,
+        },
+    },
+    Shape {
+        name: "shared fan-in, 5,000 publishers at 1 msg/s to 50 members",
+        publishers: 5_000,
+        subscribers: 50,
+        topics: 1,
+        shared: true,
+        rate_per_s: 5_000.0,
+        cpu: Limits {
+            must: 3.0,
+            aim: 2.0,
+        },
+        p99_ms: Limits {
+            must: 15.0,
+            aim: 5.0,
+        },
+    },
+];
+
+impl Shape {
+    fn workload(&self, bench: &Bench<'_>, who: &str, brokers: &Brokers) -> Workload {
+        Workload {
+            name: format!("{who}, {}", self.name),
+            publishers: self.publishers,
+            subscribers: self.subscribers,
+            topics: self.topics,
+            shared: self.shared,
+            rate_per_s: Some(self.rate_per_s),
+            payload_bytes: STAMP_BYTES,
+            ..bench.durable(who, brokers, 1)
+        }
+    }
+}
+
+impl Suite {
+    /// Each run has new brokers, so that it finds no sessions of an earlier one.
+    pub(super) fn shapes(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
+        for shape in &SHAPES {
+            let (mut cpu, mut latency) = (Vec::new(), Vec::new());
+            for _ in 0..bench.plan.rounds {
+                let mosquitto = bench.mosquitto()?;
+                let reference =
+                    self.measure(bench, &shape.workload(bench, "mosquitto", &mosquitto))?;
+                drop(mosquitto);
+                let holdfast = bench.holdfast(3)?;
+                let own = self.measure(bench, &shape.workload(bench, "holdfast", &holdfast))?;
+                cpu.push((per_delivery(&own), per_delivery(&reference)));
+                latency.push(p99_ms(&own));
+            }
+            let name = format!("{}: CPU per delivery", shape.name);
+            self.rows.push(Row::ratio(&name, "us", &cpu, shape.cpu));
+            let name = format!("{}: p99 from publisher to subscriber", shape.name);
+            self.rows
+                .push(Row::absolute(&name, "ms", &latency, shape.p99_ms));
+        }
+        Ok(())
+    }
+}
