@@ -20,14 +20,19 @@
 mod chart;
 mod compose;
 mod containers;
+#[path = "../process/damage.rs"]
+mod damage;
 mod engine;
 mod files;
+mod incidents;
 mod kubernetes;
 mod manual;
 mod metrics;
 mod monitoring;
 mod packages;
 mod pages;
+mod prometheus;
 mod sandbox;
 mod systemd;
 mod tools;
+mod tutorial;

@@ -1,15 +1,15 @@
 //! Prometheus: its configuration, its rules, a real scrape; and the Grafana dashboard.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos};
 use tempfile::TempDir;
-use testkit::ports::Port;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, http, skip, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, skip, wait_until};
 
 use crate::metrics::{AWAITED, documented};
+use crate::prometheus::Prometheus;
 use crate::tools::{checkout, installed, printed, python, read, run, succeeded};
 
 /// For a start of Prometheus and two scrapes on a busy machine.
@@ -32,7 +32,7 @@ fn promtool_takes_configuration_and_rules() {
 }
 
 /// How a rule begins in rules.yml, and a case in rules_test.yml.
-const RULE: &str = "      - alert: ";
+pub(crate) const RULE: &str = "      - alert: ";
 const CASE: &str = "  - name: ";
 
 #[test]
@@ -101,73 +101,6 @@ fn the_dashboard_is_one_for_grafana() {
     );
 }
 
-/// A Prometheus that ends with the test.
-struct Prometheus {
-    process: std::process::Child,
-    port: Port,
-    _directory: TempDir,
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
-    }
-}
-
-impl Prometheus {
-    /// Our configuration, but for the addresses and the pace.
-    fn start(program: &Path, cluster: &Cluster) -> Self {
-        let directory = TempDir::new().expect("a temporary directory");
-        let mut text = read("deploy/prometheus/prometheus.yml");
-        for id in cluster.ids() {
-            let name = format!("\"holdfast-{id}:8080\"");
-            assert!(text.contains(&name), "{name} is no target");
-            text = text.replace(&name, &format!("\"{}\"", cluster.admin(id)));
-        }
-        let text = text.replace(": 15s", ": 1s");
-        let file = directory.path().join("prometheus.yml");
-        std::fs::write(&file, text).expect("it is writable");
-        std::fs::write(
-            directory.path().join("rules.yml"),
-            read("deploy/prometheus/rules.yml"),
-        )
-        .expect("writable");
-        let port = Port::reserve();
-        let mut command = Command::new(program);
-        command
-            .arg(format!("--config.file={}", file.display()))
-            .arg(format!(
-                "--storage.tsdb.path={}",
-                directory.path().join("data").display()
-            ))
-            .arg(format!("--web.listen-address={}", port.address()))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let process = command.spawn().expect("Prometheus starts");
-        Self {
-            process,
-            port,
-            _directory: directory,
-        }
-    }
-
-    async fn get(&self, path: &str) -> String {
-        let answer = http::get(self.port.address(), path).await;
-        answer.map(|(_, body)| body).unwrap_or_default()
-    }
-
-    /// The value of a query that has one.
-    async fn value(&self, query: &str) -> Option<f64> {
-        let answer = self.get(&format!("/api/v1/query?query={query}")).await;
-        let answer: serde_json::Value = serde_json::from_str(&answer).ok()?;
-        answer["data"]["result"][0]["value"][1]
-            .as_str()?
-            .parse()
-            .ok()
-    }
-}
-
 #[tokio::test]
 async fn prometheus_scrapes_a_cluster() {
     let name = "prometheus_scrapes_a_cluster";
@@ -176,7 +109,8 @@ async fn prometheus_scrapes_a_cluster() {
     };
     let cluster = Cluster::start(name, ClusterOptions::sharded()).await;
     traffic(&cluster).await;
-    let prometheus = Prometheus::start(&program, &cluster);
+    let targets = [1, 2, 3].map(|id| cluster.admin(id).to_string());
+    let prometheus = Prometheus::start(&program, &targets, str::to_owned, str::to_owned);
     wait_until("three nodes are scraped", SCRAPED_WITHIN, async || {
         prometheus.value("sum(up)").await == Some(3.0)
     })

@@ -1,13 +1,44 @@
 //! Locates the checkout and external tools, and runs the tools.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Child, Command, Output};
 
 use tokio::sync::RwLock;
 
 /// Tests that run containers share the machine; one that measures time takes it exclusively.
 pub(crate) static MACHINE: RwLock<()> = RwLock::const_new(());
+
+/// A server that is killed on drop. A failed test prints the end of its log.
+pub(crate) struct Daemon {
+    process: Child,
+    log: PathBuf,
+}
+
+impl Daemon {
+    pub(crate) fn start(command: &mut Command, log: &Path) -> Self {
+        let file = File::create(log).unwrap();
+        command.stdout(file.try_clone().unwrap()).stderr(file);
+        Self {
+            process: command.spawn().unwrap(),
+            log: log.to_owned(),
+        }
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        drop(self.process.kill());
+        drop(self.process.wait());
+        if std::thread::panicking() {
+            let text = std::fs::read_to_string(&self.log).unwrap_or_default();
+            let lines: Vec<&str> = text.lines().collect();
+            let end = lines[lines.len().saturating_sub(20)..].join("\n");
+            println!("{}:\n{end}", self.log.display());
+        }
+    }
+}
 
 /// The binary under test.
 pub(crate) fn binary() -> PathBuf {

@@ -19,6 +19,7 @@ mod access;
 mod admin;
 mod cli;
 mod cluster;
+mod damage;
 mod failover;
 mod harness;
 mod migration;

@@ -1,30 +1,14 @@
 //! Comparison of the replicas' data.
 
-use std::path::Path;
-
 use codec::{ProtocolVersion, Qos};
 use testkit::{Cluster, wait_until};
 
 use crate::cli::commands::{ask, ask_json, run};
+use crate::damage::damage;
 use crate::harness::exchange::Sent;
 use crate::harness::scene::{publisher, sharded};
 
 const IN_TIME: std::time::Duration = std::time::Duration::from_secs(60);
-
-/// Changes a stored message, as a bad disk or memory may.
-fn damage(data_dir: &Path) {
-    let database = rocksdb::DB::open_default(data_dir.join("state")).unwrap();
-    let rows = database.iterator(rocksdb::IteratorMode::Start);
-    let found = rows.map(Result::unwrap).find_map(|(key, value)| {
-        let at = value.windows(5).position(|bytes| bytes == b"right")?;
-        let mut wrong = value.to_vec();
-        wrong[at..at + 5].copy_from_slice(b"wrong");
-        Some((key, wrong))
-    });
-    let (key, wrong) = found.expect("the message is stored");
-    database.put(key, wrong).unwrap();
-    database.flush().unwrap();
-}
 
 #[tokio::test]
 async fn a_copy_that_differs_is_found_and_named() {
