@@ -1895,7 +1895,7 @@ paths:
       operationId: tailTopics
       tags: [events]
       summary: Stream the messages on a topic filter
-      description: Sends server-sent events named `message`, whose data has `at`, `topic`, `retain`, `payload_bytes` and `preview`, the first 1 KiB as text. A slow reader loses messages. Requires the `operator` role.
+      description: Sends server-sent events named `message`, whose data has `at`, `topic`, `retain`, `payload_bytes`, `preview` (the first 1 KiB as text) and `missed` (the messages skipped before it, because the reader was slow). Requires the `operator` role.
       requestBody:
         required: true
         content:
@@ -1977,7 +1977,7 @@ paths:
                 target:
                   type: string
                   description: '`client:ID`, `user:NAME` or `net:NETWORK`.'
-                  pattern: ^(client|user):banned-[a-z]{1,8}$
+                  pattern: '^((client|user):.+|net:[0-9A-Fa-f:./]+)$'
                 reason:
                   type: [string, 'null']
                   maxLength: 256
@@ -2023,7 +2023,7 @@ paths:
           required: true
           schema:
             type: string
-            pattern: ^(client|user):banned-[a-z]{1,8}$
+            pattern: '^((client|user):.+|net:[0-9A-Fa-f:./]+)$'
       responses:
         '200':
           description: The ban is removed on every node.
@@ -3822,7 +3822,7 @@ components:
           type: integer
         action:
           type: string
-          enum: [connect, publish, subscribe]
+          enum: [connect, publish, subscribe, packet]
         client_id:
           type: [string, 'null']
         user:

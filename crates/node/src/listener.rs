@@ -186,9 +186,10 @@ fn refuse(origin: &Origin, refusal: Refusal) {
     let (address, listener) = (origin.address, &origin.listener);
     if error.kind() == std::io::ErrorKind::InvalidData {
         tracing::info!(listener = %listener, %address, reason, %error, "connection refused");
-        refusals::record(connection::rejected_connection(origin, cause), || {
-            Some(error.to_string())
-        });
+        refusals::record(
+            connection::rejected_connection(origin, cause),
+            Some(&error.to_string()),
+        );
     } else {
         // The client disconnected, as port scanners and load balancer health checks do.
         tracing::debug!(listener = %listener, %address, reason, %error, "connection closed during the handshake");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos, ReasonCode};
 use serde_json::{Value, json};
-use testkit::{Client, Cluster, ConnectOptions, let_pass, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::task::JoinSet;
 
@@ -148,6 +148,12 @@ async fn refusals_name_the_rule_or_the_ban_that_decided() {
     .await;
     client.expect_closed(IN_TIME).await;
     assert!(!is_admitted(&cluster, 3, &meter).await);
+    let shortened = command(&cluster, 1, "bans add client:meter --for 1s").await;
+    assert!(
+        shortened.error.contains("already banned for longer"),
+        "{}",
+        shortened.error
+    );
     let found = ask_json(
         cluster.admin(1),
         &["refusals", "--client", "met*", "--address", "127.0.0.0/8"],
@@ -190,6 +196,89 @@ async fn refusals_name_the_rule_or_the_ban_that_decided() {
         ask_json(cluster.admin(1), &["bans", "list"]).await["bans"],
         json!([])
     );
+}
+
+#[tokio::test]
+async fn refusals_include_limits_invalid_packets_and_every_deciding_rule() {
+    let name = "refusals_include_limits_invalid_packets_and_every_deciding_rule";
+    let options = ClusterOptions {
+        limits: "queue_max_messages = 1\nqueue_overflow = \"reject\"\n[mqtt]\nsubscriptions_max = 1\nmax_packet_size = 2000",
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let rules = [rule("all", "deny", "secret/#"), rule("all", "allow", "+/x")];
+    store_rules(cluster.admin(1), &rules).await;
+    let mut offline = connected(&cluster, 1, &ConnectOptions::persistent("offline", V5)).await;
+    offline.subscribe("full/x", Qos::AtLeastOnce).await;
+    offline.disconnect().await;
+    let mut client = connected(&cluster, 2, &ConnectOptions::persistent("meter", V5)).await;
+    client.subscribe("first/x", Qos::AtMostOnce).await;
+    for topic in ["secret/x", "typo", "full/x", "full/x"] {
+        client.publish_qos1(1, topic, "").await;
+    }
+    client.send_subscribe("second/x", Qos::AtMostOnce).await;
+    client.ping_barrier().await;
+    let large = Sent::new("large/x", "x".repeat(3_000), Qos::AtLeastOnce);
+    client.send(&large.packet(1, false)).await;
+    client.expect_closed(IN_TIME).await;
+    wait_until("the packet is listed", IN_TIME, async || {
+        command(&cluster, 1, "refusals")
+            .await
+            .out
+            .contains("packet")
+    })
+    .await;
+    let found = command(&cluster, 1, "refusals --client meter").await.out;
+    for text in [
+        "secret/#",
+        "no ACL rule allows it",
+        "queue_full",
+        "subscriptions_max",
+    ] {
+        assert!(found.contains(text), "no {text}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn an_unread_tail_costs_no_message_and_reports_its_end() {
+    let name = "an_unread_tail_costs_no_message_and_reports_its_end";
+    let options = ClusterOptions {
+        limits: "buffers_max_bytes = \"8MiB\"",
+        ..options()
+    };
+    let mut cluster = Cluster::start(name, options).await;
+    let admin = format!("http://{}", cluster.admin(1));
+    let mut tail = holdfast(&["topics", "tail", "flood", "--url", &admin]);
+    tail.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let tail = tail.kill_on_drop(true).spawn().unwrap();
+    wait_until("the tail has subscribed", IN_TIME, async || {
+        command(&cluster, 1, "topics match flood")
+            .await
+            .out
+            .contains("$admin/tail")
+    })
+    .await;
+    let mut client = publisher(&cluster, 1, "healthy", V5).await;
+    client.subscribe("flood", Qos::AtMostOnce).await;
+    let message = Sent::new("flood", "x".repeat(5_000), Qos::AtMostOnce).packet(1, false);
+    for _ in 0..1_000 {
+        for _ in 0..20 {
+            client.send(&message).await;
+        }
+        for _ in 0..20 {
+            client.take_message().await;
+        }
+    }
+    let label = ("reason", "buffers_full");
+    assert!(
+        cluster
+            .metric(1, "holdfast_messages_dropped_total", label)
+            .await
+            < 0.5
+    );
+    cluster.terminate(1);
+    let output = tokio::time::timeout(IN_TIME, tail.wait_with_output()).await;
+    assert!(!output.unwrap().unwrap().status.success());
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ use crate::access::cluster_bans::{self, Target, Terms};
 use crate::api::bans::{Ban, BanPage, BanRemoved, NewBan};
 use crate::api::users::Caller;
 use crate::base::timestamp::{millis, rfc_3339};
+use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 
 /// The cluster version from which every node enforces the bans.
@@ -47,7 +48,7 @@ pub(super) async fn list(
     })
 }
 
-/// Handles `POST /bans`: adds or replaces a ban, and returns once every node enforces it.
+/// Handles `POST /bans`: adds or extends a ban, and returns once every node enforces it.
 pub(super) async fn add(
     State(state): State<Arc<AdminState>>,
     Extension(caller): Extension<Caller>,
@@ -80,6 +81,13 @@ pub(super) async fn add(
     };
     let value = Bytes::from(serde_json::to_vec(&terms).map_err(|_json| Problem::internal())?);
     let add = |settings: &Settings| {
+        // Otherwise, an operator could lift a ban, which needs the role `admin`.
+        let end = |terms: &Terms| terms.expires_ms.unwrap_or(u64::MAX);
+        let existing = cluster_bans::find(settings, [target.clone()].into_iter());
+        if existing.is_some_and(|(_, existing)| end(&existing) > end(&terms)) {
+            let target = target.to_string();
+            return Err(ChangeError::LongerBan { target });
+        }
         let expired = cluster_bans::starting_at(settings, "").filter(|(_, it)| !it.is_in_force());
         let mut wanted: Wanted = expired
             .map(|(target, _)| (target.setting(), None))

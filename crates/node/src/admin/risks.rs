@@ -56,6 +56,10 @@ pub(super) fn shared_settings(broker: &Broker) -> BTreeMap<String, String> {
             "limits.retained_max_bytes",
             limits.retained_max_bytes.to_string(),
         ),
+        (
+            "sys_topics.presence",
+            config.sys_topics.presence.to_string(),
+        ),
     ];
     settings
         .map(|(name, value)| (name.to_owned(), value))

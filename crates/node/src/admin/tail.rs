@@ -10,6 +10,7 @@ use codec::{Publish, TopicFilter};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use tokio::sync::mpsc;
 
 use super::problem::Problem;
 use super::request::{Json, NoParams, Params};
@@ -20,6 +21,8 @@ use crate::cluster::broker::Broker;
 
 /// The size of the part of a payload that is shown.
 const PREVIEW_BYTES_MAX: usize = 1_024;
+/// The number of previews that wait for a slow reader.
+const UNREAD_MAX: usize = 1_024;
 
 /// Subscribes to a filter at QoS 0 until the stream is dropped. `None` if the node does not allow it.
 pub(crate) type Subscriber =
@@ -49,17 +52,35 @@ pub(super) async fn tail(
     let messages = messages.ok_or_else(|| {
         Problem::unavailable("this node rejected the subscription: see `holdfast refusals`")
     })?;
-    let events = messages.map(move |publish| {
-        let _held = &permit;
-        to_event(&publish)
+    let (sender, mut receiver) = mpsc::channel(UNREAD_MAX);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = sender.closed() => {}
+            () = forward(messages, &sender) => {}
+        }
+        drop(permit);
     });
+    let events = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
     Ok(events::respond(
         events.take_until(state.stop.clone().cancelled_owned()),
     ))
 }
 
-fn to_event(publish: &Publish) -> Event {
+/// Reads the subscription at its own pace, and drops what the reader has no room for. A slow reader
+/// therefore uses none of the buffers that the node's clients share.
+async fn forward(mut messages: BoxStream<'static, Publish>, sender: &mpsc::Sender<Event>) {
+    let mut missed = 0_u64;
+    while let Some(publish) = messages.next().await {
+        match sender.try_reserve() {
+            Ok(place) => place.send(to_event(&publish, std::mem::take(&mut missed))),
+            Err(_full) => missed = missed.saturating_add(1),
+        }
+    }
+}
+
+fn to_event(publish: &Publish, missed: u64) -> Event {
     let message = TailedMessage {
+        missed,
         at: rfc_3339_millis(SystemTime::now()),
         topic: publish
             .topic

@@ -75,7 +75,7 @@ pub(crate) struct Refusals {
     pub(crate) incomplete: Vec<u16>,
 }
 
-/// The rejections of one client on one node that have the same action and reason.
+/// The rejections of one client on one node that have the same action, reason and detail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Refusal {
@@ -106,6 +106,8 @@ pub(crate) enum RefusedAction {
     Connect,
     Publish,
     Subscribe,
+    /// A packet that is invalid or too large, which ends the connection.
+    Packet,
     /// A value from a later release.
     #[serde(untagged)]
     Unknown(String),
@@ -117,6 +119,7 @@ impl fmt::Display for RefusedAction {
             Self::Connect => "connect",
             Self::Publish => "publish",
             Self::Subscribe => "subscribe",
+            Self::Packet => "packet",
             Self::Unknown(value) => value,
         })
     }
@@ -161,4 +164,6 @@ pub(crate) struct TailedMessage {
     pub(crate) retain: bool,
     pub(crate) payload_bytes: usize,
     pub(crate) preview: String,
+    /// The messages before this one that were dropped because the reader was slow.
+    pub(crate) missed: u64,
 }

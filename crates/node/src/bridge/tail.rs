@@ -1,5 +1,5 @@
 //! A temporary subscription in this cluster, for the admin API. It connects as a bridge does, so it needs
-//! no credentials. It is an ordinary QoS 0 subscriber, which loses messages if it is slow.
+//! no credentials. It is an ordinary QoS 0 subscriber, so its stream must be read without delay.
 
 use std::sync::Arc;
 

@@ -195,6 +195,6 @@ fn listing<T>(
 fn warnings(incomplete: &[u16]) -> String {
     let lines = incomplete
         .iter()
-        .map(|node| format!("\nwarning: node {node} did not respond"));
+        .map(|node| format!("\nwarning: node {node} did not respond, or runs an earlier release"));
     lines.collect()
 }

@@ -294,7 +294,14 @@ impl Response {
             Some(problem) if problem.code == Some(ProblemCode::NoQuorum) => {
                 CliError::NoQuorum(Rejection { status, problem })
             }
-            Some(problem) => CliError::Rejected(Rejection { status, problem }),
+            Some(mut problem) => {
+                if problem.detail == "route not found" {
+                    problem
+                        .detail
+                        .push_str(": the node may run an earlier release than this command");
+                }
+                CliError::Rejected(Rejection { status, problem })
+            }
             None => CliError::UnexpectedStatus {
                 url: self.url,
                 status,

@@ -117,8 +117,17 @@ fn tail(api: &Api, filter: &str, format: OutputFormat) -> Result<(), CliError> {
             return Ok(());
         };
         let TailedMessage {
-            at, topic, preview, ..
+            at,
+            topic,
+            preview,
+            missed,
+            ..
         } = serde_json::from_str(data)?;
+        if missed > 0 {
+            print_diagnostic(&format!(
+                "warning: skipped {missed} messages, because the output was read too slowly"
+            ));
+        }
         match format {
             OutputFormat::Text => print_line(&printable(&format!("{at} {topic} {preview}"))),
             OutputFormat::Json => {
@@ -126,5 +135,12 @@ fn tail(api: &Api, filter: &str, format: OutputFormat) -> Result<(), CliError> {
             }
         }
         Ok(())
+    })?;
+    Err(CliError::Io {
+        action: "follow",
+        target: filter.to_owned(),
+        source: std::io::Error::other(
+            "the node is stopping or has lost its quorum; use another node",
+        ),
     })
 }

@@ -72,6 +72,9 @@ pub(crate) enum ChangeError {
     /// The change would exceed the maximum number of bans.
     #[error("the cluster can store at most {max} bans: remove some, or use auth.ban_file")]
     TooManyBans { max: usize },
+    /// The new ban would end before the existing one.
+    #[error("{target:?} is already banned for longer: to shorten the ban, remove it first")]
+    LongerBan { target: String },
     /// The change would exceed the maximum number of traces.
     #[error("the cluster can store at most {max} traces: stop some first")]
     TooManyTraces { max: usize },
@@ -149,6 +152,7 @@ impl ChangeError {
             | Self::RulesChanged
             | Self::TooManyUsers { .. }
             | Self::TooManyBans { .. }
+            | Self::LongerBan { .. }
             | Self::TooManyTraces { .. }
             | Self::VersionTooLow { .. }
             | Self::OutdatedMembers { .. }

@@ -17,7 +17,7 @@ use crate::connection::enhanced_auth::Identity;
 use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::incarnation::{LocalIncarnation, fence};
 use crate::delivery::waiter::CommandWaiter;
-use crate::metrics::causes::LossCause;
+use crate::metrics::causes::{LossCause, Row};
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
 use crate::metrics::refusals::{self, Rejection};
@@ -126,23 +126,30 @@ impl Client {
             publish: is_publish,
             subscribe: !is_publish,
         };
+        let subject = self.principal.subject(client_id);
+        let rule = (reason == LossCause::Acl)
+            .then(|| self.policy.acl.explain_denial(subject, actions, topic));
+        self.record_rejection(action, Some(topic), reason.row(), rule.as_deref());
+    }
+
+    /// Records any rejection for `holdfast refusals`.
+    pub(super) fn record_rejection(
+        &self,
+        action: RefusedAction,
+        topic: Option<&str>,
+        cause: Row,
+        detail: Option<&str>,
+    ) {
         let rejection = Rejection {
             action,
-            client_id: Some(client_id),
+            client_id: Some(self.client_id.as_str()),
             user: self.principal.user(),
             address: self.origin.address.ip(),
             listener: &self.origin.listener,
-            topic: Some(topic),
-            cause: reason.row(),
+            topic,
+            cause,
         };
-        refusals::record(rejection, || {
-            let explain = || {
-                self.policy
-                    .acl
-                    .explain_denial(self.principal.subject(client_id), actions, topic)
-            };
-            (reason == LossCause::Acl).then(explain)
-        });
+        refusals::record(rejection, detail);
     }
 
     /// Records that a message for this client was dropped.

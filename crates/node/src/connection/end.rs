@@ -3,6 +3,7 @@
 use codec::{DecodeError, Disconnect, ProtocolVersion, ReasonCode, Utf8};
 use raft_store::{CloseReason, Ending};
 
+use crate::api::activity::RefusedAction;
 use crate::api::events::Event;
 use crate::cluster::broker::Broker;
 use crate::connection::Connection;
@@ -163,6 +164,12 @@ impl End {
             } => {
                 tracing::warn!(client_id, %address, ?reason_code, rule, "protocol violation");
                 count::violation(*reason_code);
+                client.record_rejection(
+                    RefusedAction::Packet,
+                    None,
+                    self.cause().row(),
+                    Some(rule),
+                );
             }
             Self::Closed { .. } | Self::Revoked(_) => {
                 let reason_code = self.reason_code().unwrap_or(ReasonCode::UnspecifiedError);

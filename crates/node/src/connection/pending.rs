@@ -7,6 +7,7 @@ use raft_store::Refusal;
 use session::Input;
 use tokio::time::Instant;
 
+use crate::api::activity::RefusedAction;
 use crate::base::clock;
 use crate::config::Config;
 use crate::connection::Connection;
@@ -338,6 +339,11 @@ impl Connection {
                 Qos::AtMostOnce | Qos::AtLeastOnce => Packet::Puback(ack),
             };
             if let Some(cause) = publish.refused {
+                // Other causes are known on arrival, and were recorded with the topic.
+                if cause == LossCause::QueueFull {
+                    self.client
+                        .record_rejection(RefusedAction::Publish, None, cause.row(), None);
+                }
                 let text = cause.row().text;
                 self.client
                     .recipient()

@@ -8,11 +8,33 @@ use crate::connection::Connection;
 use crate::connection::login;
 use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
-use crate::metrics::causes::RejectCause;
+use crate::metrics::causes::{RejectCause, Row};
 use crate::metrics::count;
 use crate::metrics::refusals::{self, Rejection};
 use crate::transport::Origin;
 use crate::transport::WireProtocol;
+
+/// The reasons to reject a Topic Filter, other than ACL rules and its size.
+pub(super) const NO_SHARED: Row = Row {
+    label: "unsupported",
+    reason_code: ReasonCode::SharedSubscriptionsNotSupported,
+    text: "mqtt.shared_subscriptions is off",
+};
+pub(super) const NO_WILDCARDS: Row = Row {
+    label: "unsupported",
+    reason_code: ReasonCode::WildcardSubscriptionsNotSupported,
+    text: "mqtt.wildcard_subscriptions is off",
+};
+pub(super) const NO_RESOURCES: Row = Row {
+    label: "overload",
+    reason_code: ReasonCode::QuotaExceeded,
+    text: "the cluster is short of memory or disk space",
+};
+pub(super) const TOO_MANY: Row = Row {
+    label: "subscriptions_max",
+    reason_code: ReasonCode::QuotaExceeded,
+    text: "the session has mqtt.subscriptions_max subscriptions",
+};
 
 /// Rejects a CONNECT and closes the socket. Always returns `None`.
 pub(super) async fn refuse(
@@ -33,12 +55,17 @@ pub(super) async fn refuse(
         tracing::info!(client_id, user, %address, ?reason_code, cause, "CONNECT rejected");
     }
     count::connection_rejected(&origin.listener, refused.cause);
+    let will_topic = connect
+        .will
+        .as_ref()
+        .map(|will| will.message.topic.as_str());
     let rejection = Rejection {
         client_id: Some(client_id),
         user,
+        topic: will_topic.filter(|_| refused.cause == RejectCause::Acl),
         ..rejected_connection(origin, refused.cause)
     };
-    refusals::record(rejection, || None);
+    refusals::record(rejection, None);
     if let Some(code) = refused.code(connect.version) {
         let connack = Packet::Connack(Box::new(Connack::refusal(code)));
         Recipient::of(connect).send_with_reason(&mut wire, connack, row.text);
@@ -90,9 +117,10 @@ pub(super) async fn refuse_malformed(mut wire: Wire, origin: &Origin, error: &De
     );
     count::connection_rejected(&origin.listener, RejectCause::Protocol);
     count::violation(reason_code);
-    refusals::record(rejected_connection(origin, RejectCause::Protocol), || {
-        Some(rule)
-    });
+    refusals::record(
+        rejected_connection(origin, RejectCause::Protocol),
+        Some(&rule),
+    );
     let code = match (version, error) {
         (Some(ProtocolVersion::V5), _) => Some((ProtocolVersion::V5, reason_code)),
         // Bridges of older versions set the highest bit.

@@ -20,10 +20,11 @@ use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::reason_string;
+use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY};
 use crate::connection::retained::FilterRead;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
-use crate::metrics::causes::LossCause;
+use crate::metrics::causes::{LossCause, Row};
 use crate::metrics::count::{self, AclAction};
 
 mod pending;
@@ -174,22 +175,29 @@ impl Connection {
         wanted: &codec::Subscription,
         quota: &mut SubscriptionQuota,
     ) -> ReasonCode {
-        let config = &self.broker.config.mqtt;
-        if wanted.filter.is_shared() && !config.shared_subscriptions {
-            return ReasonCode::SharedSubscriptionsNotSupported;
+        let (config, filter) = (&self.broker.config.mqtt, &wanted.filter);
+        if filter.is_shared() && !config.shared_subscriptions {
+            return self.reject_filter(filter, NO_SHARED);
         }
-        if wanted.filter.has_wildcards() && !config.wildcard_subscriptions {
-            return ReasonCode::WildcardSubscriptionsNotSupported;
+        if filter.has_wildcards() && !config.wildcard_subscriptions {
+            return self.reject_filter(filter, NO_WILDCARDS);
         }
-        if !config.accepts_topic(wanted.filter.as_str()) {
-            return ReasonCode::TopicFilterInvalid;
+        if !config.accepts_topic(filter.as_str()) {
+            let cause = Row {
+                reason_code: ReasonCode::TopicFilterInvalid,
+                ..LossCause::Topic.row()
+            };
+            return self.reject_filter(filter, cause);
         }
-        if !self.may_subscribe(&wanted.filter, wanted.options.qos.min(config.max_qos)) {
+        if !self.may_subscribe(filter, wanted.options.qos.min(config.max_qos)) {
             return ReasonCode::NotAuthorized;
         }
         let config = &self.broker.config.mqtt;
-        if !self.has_resources_for(&wanted.filter, quota) || !quota.reserve(&wanted.filter) {
-            return ReasonCode::QuotaExceeded;
+        if !self.has_resources_for(filter, quota) {
+            return self.reject_filter(filter, NO_RESOURCES);
+        }
+        if !quota.reserve(filter) {
+            return self.reject_filter(filter, TOO_MANY);
         }
         // Never refused for its QoS [MQTT-3.2.2-10].
         match wanted.options.qos.min(config.max_qos) {
@@ -197,6 +205,13 @@ impl Connection {
             Qos::AtLeastOnce => ReasonCode::GrantedQos1,
             Qos::ExactlyOnce => ReasonCode::GrantedQos2,
         }
+    }
+
+    fn reject_filter(&self, filter: &TopicFilter, cause: Row) -> ReasonCode {
+        let reason_code = cause.reason_code;
+        self.client
+            .record_rejection(RefusedAction::Subscribe, Some(filter.as_str()), cause, None);
+        reason_code
     }
 
     /// Returns whether memory and disk space allow a subscription. One that the session has or had

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -16,8 +16,6 @@ use crate::metrics::causes::Row;
 
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(10_000).expect("not 0");
 const TEXT_CHARS_MAX: usize = 256;
-/// The topic and the explanation of a repeated rejection are updated at most this often.
-const DETAIL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Who was rejected, and why.
 #[derive(Clone, Debug)]
@@ -39,16 +37,15 @@ struct Key {
     user: Option<String>,
     address: IpAddr,
     reason: &'static str,
+    detail: String,
 }
 
 #[derive(Debug)]
 struct Entry {
     count: u64,
     at: SystemTime,
-    described: Option<Instant>,
     listener: String,
     topic: Option<String>,
-    detail: String,
 }
 
 static RECENT: LazyLock<Mutex<LruCache<Key, Entry>>> =
@@ -58,33 +55,26 @@ fn shortened(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
-/// Records a rejection. `explain` may give a more specific explanation than that of the cause.
-pub(crate) fn record(rejection: Rejection<'_>, explain: impl FnOnce() -> Option<String>) {
+/// Records a rejection. `detail` replaces the general explanation of the cause.
+pub(crate) fn record(rejection: Rejection<'_>, detail: Option<&str>) {
     let key = Key {
         action: rejection.action,
         client_id: rejection.client_id.map(shortened),
         user: rejection.user.map(shortened),
         address: rejection.address.to_canonical(),
         reason: rejection.cause.label,
+        detail: shortened(detail.unwrap_or(rejection.cause.text)),
     };
+    let topic = rejection.topic.map(shortened);
     let mut recent = RECENT.lock();
     let entry = recent.get_or_insert_mut(key, || Entry {
         count: 0,
         at: SystemTime::UNIX_EPOCH,
-        described: None,
         listener: rejection.listener.to_owned(),
         topic: None,
-        detail: String::new(),
     });
     (entry.count, entry.at) = (entry.count.saturating_add(1), SystemTime::now());
-    if entry
-        .described
-        .is_none_or(|at| at.elapsed() >= DETAIL_INTERVAL)
-    {
-        entry.described = Some(Instant::now());
-        entry.topic = rejection.topic.map(shortened);
-        entry.detail = shortened(explain().as_deref().unwrap_or(rejection.cause.text));
-    }
+    entry.topic = topic;
 }
 
 /// Returns up to `limit` entries whose client ID, username and address are selected, newest first.
@@ -107,7 +97,7 @@ pub(crate) fn find(
         listener: entry.listener.clone(),
         topic: entry.topic.clone(),
         reason: key.reason.to_owned(),
-        detail: entry.detail.clone(),
+        detail: key.detail.clone(),
         count: entry.count,
     };
     selected.take(limit).map(describe).collect()
@@ -130,7 +120,7 @@ mod tests {
                 topic: Some("t"),
                 cause: LossCause::Acl.row(),
             };
-            record(rejection, || None);
+            record(rejection, None);
         };
         let of = |wanted: &str| find(1, 10, |client_id, _, _| client_id == Some(wanted));
         reject("quiet");

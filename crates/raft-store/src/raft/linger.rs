@@ -32,7 +32,7 @@ const OVERLAP_FROM: Duration = Duration::from_millis(3);
 const FASTEST_RISE_DIVISOR: u32 = 64;
 /// Overlapping batches of one proposer are at least this fraction of the fastest duration apart.
 const BATCHES_PER_COMMIT: u32 = 8;
-/// The same for the entries of a leader.
+/// Overlapping entries are at least this fraction of the fastest duration apart.
 const ENTRIES_PER_COMMIT: u32 = 3;
 
 /// The size of an actual or prospective entry.
