@@ -178,10 +178,9 @@ async fn the_window_of_a_shared_subscription_is_not_widened() {
 }
 
 #[tokio::test]
-async fn a_message_that_was_assigned_ahead_expires_while_the_client_is_offline() {
-    let name = "a_message_that_was_assigned_ahead_expires_while_the_client_is_offline";
+async fn a_sent_message_that_has_expired_is_resent_even_beyond_a_smaller_window() {
+    let name = "a_sent_message_that_has_expired_is_resent_even_beyond_a_smaller_window";
     let cluster = Cluster::start(name, options()).await;
-    // With a large window, the messages are in flight as if they had been assigned ahead.
     let mut client = connected(&cluster, 1, &backend().receive_maximum(100)).await;
     client.subscribe("t/#", Qos::AtLeastOnce).await;
     let mut source = publisher(&cluster, 2, "source", V5).await;
@@ -199,6 +198,6 @@ async fn a_message_that_was_assigned_ahead_expires_while_the_client_is_offline()
             .iter()
             .filter(|it| it.payload != "last")
             .count(),
-        usize::from(WINDOW)
+        60
     );
 }

@@ -50,11 +50,6 @@ impl Connection {
                 Resend::Publish { position, .. } | Resend::Pubrel { position, .. } => *position,
             });
             hosted.resumed_position = positions.max().unwrap_or(0);
-            let publishes = resend.iter().filter_map(|resend| match resend {
-                Resend::Publish { position, .. } => Some(*position),
-                Resend::Pubrel { .. } => None,
-            });
-            hosted.resumed_window_end = publishes.take(hosted.window.into()).max().unwrap_or(0);
             hosted.sent_position = hosted.sent_position.max(hosted.resumed_position);
             hosted.resend = resend.into();
             hosted.awaiting_pubrel.extend(awaiting_pubrel);

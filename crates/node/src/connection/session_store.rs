@@ -46,8 +46,6 @@ pub(super) struct HostedSession {
     pub(super) withheld: Option<Box<Withheld>>,
     /// The highest position that an earlier connection may have sent.
     pub(super) resumed_position: u64,
-    /// The end of the first window of those messages. The later ones were probably assigned ahead.
-    pub(super) resumed_window_end: u64,
     /// In flight in the shard and not yet sent on this connection, in order.
     pub(super) resend: VecDeque<Resend>,
     /// Sent from `resend` and not yet acknowledged. Never exceeds `window` while `resend` is not

@@ -268,14 +268,13 @@ impl Connection {
     }
 
     /// Returns whether a message counts as never sent. An earlier connection is assumed to have
-    /// sent it [MQTT-4.4.0-1], unless a recent ACL denied it, or it has QoS 1 and is beyond the window.
+    /// sent it [MQTT-4.4.0-1], unless a recent ACL denied it.
     fn is_unsent(&mut self, position: u64, delivery: &Delivery) -> bool {
         let stored = self.content(&delivery.body);
         let (SessionStore::Hosted(hosted), Some(stored)) = (&mut self.session_store, stored) else {
             return false;
         };
-        let is_ahead = delivery.qos == Qos::AtLeastOnce && position > hosted.resumed_window_end;
-        position > hosted.resumed_position || is_ahead || {
+        position > hosted.resumed_position || {
             let withheld = hosted.withheld.get_or_insert_default();
             withheld.earlier(&self.client).denied(&stored.message.topic)
         }
