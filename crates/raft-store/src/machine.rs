@@ -144,7 +144,8 @@ pub struct Machine {
     strategies: router::Strategies,
     nodes: BTreeMap<NodeId, NodeRecord>,
     taken: BTreeMap<ShardId, TakenFrom>,
-    sessions: BTreeMap<ClientId, SessionRecord>,
+    // Boxed, because about half of the slots in a B-tree are empty.
+    sessions: BTreeMap<ClientId, Box<SessionRecord>>,
     /// Unshared subscriptions. Derived from `sessions`.
     router: SubscriptionIndex<ClientId>,
     shared: SharedMembers,

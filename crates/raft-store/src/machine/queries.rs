@@ -3,7 +3,7 @@
 use codec::{ClientId, Timestamp};
 use session::{Session, SessionLimits};
 
-use super::{Machine, SessionRecord};
+use super::Machine;
 use crate::model::ids::Epoch;
 
 /// The average number of subscriptions per session that one round of expiries may remove.
@@ -115,7 +115,7 @@ impl Machine {
     /// Returns the number of messages queued behind a session's in-flight window.
     #[must_use]
     pub fn queue_len(&self, client_id: &ClientId) -> usize {
-        let len = self.sessions.get(client_id).map(SessionRecord::queue_len);
+        let len = self.sessions.get(client_id).map(|it| it.queue_len());
         usize::try_from(len.unwrap_or(0)).unwrap_or(usize::MAX)
     }
 

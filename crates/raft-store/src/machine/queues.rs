@@ -250,7 +250,7 @@ impl Machine {
                 .range::<ClientId, _>((after, Bound::Unbounded));
             let next = later.next().or_else(|| self.unfilled.first())?.clone();
             let record = self.sessions.get(&next);
-            if record.is_some_and(SessionRecord::is_unfilled) {
+            if record.is_some_and(|it| it.is_unfilled()) {
                 return Some(next);
             }
             self.unfilled.remove(&next);
@@ -333,7 +333,7 @@ impl Machine {
         loop {
             let next = self.unpaged.first()?;
             let record = self.sessions.get(next);
-            if record.is_some_and(SessionRecord::is_unpaged) {
+            if record.is_some_and(|it| it.is_unpaged()) {
                 return Some(next.clone());
             }
             self.unpaged.pop_first();

@@ -100,7 +100,7 @@ impl Machine {
             is_restored: false,
             is_changed: false,
         };
-        self.sessions.insert(client_id.clone(), record);
+        self.sessions.insert(client_id.clone(), Box::new(record));
         effects.push(resumed);
         let input = Input::Connect {
             receive_maximum: connect.receive_maximum,

@@ -165,7 +165,7 @@ impl Machine {
                 .fences
                 .get(client_id)
                 .map(|epoch| StateRecord::Fence { epoch: *epoch }),
-            StateKey::Session(client_id) => self.sessions.get(client_id).map(SessionRecord::record),
+            StateKey::Session(client_id) => self.sessions.get(client_id).map(|it| it.record()),
             StateKey::Inbound(client_id) => self.session(client_id).and_then(|session| {
                 let ids: Vec<_> = session.awaiting_pubrel().collect();
                 (!ids.is_empty()).then_some(StateRecord::Inbound(ids))

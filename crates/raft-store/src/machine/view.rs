@@ -184,6 +184,7 @@ impl Machine {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.sessions
             .range::<ClientId, _>((start, Bound::Unbounded))
+            .map(|(client_id, record)| (client_id, &**record))
     }
 
     fn view(&self, client_id: &ClientId, record: &SessionRecord) -> SessionView {
