@@ -8,8 +8,7 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 if [ -z "${HOLDFAST_BIN:-}" ]; then
-    scripts/cargo.sh build --release --locked --bin holdfast
-    HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast"
+    HOLDFAST_BIN="$(scripts/dist.sh)"
 fi
 export HOLDFAST_BIN
 scripts/cargo.sh build --release --locked --bin holdfast-bench --bin holdfast-load

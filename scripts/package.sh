@@ -11,9 +11,9 @@ work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
 
-# Relinks the crates of `make run`: see docs/decisions/0055-one-binary-however-it-is-built.md.
+# See docs/decisions/0055-one-binary-however-it-is-built.md.
 link_statically() {
-    local glibc libraries="$HOLDFAST_CACHE/static" resolver
+    local glibc libraries="$HOLDFAST_CACHE/static" resolver binary
     glibc="$(getconf GNU_LIBC_VERSION | cut -d ' ' -f 2)"
     if ! printf '%s\n' 2.34 "$glibc" | sort -V -C; then
         echo "package: glibc $glibc cannot resolve names in a static binary: build with 2.34 or newer (Debian 12)" >&2
@@ -25,11 +25,13 @@ link_statically() {
     # Cargo relinks when an argument changes, not when a file does, so the name includes a checksum.
     resolver="$libraries/resolver-$(cksum <deploy/package/resolver.c | cut -d ' ' -f 1).o"
     gcc -O2 -fPIC -c deploy/package/resolver.c -o "$resolver"
-    scripts/cargo.sh rustc --release --locked --package node --bin holdfast -- \
-        -C target-feature=+crt-static -C strip=debuginfo -L "native=$libraries" -C "link-arg=$resolver"
-    install -m 0755 "$CARGO_TARGET_DIR/release/holdfast" "$out/holdfast"
-    # Restore the dynamically linked binary.
-    scripts/cargo.sh build --release --locked --bin holdfast
+    binary="$(scripts/dist.sh -C target-feature=+crt-static -C strip=debuginfo -L "native=$libraries" \
+        -C "link-arg=$resolver")"
+    install -m 0755 "$binary" "$out/holdfast"
+    if [ "${HOLDFAST_PROFILE:-}" = release ]; then
+        # Restore the dynamically linked binary, which the tests use.
+        scripts/cargo.sh build --release --locked --bin holdfast
+    fi
 }
 
 # Prints the licenses of everything that is linked into the binary.

@@ -91,7 +91,8 @@ deploy() {
     prepare HOLDFAST_DEPLOY_TOOLS "Helm and the schema checkers" scripts/setup/deploy_tools.sh
     scripts/kubernetes.sh install || unavailable Kubernetes
     scripts/systemd.sh install || unavailable "the systemd container"
-    if scripts/package.sh "$HOLDFAST_CACHE/packages"; then
+    # Link-time optimization would add a quarter of an hour.
+    if HOLDFAST_PROFILE=release scripts/package.sh "$HOLDFAST_CACHE/packages"; then
         export HOLDFAST_TEST_PACKAGES="$HOLDFAST_CACHE/packages"
     else
         unavailable "the packages"

@@ -43,7 +43,10 @@ fn compile_checksums() -> Result<(), Box<dyn Error>> {
     use std::env::var;
 
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
-    if !var("TARGET")?.starts_with("x86_64-unknown-linux") || var("ROCKSDB_LIB_DIR").is_ok() {
+    // scripts/dist.sh passes the library that another profile has built from the same sources.
+    let is_foreign =
+        var("ROCKSDB_LIB_DIR").is_ok_and(|path| !path.contains("/build/librocksdb-sys-"));
+    if !var("TARGET")?.starts_with("x86_64-unknown-linux") || is_foreign {
         return Ok(());
     }
     let sources = Path::new(&var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?).join("rocksdb");

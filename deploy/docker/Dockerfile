@@ -60,8 +60,8 @@ COPY scripts/unity ./scripts/unity
 # Printed by `holdfast version`: --build-arg REVISION="$(git rev-parse --short HEAD)"
 ARG REVISION=unknown
 RUN PATH="/src/scripts/unity:$PATH" HOLDFAST_REVISION="$REVISION" \
-    cargo build --release --locked --package node --bin holdfast \
- && install -m 0755 target/release/holdfast /holdfast
+    cargo build --profile dist --locked --package node --bin holdfast \
+ && install -m 0755 target/dist/holdfast /holdfast
 
 FROM base AS final
 COPY --from=build /holdfast /usr/local/bin/holdfast
