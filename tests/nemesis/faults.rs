@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use testkit::cluster::Disk;
 use testkit::monitor::{Event, Monitor};
-use testkit::proxy::Mode;
 use testkit::recording::{Fault, Recording};
 use testkit::{Cluster, NodeId, let_pass, wait_until};
 use tokio::time::Instant;
@@ -63,6 +62,8 @@ pub(crate) struct Tally {
     kills: u32,
     /// Faults that the availability checker judged, and what it found.
     pub(crate) judged: u32,
+    /// How often a degraded cluster reported "healthy", and had to prove it.
+    pub(crate) challenged: u32,
     pub(crate) violations: Vec<String>,
 }
 
@@ -73,6 +74,8 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) recording: Recording,
     pub(crate) features: Features,
     pub(crate) tally: Tally,
+    /// Whether links and disks are as slow as across zones, so that commits overlap.
+    pub(crate) has_zones: bool,
 }
 
 impl Nemesis<'_> {
@@ -92,6 +95,7 @@ impl Nemesis<'_> {
                 continue;
             }
             self.note(format!("nemesis: {plan:?}"));
+            self.set_base_speed();
             *self.tally.plans.entry(plan).or_default() += 1;
             self.carry_out(plan).await;
             // Sometimes the next fault comes before the nodes have recovered from this one.
@@ -184,8 +188,7 @@ impl Nemesis<'_> {
                 self.restart(one);
             }
             Plan::FullDisk => self.fill_disks(ids).await,
-            Plan::SlowLinks => self.slow_links(one, other).await,
-            Plan::Pauses => self.pause_repeatedly(one, other).await,
+            Plan::Degraded(fault) => self.degrade(fault, one, other).await,
             Plan::Replace => self.replace(one).await,
             Plan::GrowAndShrink => self.grow_and_shrink().await,
             Plan::ShrinkAndGrow => self.shrink_and_grow(one).await,
@@ -200,39 +203,6 @@ impl Nemesis<'_> {
         self.cluster.kill_all();
         self.calm(500).await;
         for id in ids {
-            self.restart(id);
-        }
-    }
-
-    async fn slow_links(&mut self, slow: NodeId, other: NodeId) {
-        let delay = Duration::from_millis(20 + self.cluster.random().below(450));
-        self.note(format!("the links of node {slow} take {delay:?} each way"));
-        for peer in self.members().into_iter().filter(|peer| *peer != slow) {
-            for (from, to) in [(slow, peer), (peer, slow)] {
-                self.record(Fault::Cut(from, to));
-                self.cluster.set_mode(from, to, Mode::Delay(delay));
-            }
-        }
-        self.calm(5_000).await;
-        self.maybe_crash(other).await;
-        self.cluster.heal();
-        self.record(Fault::Healed);
-    }
-
-    async fn pause_repeatedly(&mut self, paused: NodeId, other: NodeId) {
-        for _ in 0..4 {
-            self.stop(paused).await;
-            self.calm(900).await;
-            self.wake(paused);
-            self.calm(1_500).await;
-        }
-        self.maybe_crash(other).await;
-    }
-
-    async fn maybe_crash(&mut self, id: NodeId) {
-        if self.cluster.random().below(2) == 0 {
-            self.kill(id);
-            self.calm(6_000).await;
             self.restart(id);
         }
     }
@@ -286,7 +256,7 @@ impl Nemesis<'_> {
     }
 
     /// Shorter and longer than a node that is silent is waited for.
-    async fn cut(&mut self, from: NodeId, to: NodeId) {
+    pub(crate) async fn cut(&mut self, from: NodeId, to: NodeId) {
         self.record(Fault::Cut(from, to));
         match self.cluster.random().below(3) {
             0 => self.cluster.cut(from, to),
@@ -297,8 +267,7 @@ impl Nemesis<'_> {
             }
         }
         self.calm(9_000).await;
-        self.cluster.heal();
-        self.record(Fault::Healed);
+        self.restore_speed();
     }
 
     pub(crate) fn kill(&mut self, id: NodeId) {

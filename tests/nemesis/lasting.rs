@@ -64,8 +64,7 @@ impl Nemesis<'_> {
         let nobody = Nodes::new();
         let verdict = self.monitor.judge_fault(since, &topology, &nobody).await;
         self.count(verdict.map(drop));
-        self.cluster.heal();
-        self.record(Fault::Healed);
+        self.restore_speed();
     }
 
     /// The node may stay out or catch up, depending on whether the leaders remember what it had.
@@ -135,14 +134,14 @@ impl Nemesis<'_> {
         }
     }
 
-    fn others(&self, node: NodeId) -> Vec<NodeId> {
+    pub(crate) fn others(&self, node: NodeId) -> Vec<NodeId> {
         let mut others = self.members();
         others.retain(|other| *other != node);
         others
     }
 
     /// The other two members must serve, whatever `node` does.
-    async fn judge_without(&mut self, since: Duration, node: NodeId) {
+    pub(crate) async fn judge_without(&mut self, since: Duration, node: NodeId) {
         let mut topology = Topology::new(&self.members());
         topology.failed.insert(node);
         let exempt = Nodes::from([node]);

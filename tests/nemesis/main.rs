@@ -8,6 +8,7 @@
 //!
 //! `testkit::monitor` checks availability during a fault, and the output of `holdfast status`.
 //! `HOLDFAST_NEMESIS_PLANS` restricts the faults to those named, such as `InboundCut,ForeignDisk`.
+//! `HOLDFAST_NEMESIS_ZONES` (0 or 1) decides whether rounds run across zones; by default, the seed does.
 //!
 //! A second test, in `access.rs`, changes users and ACL rules during faults.
 #![allow(
@@ -29,8 +30,10 @@ mod lasting;
 mod members;
 mod mortal;
 mod plans;
+mod presence;
 mod profile;
 mod round;
+mod slow;
 mod wire;
 
 use std::time::Duration;
@@ -50,7 +53,10 @@ async fn random_faults_break_no_promise_to_random_clients() {
     let options = ClusterOptions {
         alone: true,
         named: true,
+        shim: true,
+        mirror: false,
         thresholds: Thresholds::Drawn,
+        limits: presence::configuration(),
         nodes: 5,
         founders: 3,
         // Sizes so small that queues are always paged, and most fan-outs take steps.

@@ -23,10 +23,8 @@ pub(crate) enum Plan {
     Cut,
     /// One node dies and comes back without its data.
     Empty,
-    /// One node has slow links, and another may die meanwhile.
-    SlowLinks,
-    /// One node is paused repeatedly, and another may die meanwhile.
-    Pauses,
+    /// One node is degraded, and another may die meanwhile.
+    Degraded(Degradation),
     /// One disk or all of them are full, while a node dies and comes back.
     FullDisk,
     /// A node is added, and another one removed.
@@ -37,6 +35,16 @@ pub(crate) enum Plan {
     ShrinkAndGrow,
     /// A single fault that lasts beyond the failover time, while availability is judged.
     Lasting(Lasting),
+}
+
+/// What is wrong with a node that still runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Degradation {
+    SlowLinks,
+    SlowDisk,
+    Pauses,
+    /// Its timeouts differ, as during a rolling change.
+    Settings,
 }
 
 /// A fault of one node in an otherwise healthy cluster.
@@ -63,7 +71,7 @@ pub(crate) enum Lasting {
 }
 
 /// Each plan, and how often it is in the deck.
-const PLANS: [(Plan, usize); 25] = [
+const PLANS: [(Plan, usize); 27] = [
     (Plan::Kill, 4),
     (Plan::KillTwo, 2),
     (Plan::KillAll, 1),
@@ -74,8 +82,10 @@ const PLANS: [(Plan, usize); 25] = [
     (Plan::Cut, 3),
     (Plan::Empty, 2),
     (Plan::FullDisk, 2),
-    (Plan::SlowLinks, 2),
-    (Plan::Pauses, 1),
+    (Plan::Degraded(Degradation::SlowLinks), 2),
+    (Plan::Degraded(Degradation::SlowDisk), 2),
+    (Plan::Degraded(Degradation::Pauses), 1),
+    (Plan::Degraded(Degradation::Settings), 1),
     (Plan::Replace, 1),
     (Plan::GrowAndShrink, 1),
     (Plan::ShrinkAndGrow, 1),
@@ -96,7 +106,7 @@ impl Plan {
         matches!(
             self,
             Self::Cut
-                | Self::SlowLinks
+                | Self::Degraded(Degradation::SlowLinks | Degradation::Settings)
                 | Self::Lasting(Lasting::InboundCut | Lasting::OutboundCut | Lasting::OneWayLink)
         )
     }
@@ -104,6 +114,7 @@ impl Plan {
     fn name(self) -> String {
         match self {
             Self::Lasting(fault) => format!("{fault:?}"),
+            Self::Degraded(fault) => format!("{fault:?}"),
             _ => format!("{self:?}"),
         }
     }

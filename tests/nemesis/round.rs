@@ -16,7 +16,10 @@ use crate::actor::{Actor, Phase, World};
 use crate::faults::{Inventory, Nemesis, Tally};
 use crate::features::FEATURES;
 use crate::mortal::Mortals;
+use crate::plans::Plan;
+use crate::presence::Observer;
 use crate::profile::{Topics, profiles};
+use crate::slow::has_zones;
 use crate::wire::Address;
 
 /// How long everything may take to arrive after the last fault.
@@ -36,24 +39,14 @@ pub(crate) async fn round(
 ) {
     let recording = Recording::new();
     let (phase, watched) = watch::channel(Phase::Run);
-    let world = World {
-        nodes: cluster
-            .ids()
-            .into_iter()
-            .map(|node| Address {
-                node,
-                mqtt: cluster.mqtt(node),
-            })
-            .collect(),
-        recording: recording.clone(),
-        topics: Arc::new(Topics::new(number)),
-        features: FEATURES,
-        phase: watched,
-    };
+    let world = world(cluster, number, &recording, watched);
+    let observer = Observer::start(cluster, number).await;
     let mut tasks = JoinSet::new();
     let idle = start_clients(cluster, &world, number, &mut tasks);
     let monitor = Monitor::start(cluster, &format!("probe-r{number}")).await;
+    let has_zones = has_zones(cluster.random());
     let mut nemesis = Nemesis {
+        has_zones,
         cluster: &mut *cluster,
         inventory: &mut *inventory,
         monitor: &monitor,
@@ -77,12 +70,42 @@ pub(crate) async fn round(
     }
     let (counts, seed) = (&verdict.counts, cluster.random().seed());
     report(&format!(
-        "nemesis round {number} of seed {seed}: {counts}, availability judged during {} faults; {:?}",
-        tally.judged, tally.plans
+        "nemesis round {number} of seed {seed} (zones: {has_zones}): {counts}, availability judged during {} faults, \
+         {} of them after a degraded cluster reported \"healthy\"; {:?}",
+        tally.judged, tally.challenged, tally.plans
     ));
     judge(cluster, number, &records, &verdict, length);
     assert!(tally.violations.is_empty(), "{:#?}", tally.violations);
     monitor.finish(cluster, inventory.members[0]).await;
+    if let Some(observer) = observer {
+        // On a full disk, events are not queued.
+        if !tally.plans.contains_key(&Plan::FullDisk) {
+            observer.judge(cluster).await;
+        }
+        observer.finish(cluster).await;
+    }
+}
+
+fn world(
+    cluster: &Cluster,
+    number: u32,
+    recording: &Recording,
+    watched: watch::Receiver<Phase>,
+) -> World {
+    World {
+        nodes: cluster
+            .ids()
+            .into_iter()
+            .map(|node| Address {
+                node,
+                mqtt: cluster.mqtt(node),
+            })
+            .collect(),
+        recording: recording.clone(),
+        topics: Arc::new(Topics::new(number)),
+        features: FEATURES,
+        phase: watched,
+    }
 }
 
 fn start_clients(

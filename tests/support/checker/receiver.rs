@@ -100,6 +100,7 @@ pub(super) fn check<'a>(story: &Story<'a>, verdict: &mut Verdict) -> Vec<Deliver
 impl<'a> Receiver<'a, '_> {
     fn run(&mut self, session: &Session<'_>) {
         for number in &session.connections {
+            self.release_shared(session);
             let connection = &self.story.connections[*number];
             let mut here = OnConnection {
                 number: *number,
@@ -120,6 +121,23 @@ impl<'a> Receiver<'a, '_> {
                     Some(Packet::Pubrel(ack)) => self.on_pubrel(&mut here, *record, ack),
                     _ => {}
                 }
+            }
+        }
+    }
+
+    /// Between connections, a shared QoS 1 message may go to another member (section 4.8.2), so it
+    /// may be sent again or not, like one whose PUBACK was lost.
+    fn release_shared(&mut self, session: &Session<'_>) {
+        for one in self.ids.values_mut() {
+            let Some(message) = self.story.message_of(&one.publish.payload) else {
+                continue;
+            };
+            let topic = self.story.messages[message].topic;
+            let mut filters = session.filters.values();
+            if one.publish.qos == Qos::AtLeastOnce
+                && filters.any(|filter| filter.is_shared() && filter.matches(topic))
+            {
+                one.progress = Progress::Completed;
             }
         }
     }
