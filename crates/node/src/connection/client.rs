@@ -126,10 +126,18 @@ impl Client {
             publish: is_publish,
             subscribe: !is_publish,
         };
-        let subject = self.principal.subject(client_id);
-        let rule = (reason == LossCause::Acl)
-            .then(|| self.policy.acl.explain_denial(subject, actions, topic));
-        self.record_rejection(action, Some(topic), reason.row(), rule.as_deref());
+        let rejection = self.rejection(action, Some(topic), reason.row());
+        if reason != LossCause::Acl {
+            return refusals::record(rejection, None);
+        }
+        refusals::record_lazily(
+            rejection,
+            self.rights.denying_filters(actions, topic),
+            || {
+                let subject = self.principal.subject(client_id);
+                Some(self.policy.acl.explain_denial(subject, actions, topic))
+            },
+        );
     }
 
     /// Records any rejection for `holdfast refusals`.
@@ -140,7 +148,16 @@ impl Client {
         cause: Row,
         detail: Option<&str>,
     ) {
-        let rejection = Rejection {
+        refusals::record(self.rejection(action, topic, cause), detail);
+    }
+
+    fn rejection<'a>(
+        &'a self,
+        action: RefusedAction,
+        topic: Option<&'a str>,
+        cause: Row,
+    ) -> Rejection<'a> {
+        Rejection {
             action,
             client_id: Some(self.client_id.as_str()),
             user: self.principal.user(),
@@ -148,8 +165,7 @@ impl Client {
             listener: &self.origin.listener,
             topic,
             cause,
-        };
-        refusals::record(rejection, detail);
+        }
     }
 
     /// Records that a message for this client was dropped.

@@ -2,6 +2,7 @@
 //! refusals`. They are kept in memory, and repetitions share an entry, so that one client cannot push
 //! out the others.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
@@ -37,7 +38,8 @@ struct Key {
     user: Option<String>,
     address: IpAddr,
     reason: &'static str,
-    detail: String,
+    /// A hash of what the detail depends on.
+    variant: u64,
 }
 
 #[derive(Debug)]
@@ -46,6 +48,7 @@ struct Entry {
     at: SystemTime,
     listener: String,
     topic: Option<String>,
+    detail: String,
 }
 
 static RECENT: LazyLock<Mutex<LruCache<Key, Entry>>> =
@@ -57,24 +60,37 @@ fn shortened(text: &str) -> String {
 
 /// Records a rejection. `detail` replaces the general explanation of the cause.
 pub(crate) fn record(rejection: Rejection<'_>, detail: Option<&str>) {
+    record_lazily(rejection, detail, || detail.map(str::to_owned));
+}
+
+/// Like [`record`], for a detail that is expensive: `explain` runs only for the first rejection of
+/// each `variant`.
+pub(crate) fn record_lazily(
+    rejection: Rejection<'_>,
+    variant: impl Hash,
+    explain: impl FnOnce() -> Option<String>,
+) {
     let key = Key {
         action: rejection.action,
         client_id: rejection.client_id.map(shortened),
         user: rejection.user.map(shortened),
         address: rejection.address.to_canonical(),
         reason: rejection.cause.label,
-        detail: shortened(detail.unwrap_or(rejection.cause.text)),
+        variant: BuildHasherDefault::<DefaultHasher>::default().hash_one(variant),
     };
-    let topic = rejection.topic.map(shortened);
-    let mut recent = RECENT.lock();
-    let entry = recent.get_or_insert_mut(key, || Entry {
-        count: 0,
-        at: SystemTime::UNIX_EPOCH,
+    let (at, topic) = (SystemTime::now(), rejection.topic.map(shortened));
+    if let Some(entry) = RECENT.lock().get_mut(&key) {
+        (entry.count, entry.at, entry.topic) = (entry.count.saturating_add(1), at, topic);
+        return;
+    }
+    let entry = Entry {
+        count: 1,
+        at,
         listener: rejection.listener.to_owned(),
-        topic: None,
-    });
-    (entry.count, entry.at) = (entry.count.saturating_add(1), SystemTime::now());
-    entry.topic = topic;
+        topic,
+        detail: shortened(explain().as_deref().unwrap_or(rejection.cause.text)),
+    };
+    RECENT.lock().put(key, entry);
 }
 
 /// Returns up to `limit` entries whose client ID, username and address are selected, newest first.
@@ -97,7 +113,7 @@ pub(crate) fn find(
         listener: entry.listener.clone(),
         topic: entry.topic.clone(),
         reason: key.reason.to_owned(),
-        detail: key.detail.clone(),
+        detail: entry.detail.clone(),
         count: entry.count,
     };
     selected.take(limit).map(describe).collect()
@@ -110,6 +126,7 @@ mod tests {
 
     #[test]
     fn repetitions_share_an_entry_and_the_oldest_entry_is_evicted() {
+        let explained = std::cell::Cell::new(0);
         let reject = |client_id: &str| {
             let rejection = Rejection {
                 action: RefusedAction::Publish,
@@ -120,12 +137,16 @@ mod tests {
                 topic: Some("t"),
                 cause: LossCause::Acl.row(),
             };
-            record(rejection, None);
+            record_lazily(rejection, "rule", || {
+                explained.set(explained.get() + 1);
+                None
+            });
         };
         let of = |wanted: &str| find(1, 10, |client_id, _, _| client_id == Some(wanted));
         reject("quiet");
         (0..20_000).for_each(|_| reject("loud"));
         assert_eq!((of("quiet").len(), of("loud")[0].count), (1, 20_000));
+        assert_eq!(explained.get(), 2);
         (0..ENTRIES_MAX.get()).for_each(|number| reject(&number.to_string()));
         assert!(of("quiet").is_empty());
     }

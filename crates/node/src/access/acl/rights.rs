@@ -111,6 +111,12 @@ impl Rights {
         }
     }
 
+    /// Returns the filters of the first rule that denies one of `actions` on a topic or a filter.
+    pub(crate) fn denying_filters(&self, actions: Actions, topic: &str) -> Option<&[Box<str>]> {
+        let mut rules = self.rules.iter().flatten();
+        Some(&rules.find(|rule| rule.denies(actions, topic))?.filters)
+    }
+
     fn grant_ordinary(&self, filter: &str, qos: Qos) -> Grant {
         let Some(rules) = &self.rules else {
             return Grant::Full;
@@ -135,23 +141,14 @@ impl Rights {
 
 impl Acl {
     /// Returns a sentence about the rule that has denied one of `actions` on a topic or a filter.
+    /// Compiles every rule, so it must not run for every message.
     pub(crate) fn explain_denial(
         &self,
         subject: Subject<'_>,
         actions: Actions,
         topic: &str,
     ) -> String {
-        let shared = topic.strip_prefix("$share/").filter(|_| actions.subscribe);
-        let shared = shared
-            .and_then(|rest| rest.split_once('/'))
-            .map(|(_, filter)| filter);
-        let denies = |rule: &Rule| {
-            let has_action = (rule.actions.publish && actions.publish)
-                || (rule.actions.subscribe && actions.subscribe);
-            // A shared subscription is rejected if any part of it is denied.
-            let decides = shared.map_or_else(|| rule.covers(topic), |filter| rule.overlaps(filter));
-            rule.permission == Permission::Deny && has_action && decides
-        };
+        let denies = |rule: &Rule| rule.denies(actions, topic);
         if compile(&[], subject).iter().any(denies) {
             return "denied by a rule from auth.http".to_owned();
         }
@@ -180,6 +177,17 @@ impl Acl {
 }
 
 impl Rule {
+    fn denies(&self, actions: Actions, topic: &str) -> bool {
+        let shared = topic.strip_prefix("$share/").filter(|_| actions.subscribe);
+        let shared = shared.and_then(|rest| rest.split_once('/'));
+        let has_action = (self.actions.publish && actions.publish)
+            || (self.actions.subscribe && actions.subscribe);
+        // A shared subscription is rejected if any part of it is denied.
+        self.permission == Permission::Deny
+            && has_action
+            && shared.map_or_else(|| self.covers(topic), |(_, filter)| self.overlaps(filter))
+    }
+
     /// Returns whether the rule decides on a topic, or on a whole filter.
     fn covers(&self, wanted: &str) -> bool {
         match self.matching {
