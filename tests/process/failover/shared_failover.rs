@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use codec::{Packet, ProtocolVersion, Qos};
+use testkit::client::delivery;
 use testkit::{
     Client, Cluster, ConnectOptions, NodeId, Receiver, Sender, SenderOptions, VERSIONS,
     client_id_in_shard, oracle, wait_until,
@@ -18,7 +19,8 @@ use crate::mqtt::shared::{
     half_way, member, publish_numbers, session, small_window,
 };
 
-/// [MQTT-4.8.2-4]: of a session that is resumed nobody else gets anything.
+/// [MQTT-4.8.2-4]: what was sent to a session stays with it. What was never sent may move, and
+/// reaches exactly one member.
 #[tokio::test]
 async fn at_qos_2_a_member_that_comes_back_completes_what_it_had() {
     let name = "at_qos_2_a_member_that_comes_back_completes_what_it_had";
@@ -51,18 +53,31 @@ async fn at_qos_2_a_member_that_comes_back_completes_what_it_had() {
             assert_eq!(client.expect_publish().await, resent(first));
             client.pubrec(first.id).await;
             client.pubcomp(second.id).await;
-            client
+            let mut packets = client
                 .recv_until("PUBREL", |packet| matches!(packet, Packet::Pubrel(_)))
                 .await;
             client.pubcomp(first.id).await;
-            other_got_nothing(&cluster, &other, near, &topic).await;
+            let mut received = Vec::new();
+            wait_until("the unsent messages arrive", IN_TIME, async || {
+                packets.extend(client.ping_barrier().await);
+                received.extend(
+                    packets
+                        .drain(..)
+                        .filter_map(|it| Some(delivery(&it)?.payload)),
+                );
+                received.len() + got(&other).len() >= 2
+            })
+            .await;
+            received.extend(got_so_far(&cluster, &other, near, &topic).await);
+            received.sort();
+            assert_eq!(received, [format!("{topic}/2"), format!("{topic}/3")]);
         }
     }
     cluster.restart_all().await;
 }
 
-/// A member got nothing of a topic so far: the next message comes first.
-async fn other_got_nothing(cluster: &Cluster, other: &Receiver, node: NodeId, topic: &str) {
+/// Returns what a member has received of a topic, up to a message that is published now.
+async fn got_so_far(cluster: &Cluster, other: &Receiver, node: NodeId, topic: &str) -> Vec<String> {
     let id = format!("{}-end", topic.replace('/', "-"));
     let mut source = publisher(cluster, node, &id, ProtocolVersion::V5).await;
     // The window of the first member may have room again: some go there.
@@ -75,7 +90,7 @@ async fn other_got_nothing(cluster: &Cluster, other: &Receiver, node: NodeId, to
             .any(|message| message.payload == "end")
     })
     .await;
-    assert_eq!(got(other), [""; 0], "{}", other.name());
+    got(other)
 }
 
 /// How far a message has come when the node of its member is killed.
