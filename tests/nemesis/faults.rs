@@ -256,7 +256,7 @@ impl Nemesis<'_> {
     }
 
     /// Shorter and longer than a node that is silent is waited for.
-    pub(crate) async fn cut(&mut self, from: NodeId, to: NodeId) {
+    async fn cut(&mut self, from: NodeId, to: NodeId) {
         self.record(Fault::Cut(from, to));
         match self.cluster.random().below(3) {
             0 => self.cluster.cut(from, to),

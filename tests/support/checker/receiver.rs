@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
+use std::time::Duration;
 
 use codec::{Ack, Packet, PacketId, Publish, Qos};
 
 use super::Story;
 use super::story::{Connection, Session};
 use super::verdict::{Rule, Verdict};
+
+/// The default `mqtt.shared_grace`, less a second by which a client may read a packet late.
+const SHARED_GRACE: Duration = Duration::from_secs(4);
 
 /// One message that a client handed on to its application: its first reception.
 #[derive(Debug)]
@@ -99,9 +103,16 @@ pub(super) fn check<'a>(story: &Story<'a>, verdict: &mut Verdict) -> Vec<Deliver
 
 impl<'a> Receiver<'a, '_> {
     fn run(&mut self, session: &Session<'_>) {
+        let mut last_served = None;
         for number in &session.connections {
-            self.release_shared(session);
             let connection = &self.story.connections[*number];
+            let resumed = connection.connack.map(|(record, _)| self.story.at(record));
+            if resumed
+                .zip(last_served)
+                .is_some_and(|(now, last)| now >= last + SHARED_GRACE)
+            {
+                self.release_shared(session);
+            }
             let mut here = OnConnection {
                 number: *number,
                 is_resumed: connection.is_resumed(),
@@ -116,7 +127,9 @@ impl<'a> Receiver<'a, '_> {
                 if let Some(packet) = self.story.sent(*record) {
                     self.on_sent(&mut here, packet);
                 }
-                match self.story.received(*record) {
+                let received = self.story.received(*record);
+                last_served = received.map(|_| self.story.at(*record)).or(last_served);
+                match received {
                     Some(Packet::Publish(publish)) => self.on_publish(&mut here, *record, publish),
                     Some(Packet::Pubrel(ack)) => self.on_pubrel(&mut here, *record, ack),
                     _ => {}
@@ -125,7 +138,7 @@ impl<'a> Receiver<'a, '_> {
         }
     }
 
-    /// Between connections, a shared QoS 1 message may go to another member (section 4.8.2), so it
+    /// After the grace period, a shared QoS 1 message may go to another member (section 4.8.2), so it
     /// may be sent again or not, like one whose PUBACK was lost.
     fn release_shared(&mut self, session: &Session<'_>) {
         for one in self.ids.values_mut() {
