@@ -1551,6 +1551,11 @@ paths:
                     items:
                       type: string
                     description: Keys that take effect at the next restart.
+                  warnings:
+                    type: array
+                    items:
+                      type: string
+                    description: Topics of configured ACL rules that probably match nothing.
                 required: [changed, needs_restart]
         '400':
           $ref: '#/components/responses/BadRequest'

@@ -118,7 +118,8 @@ impl AdminState {
         let cluster = self.cluster.get();
         cluster.ok_or_else(|| match self.health.membership_failure() {
             Some(reason) => Problem::unavailable(reason).code(ProblemCode::Idle),
-            None => Problem::unavailable("the node is starting"),
+            None => Problem::unavailable("the node is starting: retry later or use another node")
+                .code(ProblemCode::NoQuorum),
         })
     }
 }

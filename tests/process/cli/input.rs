@@ -1,11 +1,15 @@
 //! Commands with mistaken or large input, and the commands of earlier releases.
 
+use std::time::Duration;
+
 use codec::{ProtocolVersion, Qos};
-use testkit::Cluster;
+use testkit::cluster::READY_WITHIN;
+use testkit::{Cluster, ClusterOptions, wait_until};
 
 use super::commands::{ask, run};
 use crate::harness::access::Files;
 use crate::harness::exchange::Sent;
+use crate::harness::operator::command;
 use crate::harness::scene::{options, publisher, sharded};
 use crate::upgrade::rolling_upgrade::{PREVIOUS, VERSION_5};
 
@@ -39,6 +43,47 @@ async fn an_acl_topic_that_matches_nothing_gets_a_warning() {
         for ran in [added, checked] {
             assert!(ran.code == 0 && ran.error.contains(fix), "{}", ran.error);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_reload_warns_about_an_acl_topic_that_matches_nothing() {
+    let name = "a_reload_warns_about_an_acl_topic_that_matches_nothing";
+    let cluster = Cluster::start(name, options()).await;
+    let rule = "[[acl]]\nwho = \"all\"\ndeny = [\"publish\"]\ntopics = [\"a/${username}\"]";
+    cluster.reconfigure(1, |text| format!("{text}\n{rule}\n"));
+    let ran = command(&cluster, 1, "config reload").await;
+    assert!(
+        ran.code == 0 && ran.error.contains("use %u"),
+        "{}",
+        ran.error
+    );
+}
+
+#[tokio::test]
+async fn a_starting_node_reports_that_it_has_no_quorum() {
+    let options = ClusterOptions {
+        shim: true,
+        ..options()
+    };
+    let mut cluster =
+        Cluster::start("a_starting_node_reports_that_it_has_no_quorum", options).await;
+    cluster.kill(1);
+    // Opening the databases takes many fsyncs.
+    cluster.shim(1).delay(Duration::from_millis(200));
+    cluster.restart(1);
+    wait_until("the admin port is open", READY_WITHIN, async || {
+        cluster.get(1, "/livez").await.is_some()
+    })
+    .await;
+    cluster.shim(1).hold();
+    for line in ["users list", "rules list", "status"] {
+        let ran = command(&cluster, 1, line).await;
+        assert!(
+            ran.code == 4 && ran.error.contains("is starting"),
+            "{line}: {}",
+            ran.error
+        );
     }
 }
 

@@ -31,6 +31,9 @@ pub(crate) struct ConfigReloaded {
     pub(crate) changed: Vec<String>,
     /// Changed keys that take effect at the next restart.
     pub(crate) needs_restart: Vec<String>,
+    /// Topics of configured ACL rules that probably match nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The response to `POST /tls/reload`.

@@ -9,6 +9,7 @@ use raft_store::storage::directory_sync::sync_parent;
 use serde::Serialize;
 
 use super::api::{ApiArguments, Document};
+use super::confirm::warn;
 use super::output::{OutputFormat, print_json, print_line, print_result};
 use super::run::SourceArguments;
 use super::{CliError, UsageError, example};
@@ -97,7 +98,7 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
                 .iter()
                 .flat_map(|rule| config::topic_warnings(&rule.topics))
             {
-                super::confirm::warn(&warning);
+                warn(&warning);
             }
             let kind = if config.cluster.is_single_node() {
                 "a single node".to_owned()
@@ -115,6 +116,7 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             let reloaded = api.api()?.post("/api/v1/config/reload", &Empty {});
             let reloaded: Document<ConfigReloaded> = reloaded.map_err(join_problems)?;
             print_result(format, &reloaded, &describe_reload(&reloaded));
+            reloaded.warnings.iter().for_each(|warning| warn(warning));
         }
         ConfigCommand::Print { sources, effective } => {
             let loaded = sources.load()?;
