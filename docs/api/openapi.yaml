@@ -3420,6 +3420,9 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Bridge'
+        slow_fsync_ms:
+          description: The shortest recent fsync; present only while the disk is slow.
+          type: integer
         links:
           description: The node's links to its peers.
           type: array
@@ -3949,6 +3952,7 @@ components:
             - crl_expires
             - disk_low
             - follower_lags
+            - fsync_slow
             - history_conflict
             - link_broken
             - link_slow

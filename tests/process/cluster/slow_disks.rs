@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::load::Load;
-use crate::harness::scene::{leader_of_some, sharded, spread_leaders};
+use crate::harness::operator::{balance_leaders, command};
+use crate::harness::scene::{leader_of_some, publisher, sharded, spread_leaders};
 
 /// How long each fsync takes, and the upper `election_timeout` that operators are told to set for
 /// it: twenty times as much, at least the default.
@@ -93,6 +94,42 @@ async fn on_slow_disks_a_dead_leader_is_followed_by_another_in_time() {
         }
         load.finish(&cluster).await;
     }
+}
+
+#[tokio::test]
+async fn a_node_with_a_slow_disk_stops_leading_and_no_majority_counts_on_it() {
+    let name = "a_node_with_a_slow_disk_stops_leading_and_no_majority_counts_on_it";
+    let cluster = start(name, Duration::from_secs(1)).await;
+    let shows = async |line: &str, text: &str| {
+        wait_until(
+            &format!("{line} shows {text:?}"),
+            READY_WITHIN,
+            async || command(&cluster, 2, line).await.out.contains(text),
+        )
+        .await;
+    };
+    balance_leaders(&cluster).await;
+    cluster.shim(1).delay(Duration::from_millis(160));
+    // The only write that a client causes.
+    let _client = publisher(&cluster, 2, "client", ProtocolVersion::V5).await;
+    shows("alerts", "Each fsync on node 1").await;
+    wait_until("node 1 leads no shard", READY_WITHIN, async || {
+        cluster.leaders().await.values().all(|leader| *leader != 1)
+    })
+    .await;
+    shows("status", "1 node can fail").await;
+
+    cluster.shim(1).delay(Duration::from_millis(900));
+    shows("status", "fsyncs take too long").await;
+    shows("status", "no node can fail; do not stop node 2 or 3").await;
+    assert_ne!(command(&cluster, 2, "drain --check").await.code, 0);
+
+    cluster.shim(1).delay(Duration::ZERO);
+    shows("status", ": healthy").await;
+    wait_until("node 1 leads again", READY_WITHIN, async || {
+        cluster.leaders().await[&0] == 1
+    })
+    .await;
 }
 
 /// Bytes of one message, and how many clients send one after the other.

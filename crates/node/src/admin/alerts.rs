@@ -197,6 +197,10 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
         alerts.push(critical(AlertName::QuorumCritical, Some(node), detail));
     }
     alerts.extend(report.disk.as_ref().and_then(|disk| disk_alert(node, disk)));
+    alerts.extend(report.slow_fsync_ms.map(|ms| {
+        let detail = format!("Each fsync on node {node} takes at least {ms} ms");
+        warning(AlertName::FsyncSlow, Some(node), detail)
+    }));
     for certificate in &report.certificates {
         alerts.extend(certificate_alert(node, certificate));
         let crls = certificate.crls.iter().flatten();

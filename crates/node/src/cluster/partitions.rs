@@ -83,12 +83,17 @@ fn disk_speed(broker: &Broker) -> DiskSpeed {
     );
     if storage.oldest_pending > 2 * timeout {
         DiskSpeed::Stalled
-    // A vote may take a quarter of the timeout, and may wait for one other write.
-    } else if storage.oldest_pending.max(storage.latest_write) > timeout / 8 {
+    } else if storage.oldest_pending.max(storage.latest_write) > slow_write(broker) {
         DiskSpeed::Slow
     } else {
         DiskSpeed::Normal
     }
+}
+
+/// Returns the duration beyond which a write delays an election: a first vote may take a quarter of
+/// the timeout, and may wait for one other write.
+pub(crate) fn slow_write(broker: &Broker) -> Duration {
+    broker.config.cluster.election_timeout.1 / 8
 }
 
 /// Returns whether a write to the Raft log has been pending for two election timeouts.

@@ -1,25 +1,31 @@
-//! Judges whether this node is slow or unsteady, from its heartbeats and its lease (decision 0068).
+//! Judges whether this node is slow or unsteady, from its heartbeats, its lease and its disk
+//! (decision 0068).
 //!
 //! | This node is | If | Consequence |
 //! |---|---|---|
 //! | Distant | Another node is much closer to a majority | It avoids leading |
+//! | Slow to write | All its recent log writes were slow | It avoids leading |
 //! | Unsteady | It repeatedly lost its lease, or its disk stalled | It avoids leading, and is impaired for a while after each time |
 //! | Too slow | A majority that includes it could not keep a leader | It is impaired |
 //!
 //! An *impaired* node is unready while a peer can take its clients, and no majority counts on it.
 
+mod writes;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::NodeId;
+use raft_store::{Command, NodeId, ShardId};
 
+use self::writes::Writes;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
-use crate::cluster::partitions::is_stalled;
+use crate::cluster::partitions::{is_stalled, slow_write};
+use crate::delivery::waiter::CommandWaiter;
 
-/// A round trip is the shortest of this period, so that load does not count as distance.
+/// A round trip or write is the shortest of this period, so that load does not count as slowness.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(4);
 /// A node is distant if its round trip exceeds the best one by this much, and is twice as long.
 const DISTANCE_MIN: Duration = Duration::from_millis(25);
@@ -28,7 +34,7 @@ const LAPSES_MIN: usize = 3;
 const LAPSE_PERIOD: Duration = Duration::from_mins(1);
 /// How long an unsteady node is impaired after a lapse.
 const LAPSE_HOLD: Duration = Duration::from_secs(10);
-/// How long a node stays distant or too slow after it last was.
+/// How long a node stays distant or slow after it last was.
 const SLOW_HOLD: Duration = Duration::from_secs(3);
 /// The longest workable round trip, as a percentage of the upper election timeout or the lease. Both
 /// leases must outlast two round trips and a heartbeat.
@@ -39,6 +45,7 @@ const ROUND_TRIP_PERCENT_MAX: u32 = 35;
 pub(crate) struct Responsiveness {
     /// For each peer, when recent heartbeats returned and how long they took.
     samples: Mutex<BTreeMap<NodeId, VecDeque<(Duration, Duration)>>>,
+    writes: Mutex<Writes>,
     judge: Mutex<Judge>,
 }
 
@@ -51,6 +58,12 @@ struct Observation {
     /// The shortest that a peer reports.
     best: Option<Duration>,
     round_trip_max: Duration,
+    /// The shortest recent write to the log.
+    write: Duration,
+    /// A longer write is slow.
+    slow_write: Duration,
+    /// The limit for a round trip and a write together, which is what a vote or an append takes.
+    response_max: Duration,
     lease_losses: u64,
     is_stalled: bool,
 }
@@ -63,6 +76,8 @@ struct Judge {
     lapses: VecDeque<Duration>,
     distant_until: Duration,
     slow_until: Duration,
+    /// Until when the disk counts as slow, and how long its writes took.
+    slow_disk: (Duration, Duration),
 }
 
 impl Judge {
@@ -75,10 +90,14 @@ impl Judge {
         while self.lapses.len() > LAPSES_MIN || self.lapses.front().is_some_and(is_old) {
             self.lapses.pop_front();
         }
+        let divisor = if self.slow_write().is_some() { 2 } else { 1 };
+        if seen.write > seen.slow_write / divisor {
+            self.slow_disk = (seen.now + SLOW_HOLD, seen.write);
+        }
         let Some(round_trip) = seen.round_trip else {
             return;
         };
-        if round_trip > seen.round_trip_max {
+        if round_trip > seen.round_trip_max || round_trip + seen.write > seen.response_max {
             self.slow_until = seen.now + SLOW_HOLD;
         }
         let divisor = if self.is_distant() { 2 } else { 1 };
@@ -94,13 +113,21 @@ impl Judge {
         self.last.now < self.distant_until
     }
 
+    fn slow_write(&self) -> Option<Duration> {
+        let (until, write) = self.slow_disk;
+        (self.last.now < until).then_some(write)
+    }
+
     fn is_reluctant(&self) -> bool {
-        self.is_distant() || self.lapses.len() == LAPSES_MIN
+        self.is_distant() || self.slow_write().is_some() || self.lapses.len() == LAPSES_MIN
     }
 
     /// Returns why this node is impaired, if it is.
     fn impairment(&self) -> Option<&'static str> {
         let now = self.last.now;
+        if now < self.slow_until && self.slow_write() > self.last.round_trip {
+            return Some("fsyncs take too long for cluster.election_timeout: check the disk");
+        }
         if now < self.slow_until {
             return Some(
                 "the round trip to a majority is too long for cluster.election_timeout and cluster.lease",
@@ -134,6 +161,11 @@ impl Responsiveness {
     pub(crate) fn majority_round_trip(&self) -> Option<Duration> {
         self.judge.lock().last.round_trip
     }
+
+    /// Returns how long a write to the log takes, while the disk is slow.
+    pub(crate) fn slow_write(&self) -> Option<Duration> {
+        self.judge.lock().slow_write()
+    }
 }
 
 impl Broker {
@@ -158,6 +190,9 @@ impl Broker {
             round_trip: nearest.and_then(|last| round_trips.get(last).copied()),
             best: self.reports.best_round_trip(cluster.link_timeout()),
             round_trip_max: timeout * ROUND_TRIP_PERCENT_MAX / 100,
+            write: self.measure_writes(),
+            slow_write: slow_write(self),
+            response_max: cluster.election_timeout.1 * ROUND_TRIP_PERCENT_MAX / 100,
             lease_losses: self.lease.losses(),
             is_stalled: is_stalled(self),
         };
@@ -170,7 +205,8 @@ impl Broker {
             let round_trip_ms = seen.round_trip.map(|round_trip| round_trip.as_millis());
             tracing::warn!(
                 round_trip_ms,
-                "this node is distant or unsteady; avoiding leadership"
+                fsync_ms = seen.write.as_millis(),
+                "this node is slow or unsteady; avoiding leadership"
             );
         }
         self.shards.set_reluctant(is_reluctant);
@@ -178,6 +214,19 @@ impl Broker {
             Some(reason) => self.health.fail(Check::Responsive, reason),
             None => self.health.pass(Check::Responsive),
         }
+    }
+
+    /// Returns the shortest recent write to the log, and causes another one if that is needed.
+    fn measure_writes(&self) -> Duration {
+        let storage = self.shards.storage_health();
+        let mut writes = self.responsiveness.writes.lock();
+        writes.observe(clock::now(), &storage);
+        if writes.take_probe(slow_write(self))
+            && let Some(local) = self.dispatch.incarnation()
+        {
+            local.propose(ShardId::ZERO, &Command::Barrier, CommandWaiter::None);
+        }
+        writes.shortest()
     }
 }
 
@@ -191,6 +240,8 @@ mod tests {
             round_trip: Some(Duration::from_millis(round_trip_ms)),
             best: Some(Duration::from_millis(best_ms)),
             round_trip_max: Duration::from_millis(350),
+            slow_write: Duration::from_millis(125),
+            response_max: Duration::from_millis(350),
             ..Observation::default()
         }
     }
@@ -217,6 +268,23 @@ mod tests {
         assert!(judge.impairment().is_none());
         judge.observe(at(2, 351, 351));
         assert!(judge.impairment().is_some());
+    }
+
+    #[test]
+    fn a_slow_disk_avoids_leading_and_adds_to_the_round_trip() {
+        let mut judge = Judge::default();
+        let mut verdict = |second, write_ms| {
+            judge.observe(Observation {
+                write: Duration::from_millis(write_ms),
+                ..at(second, 50, 50)
+            });
+            (judge.is_reluctant(), judge.impairment().is_some())
+        };
+        assert_eq!(verdict(1, 125), (false, false));
+        assert_eq!([verdict(2, 126), verdict(3, 300)], [(true, false); 2]);
+        assert_eq!([verdict(4, 301), verdict(6, 70)], [(true, true); 2]);
+        assert!((7..20).all(|second| verdict(second, 70) == (true, false)));
+        assert_eq!(verdict(22, 1), (false, false));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! responding to heartbeats, and has stored and applied nearly the whole log, for a few seconds. A
 //! node that has just restarted replays its log first.
 //!
-//! A *reluctant* node, which is distant or unsteady, declines these transfers, and gives its shards to
+//! A *reluctant* node, which is slow or unsteady, declines these transfers, and gives its shards to
 //! any eligible voter. A leader that an operator has chosen keeps its shard, unless it becomes
 //! reluctant afterward (decision 0068).
 

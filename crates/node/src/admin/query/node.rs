@@ -67,6 +67,8 @@ pub(super) fn report(broker: &Broker) -> Node {
         certificates: certificates(broker),
         settings: shared_settings(broker),
         links: links(broker),
+        slow_fsync_ms: (broker.responsiveness.slow_write())
+            .map(|write| u64::try_from(write.as_millis()).unwrap_or(u64::MAX)),
         group_members: broker.groups.local_members(),
         bridges: bridges::report(broker),
         other: UnknownFields::new(),
