@@ -22,8 +22,11 @@ use crate::profile::{Topics, profiles};
 use crate::slow::has_zones;
 use crate::wire::Address;
 
-/// How long everything may take to arrive after the last fault.
-const DRAINED_WITHIN: Duration = Duration::from_secs(90);
+/// The drain fails when nothing is delivered for this long. Its total time depends on the backlogs: a
+/// client with Receive Maximum 1 waits for one or two commits per message.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Ends a drain whose deliveries never stop.
+const DRAIN_TIMEOUT: Duration = Duration::from_mins(10);
 /// So long nothing is under way before the verdict: what must not come, would.
 const QUIET: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -131,13 +134,14 @@ fn start_clients(
     idle
 }
 
-/// Waits until nothing is under way and nothing is missing any more, or patience is over.
+/// Waits until nothing is in flight or missing, or until deliveries stop.
 async fn drained(
     recording: &Recording,
     idle: &[(String, Arc<AtomicBool>)],
     tasks: &mut JoinSet<()>,
 ) -> (Vec<Record>, Verdict) {
-    let deadline = Instant::now() + DRAINED_WITHIN;
+    let started = Instant::now();
+    let (mut deadline, mut deliveries) = (started + PROGRESS_TIMEOUT, 0);
     loop {
         let mut quiet_since = Instant::now();
         while quiet_since.elapsed() < QUIET && Instant::now() < deadline {
@@ -156,6 +160,10 @@ async fn drained(
         recording.note(format!("drained, but for {busy:?}"));
         let records = recording.snapshot();
         let verdict = check(&records, &Settings::drained());
+        if verdict.counts.deliveries > deliveries {
+            deliveries = verdict.counts.deliveries;
+            deadline = (Instant::now() + PROGRESS_TIMEOUT).min(started + DRAIN_TIMEOUT);
+        }
         let may_wait = verdict.is_only_late() && Instant::now() < deadline;
         if verdict.violations.is_empty() || !may_wait {
             return (records, verdict);
