@@ -88,6 +88,24 @@ async fn a_starting_node_reports_that_it_has_no_quorum() {
 }
 
 #[tokio::test]
+async fn a_node_that_waits_for_its_peers_reports_that_it_has_no_quorum() {
+    let name = "a_node_that_waits_for_its_peers_reports_that_it_has_no_quorum";
+    let mut cluster = Cluster::start(name, options()).await;
+    cluster.kill_all();
+    cluster.empty_disk(1);
+    cluster.restart(1);
+    wait_until("the node waits for its peers", READY_WITHIN, async || {
+        let ran = command(&cluster, 1, "status").await;
+        ran.error.contains("log is empty")
+    })
+    .await;
+    for line in ["status", "users list", "members list", "config reload"] {
+        let ran = command(&cluster, 1, line).await;
+        assert_eq!(ran.code, 4, "{line}: {}", ran.error);
+    }
+}
+
+#[tokio::test]
 async fn retained_messages_are_deleted_in_batches() {
     let cluster = Cluster::start("retained_messages_are_deleted_in_batches", sharded()).await;
     let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;

@@ -115,6 +115,7 @@ impl Problem {
             StatusCode::NOT_IMPLEMENTED,
             "cannot reload until the node has started",
         )
+        .code(ProblemCode::NoQuorum)
     }
 
     /// Sets the machine-readable cause.

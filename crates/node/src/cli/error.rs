@@ -13,7 +13,7 @@ use super::output::counted;
 use crate::access::users::NAME_BYTES_MAX;
 use crate::api::cluster::Membership;
 use crate::api::nodes::DrainStage;
-use crate::api::problem::ProblemDetails;
+use crate::api::problem::{ProblemCode, ProblemDetails};
 use crate::base::data_dir::DataDirError;
 use crate::base::reason_code;
 use crate::cluster::listed;
@@ -316,6 +316,7 @@ impl CliError {
             | Self::BrokerUnreachable { .. }
             | Self::Dial(DialError::Unreachable { .. }) => UNREACHABLE,
             Self::NoQuorum(_) | Self::NodeWithoutQuorum { .. } => NO_QUORUM,
+            Self::Rejected(it) if it.problem.code == Some(ProblemCode::Idle) => NO_QUORUM,
             Self::PacketRejected { code, .. } | Self::Disconnected { code, .. }
                 if *code == ReasonCode::ServerUnavailable =>
             {
