@@ -241,6 +241,31 @@ async fn a_declared_group_queues_without_members_and_within_its_limit() {
     .await;
 }
 
+#[tokio::test]
+async fn a_declared_group_with_both_kinds_of_members_survives_the_publishers_node() {
+    let name = "a_declared_group_with_both_kinds_of_members_survives_the_publishers_node";
+    let limits = "[mqtt]\nshared_grace = \"1s\"";
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..sharded()
+        },
+    )
+    .await;
+    ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
+    let narrow = session(true, "persistent", V5).receive_maximum(5);
+    let persistent = member(&cluster, 2, &narrow, "jobs").await;
+    let mut clean = member(&cluster, 3, &session(false, "clean", V5), "jobs").await;
+    publish(&cluster, Qos::AtLeastOnce, &payloads("n", 0..200)).await;
+    clean.expect_publish().await;
+    cluster.kill(1);
+    clean.abandon();
+    persistent.abandon();
+    let last = good_member(&cluster, &[2], session(false, "last", V5), "jobs").await;
+    wait_for_distinct(&[&last], 200).await;
+}
+
 /// Takes messages for a while, and then hangs or dies.
 async fn work_briefly(
     mut client: Client,

@@ -138,8 +138,8 @@ fn counted(members: Members<'_, RouteTarget, u32>) -> Vec<(RouteTarget, u32)> {
 
 /// Picks the target for a message. At QoS 0, only connected members count. At QoS 1 and 2,
 /// connected members come first, with equal probability, and offline persistent sessions are the
-/// last resort (DESIGN section 6). A declared group without a connected persistent member gets
-/// them through its queue.
+/// last resort (DESIGN section 6). For a declared group, they always go to a shard: that of a
+/// connected persistent member, or else that of the group's queue.
 fn pick(
     members: &[(RouteTarget, u32)],
     qos: Qos,
@@ -167,18 +167,19 @@ fn pick(
         | RouteTarget::GroupQueue(_)
         | RouteTarget::ConnectedShard(_) => None,
     };
-    let has_persistent = members
-        .iter()
-        .any(|(it, _)| matches!(it, RouteTarget::ConnectedShard(_)));
     let queue = members.iter().find_map(|(target, _)| {
         let RouteTarget::GroupQueue(shard) = target else {
             return None;
         };
-        (qos != Qos::AtMostOnce && !has_persistent).then_some(GroupTarget::Shard(*shard))
+        (qos != Qos::AtMostOnce).then_some(GroupTarget::Shard(*shard))
     });
     if queue.is_some() {
-        // Without capacity there, the message must not bypass the durable queue.
-        return queue.filter(|queue| !tried.contains(queue));
+        // A node is no target even if every queue is full: it would hold the only copy in memory.
+        let stored = |target: RouteTarget| {
+            connected(target).filter(|place| matches!(place, GroupTarget::Shard(_)))
+        };
+        return pick_weighted(members, stored, tried, choice)
+            .or_else(|| queue.filter(|queue| !tried.contains(queue)));
     }
     pick_weighted(members, connected, tried, choice)
         .or_else(|| pick_weighted(members, persistent, tried, choice))
@@ -262,6 +263,23 @@ mod tests {
         let counts = picked(&[(SHARD, 1), (NODE, 1)], Qos::AtLeastOnce, &[node]);
         assert_eq!(counts, [(shard, 12)].into());
         assert!(picked(&all, Qos::AtLeastOnce, &[node, shard]).is_empty());
+    }
+
+    #[test]
+    fn a_declared_group_gets_only_qos_0_through_a_node() {
+        let all = [
+            (RouteTarget::GroupQueue(ShardId(1)), 1),
+            (CONNECTED, 1),
+            (NODE, 5),
+        ];
+        let [member, queue] = [0, 1].map(|id| GroupTarget::Shard(ShardId(id)));
+        for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
+            assert_eq!(picked(&all, qos, &[]), [(member, 12)].into());
+            assert_eq!(picked(&all, qos, &[member]), [(queue, 12)].into());
+            assert!(picked(&all, qos, &[member, queue]).is_empty());
+        }
+        let node = GroupTarget::Node(NodeId(1));
+        assert_eq!(picked(&all, Qos::AtMostOnce, &[]), [(node, 12)].into());
     }
 
     #[test]
