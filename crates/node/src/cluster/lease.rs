@@ -12,7 +12,7 @@
 //! the host suspends it. Each response therefore carries the peer's clock, and the time elapsed
 //! there is compared with the time elapsed here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -103,8 +103,9 @@ impl Responses {
 struct PeerResponses {
     /// Send time of the newest heartbeat whose response counts.
     counted: Option<Duration>,
-    /// The oldest response that lists changes not yet applied here, with its send time.
-    waiting: Option<(Duration, Seen)>,
+    /// The unexpired responses that list changes not yet applied here, oldest first, with their send
+    /// times.
+    waiting: VecDeque<(Duration, Seen)>,
 }
 
 /// A pause longer than the lease divided by this value invalidates earlier responses. That is
@@ -220,10 +221,12 @@ impl Lease {
         let responses = all.peers.entry(peer).or_default();
         if seen.covers(&needed) {
             responses.counted = responses.counted.max(Some(sent));
-            responses.waiting = None;
+            responses.waiting.clear();
         } else {
-            // Keep the oldest response: it is covered first, even while new changes keep arriving.
-            responses.waiting.get_or_insert((sent, needed));
+            // Keep each response: while changes keep arriving, a lagging node never covers the newest.
+            let waiting = &mut responses.waiting;
+            waiting.retain(|(earlier, _)| sent.saturating_sub(*earlier) < self.duration);
+            waiting.push_back((sent, needed));
         }
     }
 
@@ -299,8 +302,8 @@ impl Lease {
             None => return 0,
         };
         for peer in responses.peers.values_mut() {
-            let applied = peer.waiting.take_if(|(_, needed)| seen.covers(needed));
-            if let Some((sent, _)) = applied {
+            while let Some((sent, _)) = peer.waiting.pop_front_if(|(_, needed)| seen.covers(needed))
+            {
                 peer.counted = peer.counted.max(Some(sent));
             }
         }
@@ -401,6 +404,20 @@ mod tests {
         assert!(!lease.is_held());
         lease.renew(&seen(6), true);
         assert!(lease.is_held());
+    }
+
+    #[test]
+    fn a_lagging_node_counts_the_newest_response_that_it_has_applied() {
+        let lease = lease_of(3, Duration::from_secs(20), Duration::from_secs(3));
+        lease.renew(&seen(5), true);
+        let now = clock::now();
+        for (index, after_s) in [(6, 0), (7, 15), (8, 16), (9, 21)] {
+            let sent = now + Duration::from_secs(after_s);
+            lease.record_response(NodeId(2), sent, seen(index), &seen(5));
+        }
+        assert_eq!(lease.end(&mut lease.lock(), &seen(6)), 0, "it has expired");
+        let end = millis(now + Duration::from_secs(36));
+        assert_eq!(lease.end(&mut lease.lock(), &seen(8)), end);
     }
 
     /// DESIGN section 6, lease: measured from the send time.
