@@ -46,6 +46,14 @@ impl Duplicate {
 }
 
 impl Cluster {
+    /// Returns the bytes that `from` has sent on its own connections to `to`.
+    ///
+    /// # Panics
+    /// When the cluster was not started with `proxied`.
+    pub fn carried(&mut self, from: NodeId, to: NodeId) -> u64 {
+        self.links().link(from, to).carried_there()
+    }
+
     /// Blocks the connections that node `from` opens to node `to`, also established ones, until
     /// [`heal`](Self::heal). Those that `to` opens to `from` keep working in both directions.
     pub fn block(&mut self, from: NodeId, to: NodeId, firewall: Firewall) {

@@ -141,6 +141,38 @@ async fn no_node_may_be_stopped_while_another_is_too_slow() {
     shows(&cluster, "1 node can fail").await;
 }
 
+/// Counts bytes instead of round trips: each probe carries up to 1 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_new_leader_does_not_search_the_whole_log_of_a_follower() {
+    let name = "a_new_leader_does_not_search_the_whole_log_of_a_follower";
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            shards: 1,
+            ..options()
+        },
+    )
+    .await;
+    balance_leaders(&cluster).await;
+    let session = ConnectOptions::persistent("offline", ProtocolVersion::V5);
+    let mut offline = Client::connect_any(&[cluster.mqtt(1)], &session, cluster.history()).await;
+    offline.subscribe("t", Qos::AtLeastOnce).await;
+    offline.disconnect().await;
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    let payload = "x".repeat(60_000);
+    for _ in 0..800 {
+        source.publish_qos1(1, "t", &payload).await;
+    }
+    // A node responds once it has applied the command itself.
+    let other = ConnectOptions::persistent("other", ProtocolVersion::V5);
+    Client::connect_any(&[cluster.mqtt(3)], &other, cluster.history()).await;
+    let before = cluster.carried(2, 3);
+    insist(&cluster, 1, "leader transfer --shard 0 --to 2").await;
+    Client::connect_any(&[cluster.mqtt(3)], &other, cluster.history()).await;
+    let sent = cluster.carried(2, 3) - before;
+    assert!(sent < 2_500_000, "{sent} bytes");
+}
+
 #[tokio::test]
 async fn the_leader_that_an_operator_chose_keeps_its_shard() {
     let name = "the_leader_that_an_operator_chose_keeps_its_shard";

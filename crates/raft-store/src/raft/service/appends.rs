@@ -194,12 +194,17 @@ pub(super) async fn serve_appends(
         Arc::clone(&shards),
     );
     let appends = stream::once(std::future::ready(first)).chain(later);
+    // Read first: these entries are durable by the time that an append has been accepted.
+    let applied = shard.applied_index();
     let responses = shard.raft().stream_append(appends).map(move |response| {
         let result = response.map_err(|error| stopped(&error))?;
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
             heard.now();
         }
-        Ok(append_response_to_wire(&result))
+        Ok(wire::AppendResponse {
+            applied,
+            ..append_response_to_wire(&result)
+        })
     });
     let responses = CoreResponses {
         responses: Some(responses.boxed()),
