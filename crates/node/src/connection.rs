@@ -174,6 +174,8 @@ pub(crate) struct Connection {
     now: Timestamp,
     /// When the PUBLISH that is being forwarded arrived.
     arrived: Instant,
+    /// When the last PUBLISH was acknowledged.
+    last_acknowledged: Instant,
     /// When the message being sent was received, if this node received it and it did not wait for
     /// the client's window.
     sends_since: Option<Instant>,
@@ -233,6 +235,7 @@ impl Connection {
             tally: Tally::default(),
             now: clock::timestamp(),
             arrived: Instant::now(),
+            last_acknowledged: Instant::now(),
             sends_since: None,
         }
     }

@@ -326,6 +326,7 @@ impl Sending<'_> {
         for SharedRoute { filter, place } in groups {
             // A QoS 0 message is not acknowledged.
             let waiter = (message.qos != Qos::AtMostOnce).then(|| SharedWaiter {
+                idle: Duration::ZERO,
                 mailbox: Arc::clone(&self.mailbox),
                 tag: TAG,
             });

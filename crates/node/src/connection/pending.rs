@@ -1,6 +1,7 @@
 //! Tracks inbound PUBLISHes until the broker has acknowledged them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use codec::{Ack, Message, Packet, PacketId, ProtocolVersion, Qos, ReasonCode};
 use raft_store::Refusal;
@@ -293,6 +294,15 @@ impl PendingPublishes {
 }
 
 impl Connection {
+    /// Returns how long the client had no message in flight before the one that is being forwarded.
+    pub(super) fn idle_time(&self) -> Duration {
+        if !self.publishes.is_empty() {
+            return Duration::ZERO;
+        }
+        self.arrived
+            .saturating_duration_since(self.last_acknowledged)
+    }
+
     /// Handles the end of the steps that delivered a message in one shard.
     pub(super) fn on_fanned_out(&mut self, tag: u64, rejected: bool) {
         let report = self.broker.reports_full_queues();
@@ -326,6 +336,7 @@ impl Connection {
     /// Sends the PUBACKs and PUBRECs that are due, in the order of the PUBLISHes.
     pub(super) fn acknowledge_publishes(&mut self) {
         while let Some(publish) = self.publishes.pop_completed() {
+            self.last_acknowledged = self.arrived;
             let reason_code = match (publish.refused, publish.matched) {
                 (Some(cause), _) => cause.row().reason_code,
                 (None, true) => ReasonCode::Success,

@@ -188,7 +188,8 @@ impl Connection {
                 message: message.clone(),
                 retained_version,
             });
-            self.command(*shard, tag, &command);
+            let delay = self.local.delay_after(*shard, self.idle_time());
+            self.command_with_delay(delay, *shard, tag, &command);
         }
     }
 
@@ -207,6 +208,7 @@ impl Connection {
                 SharedWaiter {
                     mailbox: Arc::clone(&self.mailbox),
                     tag,
+                    idle: self.idle_time(),
                 }
             });
             let (publisher, epoch) = (self.client.client_id.clone(), self.client.epoch);

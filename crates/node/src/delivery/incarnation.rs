@@ -231,6 +231,12 @@ impl LocalIncarnation {
         }
     }
 
+    /// Returns the delay for a message to a shard whose publisher was idle for this long.
+    pub(crate) fn delay_after(&self, shard: ShardId, idle: Duration) -> Duration {
+        self.proposer(shard)
+            .map_or(Duration::ZERO, |proposer| proposer.delay_after(idle))
+    }
+
     /// Returns the incarnation of `node` that currently receives its live messages.
     pub(crate) fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
         if node == self.id.node {

@@ -11,6 +11,7 @@ mod balance;
 mod claim;
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use raft_store::{
@@ -69,6 +70,8 @@ pub(crate) struct SharedWaiter {
     pub(crate) mailbox: Arc<Mailbox>,
     /// Tag of the PUBLISH.
     pub(crate) tag: u64,
+    /// How long the publisher was idle before it.
+    pub(crate) idle: Duration,
 }
 
 /// The outcome of a shared subscription message, as reported to its publisher.
@@ -174,7 +177,7 @@ impl SharedMessage {
 }
 
 fn notify(waiter: Option<SharedWaiter>, outcome: ShareResult) {
-    if let Some(SharedWaiter { mailbox, tag }) = waiter {
+    if let Some(SharedWaiter { mailbox, tag, .. }) = waiter {
         mailbox.push(Mail::Shared { tag, outcome });
     }
 }
@@ -243,11 +246,18 @@ impl LocalIncarnation {
             message: shared.message.clone(),
             expires_in_ms: shared.expires_at.map(left),
         });
+        let idle = shared.waiter.as_ref().map_or(Duration::ZERO, |it| it.idle);
+        let delay = self.delay_after(shard, idle);
         let offer = ShardOffer {
             local: Arc::downgrade(self),
             shared,
         };
-        self.propose(shard, &command, CommandWaiter::Shared(Box::new(offer)));
+        self.propose_delayed(
+            delay,
+            shard,
+            &command,
+            CommandWaiter::Shared(Box::new(offer)),
+        );
     }
 
     /// Offers a message to the local connections. Returns it if none accepts it.

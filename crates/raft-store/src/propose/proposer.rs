@@ -26,6 +26,7 @@ use crate::model::command::{Command, Effect, Response};
 use crate::model::encoding::encode_command;
 use crate::model::ids::ShardId;
 use crate::propose::forward::Forwarder;
+use crate::propose::gathering::Gathering;
 use crate::propose::proposer_core::{BATCH_BYTES_MAX, ProposerCore};
 use crate::raft::linger::{Linger, Load};
 
@@ -85,6 +86,9 @@ struct Queue<W> {
     due: Option<Instant>,
     /// Whether a batch was applied or refused before its predecessor had its responses.
     is_out_of_order: bool,
+    gathering: Gathering,
+    /// Whether batches overlap, in which case their spacing already gathers messages.
+    is_pipelining: bool,
 }
 
 /// A batch in flight, as the driver sees it.
@@ -118,6 +122,8 @@ impl<W: Waiter> Proposer<W> {
                 core: ProposerCore::new(id),
                 due: None,
                 is_out_of_order: false,
+                gathering: Gathering::default(),
+                is_pipelining: false,
             }),
             deferred: Mutex::default(),
             enough: AtomicUsize::new(1),
@@ -153,6 +159,18 @@ impl<W: Waiter> Proposer<W> {
         if is_earlier || (before < enough && after >= enough) {
             self.submitted.notify_one();
         }
+    }
+
+    /// Returns the delay for a message whose publisher was idle for this long. Call it once for each.
+    pub fn delay_after(&self, idle: Duration) -> Duration {
+        let Some(allowance) = Gathering::allowance(idle) else {
+            return Duration::ZERO;
+        };
+        let mut queue = self.lock();
+        if queue.is_pipelining {
+            return Duration::ZERO;
+        }
+        queue.gathering.wait(allowance, Instant::now())
     }
 
     /// Cancels the remaining delay of the queued commands.
@@ -291,6 +309,7 @@ impl<W: Waiter> Proposer<W> {
         loop {
             let wait = {
                 let mut queue = self.lock();
+                queue.is_pipelining = linger.pipelining().is_some();
                 let paced = match pace.depth {
                     1 => linger.wait(queue.load()),
                     _ => spaced.filter(|until| Instant::now() < *until),
