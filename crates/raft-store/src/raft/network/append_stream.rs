@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
@@ -23,6 +23,9 @@ const IN_FLIGHT_MAX: usize = 64;
 /// A stream is aborted if an append has no response for this long. Longer than any disk stall worth
 /// waiting for; pings detect a dead peer much earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A probe that takes longer than this is followed by [`PROBE_PAUSE`].
+const SLOW_PROBE: Duration = Duration::from_millis(20);
+const PROBE_PAUSE: Duration = Duration::from_millis(10);
 
 impl Network {
     /// Sends appends on a new stream, unless they are a probe whose result is known.
@@ -90,6 +93,7 @@ impl Network {
             append.marks = std::mem::take(&mut marks);
             append
         });
+        let began = Instant::now();
         let call = client.append_stream(self.peer.request(requests));
         let Ok(responses) = tokio::time::timeout(RESPONSE_TIMEOUT, call).await else {
             return Err(self.peer.unreachable("timed out opening an append stream"));
@@ -104,6 +108,7 @@ impl Network {
             responses,
             flow,
             lane,
+            began,
             search: Arc::clone(&self.search),
             _cancel_guard: cancel_guard,
         })))
@@ -146,6 +151,7 @@ struct AppendStream<S> {
     flow: Arc<Flow>,
     lane: Arc<StreamControl>,
     search: Arc<LogSearch>,
+    began: Instant,
     _cancel_guard: CancelGuard<S>,
 }
 
@@ -171,7 +177,10 @@ fn incoming<S: Send + 'static>(
                 let stream = matches!(response, Ok(Ok(_))).then_some(stream);
                 return Some((response, stream));
             }
-            Next::End => return None,
+            Next::End => {
+                pause_after_probe(stream.began.elapsed()).await;
+                return None;
+            }
             Next::Interrupted => {
                 return Some((
                     Err(peer.unreachable("too far behind to catch up from the log")),
@@ -184,6 +193,14 @@ fn incoming<S: Send + 'static>(
         drop(stream);
         Some((pause_after_failure(failed).await, None))
     })
+}
+
+/// Gives openraft's core the time to choose the next probe. Without one, the replication task spends
+/// a round trip on the commit index, which on a slow link has advanced again by the next probe.
+async fn pause_after_probe(took: Duration) {
+    if took > SLOW_PROBE {
+        tokio::time::sleep(PROBE_PAUSE).await;
+    }
 }
 
 /// Delays a failed result. openraft opens the next stream immediately after a failure: its backoff
