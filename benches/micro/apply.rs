@@ -65,6 +65,7 @@ impl Bench {
             limits: SessionLimits::default(),
             will: None,
             will_author: None,
+            newest_known: None,
             owner: None,
             presence: None,
         };

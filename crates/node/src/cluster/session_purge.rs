@@ -66,6 +66,7 @@ async fn end_session(
         limits: SessionLimits::default(),
         will: None,
         will_author: None,
+        newest_known: None,
         // Connect as the session's owner, because no other user may end it.
         owner: view.owner.clone(),
         presence: None,

@@ -11,12 +11,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::access::refused::Refused;
 use crate::cluster::broker::Broker;
+use crate::cluster::epochs::newest_epoch;
 use crate::connection::Connection;
 use crate::connection::admission::{
     Admitted, check_client_id, check_will, live_limits, without_content,
 };
 use crate::connection::client::Client;
-use crate::connection::connect_wait::{Arrival, UNAVAILABLE};
+use crate::connection::connect_wait::{Arrival, OVERTAKEN, UNAVAILABLE};
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Failure;
 use crate::connection::former_wills;
@@ -198,10 +199,8 @@ async fn open(
     }
     let shard = broker.shard_of(&negotiated.client_id);
     let discarded = load::discarded(&broker, connect, &negotiated.client_id);
-    let (sender, mut receiver) = oneshot::channel();
     let command = negotiated.connect_command(&broker, connect, holder, &admitted, &origin);
-    local.propose(shard, &command, CommandWaiter::Task(sender));
-    let response = response(&broker, &local, &mut receiver).await;
+    let (response, receiver) = propose(&broker, &local, arrival, &mut wire, command).await;
     let opened = match Opened::of(response.as_ref()) {
         Ok(opened) => opened,
         Err(refused) => {
@@ -240,6 +239,40 @@ async fn open(
     begin(broker, local, wire, request, session).await
 }
 
+/// Proposes `Connect`, and returns the response and the channel on which a late one arrives.
+///
+/// A command can be committed long after it was proposed, when the client has given up and connected
+/// elsewhere. The shard therefore refuses the first attempt if the client has a connection that this
+/// node did not know. The second takes that one over, unless this CONNECT is stale.
+async fn propose(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    arrival: &Arrival,
+    wire: &mut Wire,
+    mut connect: command::Connect,
+) -> (Option<Response>, oneshot::Receiver<Response>) {
+    let shard = broker.shard_of(&connect.client_id);
+    connect.newest_known = Some(newest_epoch(broker.shards.shard(shard)));
+    loop {
+        let (sender, mut receiver) = oneshot::channel();
+        local.propose(
+            shard,
+            &Command::Connect(Box::new(connect.clone())),
+            CommandWaiter::Task(sender),
+        );
+        let response = response(broker, local, &mut receiver).await;
+        let is_final = !matches!(response, Some(Response::Refused(Refusal::StaleEpoch)))
+            || connect.newest_known.take().is_none()
+            || (wire.read_available()
+                && arrival
+                    .is_overtaken(broker, local, &connect.client_id)
+                    .await);
+        if is_final {
+            return (response, receiver);
+        }
+    }
+}
+
 /// Waits for the shard's response. Returns `None` on timeout or if this incarnation ends.
 async fn response(
     broker: &Broker,
@@ -272,7 +305,7 @@ struct Opened {
 
 impl Opened {
     /// # Errors
-    /// The session belongs to another user, or the shard did not open it in time.
+    /// The session belongs to another user or a newer connection, or the shard did not open it in time.
     fn of(response: Option<&Response>) -> Result<Self, Refused> {
         match response {
             Some(Response::Connected {
@@ -287,6 +320,7 @@ impl Opened {
                 formers: *formers,
             }),
             Some(Response::Refused(Refusal::NotOwner)) => Err(Refused::of(RejectCause::Owner)),
+            Some(Response::Refused(Refusal::StaleEpoch)) => Err(OVERTAKEN),
             Some(_) | None => Err(UNAVAILABLE),
         }
     }

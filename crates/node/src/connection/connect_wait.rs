@@ -29,7 +29,7 @@ use crate::metrics::causes::RejectCause;
 pub(super) const UNAVAILABLE: Refused = Refused::of(RejectCause::NoLease);
 
 /// Rejection used when the client has closed this connection and opened a newer one.
-const OVERTAKEN: Refused = Refused::of(RejectCause::Takeover);
+pub(super) const OVERTAKEN: Refused = Refused::of(RejectCause::Takeover);
 
 /// No client abandons a connection attempt sooner than this. A client that closes its side earlier
 /// has finished sending.
@@ -148,7 +148,7 @@ impl Arrival {
 
     /// Returns whether the client, having closed this connection, opened a newer one: either on
     /// another node, or on this node and still open.
-    async fn is_overtaken(
+    pub(super) async fn is_overtaken(
         &self,
         broker: &Broker,
         local: &LocalIncarnation,

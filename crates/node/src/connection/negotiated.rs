@@ -7,7 +7,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 
 use codec::{ClientId, Connack, Connect, Packet, ProtocolVersion, Utf8, Will};
-use raft_store::{Command, Holder, Incarnation};
+use raft_store::{Holder, Incarnation};
 use session::{Input, Session, SessionLimits};
 
 use crate::access::refused::Refused;
@@ -159,7 +159,7 @@ impl Negotiated {
         holder: Holder,
         admitted: &Admitted,
         origin: &Origin,
-    ) -> Command {
+    ) -> raft_store::Connect {
         let author = |will| WillAuthor::new(&admitted.principal, origin, &admitted.policy, will);
         let limits = broker.limits().of_session(
             broker.queue_storage(&self.client_id),
@@ -179,7 +179,7 @@ impl Negotiated {
             listener: &origin.listener,
             node: broker.node.0,
         };
-        Command::Connect(Box::new(raft_store::Connect {
+        raft_store::Connect {
             client_id: self.client_id.clone(),
             holder,
             clean_start: connect.clean_start,
@@ -191,9 +191,10 @@ impl Negotiated {
                 delay_interval_s: will.delay_interval_s,
             }),
             will_author: connect.will.as_ref().map(|will| author(will).encode()),
+            newest_known: None,
             owner: admitted.principal.user.clone(),
             presence: has_events.then(|| presence::drafts(&subject)).flatten(),
-        }))
+        }
     }
 
     /// Creates a session that ends with its connection.

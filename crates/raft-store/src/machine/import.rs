@@ -61,6 +61,7 @@ impl Machine {
             limits: import.limits,
             will: None,
             will_author: None,
+            newest_known: None,
             owner: import.owner,
             presence: None,
         };

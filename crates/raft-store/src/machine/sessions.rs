@@ -46,12 +46,22 @@ impl SessionRecord {
 }
 
 impl Machine {
+    /// Returns why a connection must not take over the client's session, if there is a reason.
+    fn refusal_of(&self, connect: &Connect) -> Option<Refusal> {
+        if self.belongs_to_another(connect) {
+            return Some(Refusal::NotOwner);
+        }
+        let known = connect.newest_known.filter(|_| self.refuses_overtaken())?;
+        let record = self.sessions.get(&connect.client_id)?;
+        (record.epoch > known).then_some(Refusal::StaleEpoch)
+    }
+
     /// Takes over, resumes or clears the session [MQTT-3.1.2-4..6, 3.1.4-3]. Refuses if the session
     /// belongs to another user.
     pub(super) fn connect(&mut self, connect: Connect, effects: &mut Vec<Effect>) -> Response {
         self.close_ended_connections_of(&connect.client_id, effects);
-        if self.belongs_to_another(&connect) {
-            return Response::Refused(Refusal::NotOwner);
+        if let Some(refusal) = self.refusal_of(&connect) {
+            return Response::Refused(refusal);
         }
         let Connect {
             client_id,

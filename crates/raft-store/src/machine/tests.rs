@@ -170,6 +170,7 @@ impl Tested {
             limits: SessionLimits::default(),
             will: None,
             will_author: None,
+            newest_known: None,
             owner: None,
             presence: None,
         };

@@ -33,6 +33,8 @@ const MAINTAINS_QUEUES: u32 = 7;
 const CONTINUES_IMPORTS: u32 = 7;
 /// From this version on, `Connect` can carry presence events.
 const PUBLISHES_PRESENCE: u32 = 7;
+/// From this version on, `Connect` is refused if another connection has overtaken it.
+const REFUSES_OVERTAKEN: u32 = 7;
 
 impl Machine {
     /// Returns the newest batch format that every member is known to read.
@@ -89,6 +91,10 @@ impl Machine {
     #[must_use]
     pub fn batches_in_flight_max(&self) -> usize {
         batches_in_flight_max(self.cluster_version)
+    }
+
+    pub(super) fn refuses_overtaken(&self) -> bool {
+        self.cluster_version >= REFUSES_OVERTAKEN
     }
 
     pub(super) fn publishes_presence(&self) -> bool {

@@ -238,6 +238,7 @@ mod tests {
                 limits: SessionLimits::default(),
                 will: None,
                 will_author: None,
+                newest_known: None,
                 owner: None,
                 presence: None,
             };

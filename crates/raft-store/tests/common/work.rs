@@ -29,6 +29,7 @@ pub(crate) fn connect(name: &str, node: NodeId) -> Command {
         limits: SessionLimits::default(),
         will: None,
         will_author: None,
+        newest_known: None,
         owner: None,
         presence: None,
     }))

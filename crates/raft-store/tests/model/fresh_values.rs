@@ -133,6 +133,7 @@ impl Race {
             },
             will: None,
             will_author: None,
+            newest_known: None,
             owner: None,
             presence: None,
         })));

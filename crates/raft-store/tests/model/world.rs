@@ -557,6 +557,7 @@ impl World {
             limits: terms.limits,
             will,
             will_author: terms.has_name.then(|| "author".into()),
+            newest_known: None,
             owner: terms.has_name.then(|| Utf8::try_from("alice").unwrap()),
             presence: None,
         };

@@ -104,6 +104,7 @@ pub(crate) fn connect(name: &str, holder: Holder, session_expiry_interval_s: u32
         },
         will: None,
         will_author: None,
+        newest_known: None,
         owner: None,
         presence: None,
     }))

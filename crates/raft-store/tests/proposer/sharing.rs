@@ -403,6 +403,7 @@ impl Sharing {
             limits,
             will,
             will_author: None,
+            newest_known: None,
             owner: None,
             presence: None,
         };

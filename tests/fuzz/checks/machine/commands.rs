@@ -277,6 +277,7 @@ impl<'a> Commands<'a> {
                 delay_interval_s: it.seconds(),
             }),
             will_author: Some("author".into()),
+            newest_known: None,
             owner: self.option(|it| Utf8::try_from(it.pick(["u", "v"])).expect("legal")),
             presence: None,
         }

@@ -141,7 +141,37 @@ async fn no_node_may_be_stopped_while_another_is_too_slow() {
     shows(&cluster, "1 node can fail").await;
 }
 
-/// Counts bytes instead of round trips: each probe carries up to 1 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_abandoned_connect_that_commits_late_leaves_the_session_alone() {
+    let name = "an_abandoned_connect_that_commits_late_leaves_the_session_alone";
+    let mut cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            shards: 1,
+            ..options()
+        },
+    )
+    .await;
+    balance_leaders(&cluster).await;
+    publisher(&cluster, 3, "before", ProtocolVersion::V5).await;
+    cluster.set_mode(3, 1, Mode::Stall);
+    let attempt = publisher(&cluster, 3, "device", ProtocolVersion::V5);
+    assert!(
+        tokio::time::timeout(Duration::from_millis(800), attempt)
+            .await
+            .is_err()
+    );
+    let session = ConnectOptions::persistent("device", ProtocolVersion::V5);
+    let mut device = Client::connect_any(&[cluster.mqtt(1)], &session, cluster.history()).await;
+    cluster.heal();
+    // The commands of a node are applied in order.
+    let mut source = publisher(&cluster, 3, "source", ProtocolVersion::V5).await;
+    device.subscribe("t", Qos::AtLeastOnce).await;
+    source.publish_qos1(1, "t", "m").await;
+    assert_eq!(device.take_message().await.payload, "m");
+}
+
+/// Counts bytes instead of round trips: each probe carries eight entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_new_leader_does_not_search_the_whole_log_of_a_follower() {
     let name = "a_new_leader_does_not_search_the_whole_log_of_a_follower";

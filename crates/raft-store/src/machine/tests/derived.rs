@@ -168,6 +168,7 @@ fn connect(client: u8, clean_start: bool) -> Command {
         limits: SessionLimits::default(),
         will: None,
         will_author: None,
+        newest_known: None,
         owner: None,
         presence: None,
     }))

@@ -32,6 +32,7 @@ impl Tested {
             limits: SessionLimits::default(),
             will: None,
             will_author: None,
+            newest_known: None,
             owner: user(name),
             presence: None,
         })))

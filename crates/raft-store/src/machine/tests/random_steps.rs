@@ -225,6 +225,7 @@ impl Run {
             limits: SessionLimits::default(),
             will: None,
             will_author: None,
+            newest_known: None,
             owner: None,
             presence: None,
         })));

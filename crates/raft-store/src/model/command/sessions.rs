@@ -31,6 +31,9 @@ pub struct Connect {
     pub owner: Option<Utf8>,
     /// The events to publish for this connection. Has no effect below cluster version 7.
     pub presence: Option<Box<Presence>>,
+    /// The command is refused if the client has a newer epoch than this. Has no effect below cluster
+    /// version 7.
+    pub newest_known: Option<Epoch>,
 }
 
 /// The drafts of a connection's presence events. The leader completes each payload when it is due.

@@ -20,6 +20,7 @@ pub(super) fn connect_to_proto(connect: &Connect) -> proto::Connect {
         limits: Some(limits_to_proto(connect.limits)),
         will: connect.will.as_ref().map(will_to_proto),
         will_author: connect.will_author.clone(),
+        newest_known: connect.newest_known.map(|epoch| epoch.0),
         presence: connect.presence.as_deref().map(|presence| proto::Presence {
             connected: Some(will_to_proto(&presence.connected)),
             disconnected: Some(will_to_proto(&presence.disconnected)),
@@ -38,6 +39,7 @@ pub(super) fn connect_from_proto(connect: proto::Connect) -> Result<Connect, Enc
         limits: limits_from_proto(present("Connect.limits", connect.limits)?)?,
         will: connect.will.map(will_from_proto).transpose()?,
         will_author: connect.will_author,
+        newest_known: connect.newest_known.map(Epoch),
         presence: connect.presence.map(presence_from_proto).transpose()?,
         owner: owner_from_proto("Connect.owner", connect.owner)?,
     })

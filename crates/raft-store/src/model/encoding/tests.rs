@@ -256,6 +256,7 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
             limits: SessionLimits::default(),
             will: None,
             will_author: None,
+            newest_known: None,
             owner: owner.map(|name| Utf8::try_from(name).unwrap()),
             presence: None,
         })))

@@ -319,6 +319,9 @@ fn connect() -> BoxedStrategy<Connect> {
                         })
                     }),
                     will_author: will.as_ref().map(|will| will.message.payload.clone()),
+                    newest_known: will
+                        .as_ref()
+                        .map(|will| Epoch(will.delay_interval_s.into())),
                     will,
                     owner,
                 }
