@@ -7,17 +7,26 @@
 //! so this leader has the same ones, and a probe among them needs no request.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 
 use crate::storage::type_config::{LogId, TypeConfig};
 
+/// The pause after a probe is this fraction of a request, so that a whole search adds half of one.
+const PAUSE_DIVISOR: u32 = 32;
+/// A pause below the resolution of the timer is omitted.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+
 /// What one leader knows about the log of one follower.
 #[derive(Debug, Default)]
 pub(super) struct LogSearch {
     /// The indexes that are known to match, and that openraft has not been told about.
     unreported: Mutex<Range<u64>>,
+    /// The pause after each probe.
+    pause: Mutex<Option<Duration>>,
 }
 
 impl LogSearch {
@@ -25,6 +34,23 @@ impl LogSearch {
     pub(super) fn record(&self, matching: Option<LogId>, applied: u64) {
         let reported = matching.map_or(0, |id| id.index);
         *self.unreported.lock() = reported.saturating_add(1)..applied.saturating_add(1);
+    }
+
+    /// Records how long a probe with a request took.
+    pub(super) fn record_duration(&self, took: Duration) {
+        let pause = (took / PAUSE_DIVISOR).min(PAUSE_MAX);
+        *self.pause.lock() = (pause >= PAUSE_MIN).then_some(pause);
+    }
+
+    /// Gives openraft's core the time to choose the next probe. Without one, the replication task
+    /// spends a round trip on the commit index, which under load has advanced again by then.
+    pub(super) fn pause(&self) -> impl Future<Output = ()> + use<> {
+        let pause = *self.pause.lock();
+        async move {
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+        }
     }
 
     /// Discards what is known before a request, because the follower may fail and return with other data.
@@ -96,6 +122,15 @@ mod tests {
         search.record(Some(log_id(500)), 5_000);
         assert_eq!(search.skip(&probe(990, 10)), None);
         assert_eq!(search.skip(&probe(750, 0)), None);
+    }
+
+    #[test]
+    fn only_a_slow_link_pauses_between_probes() {
+        let search = LogSearch::default();
+        for (took_ms, pause_ms) in [(31, None), (64, Some(2)), (900, Some(10)), (2, None)] {
+            search.record_duration(Duration::from_millis(took_ms));
+            assert_eq!(*search.pause.lock(), pause_ms.map(Duration::from_millis));
+        }
     }
 
     #[test]

@@ -23,9 +23,6 @@ const IN_FLIGHT_MAX: usize = 64;
 /// A stream is aborted if an append has no response for this long. Longer than any disk stall worth
 /// waiting for; pings detect a dead peer much earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A probe that takes longer than this is followed by [`PROBE_PAUSE`].
-const SLOW_PROBE: Duration = Duration::from_millis(20);
-const PROBE_PAUSE: Duration = Duration::from_millis(10);
 
 impl Network {
     /// Sends appends on a new stream, unless they are a probe whose result is known.
@@ -42,7 +39,9 @@ impl Network {
                 return Ok(stream::empty().boxed());
             };
             if let Some(matching) = self.search.skip(&probe) {
-                return Ok(stream::iter([Ok(Ok(Some(matching)))]).boxed());
+                let result = stream::iter([Ok(Ok(Some(matching)))]);
+                let pause = stream::once(self.search.pause()).flat_map(|()| stream::empty());
+                return Ok(result.chain(pause).boxed());
             }
             first = Some(probe);
         }
@@ -178,7 +177,8 @@ fn incoming<S: Send + 'static>(
                 return Some((response, stream));
             }
             Next::End => {
-                pause_after_probe(stream.began.elapsed()).await;
+                stream.search.record_duration(stream.began.elapsed());
+                stream.search.pause().await;
                 return None;
             }
             Next::Interrupted => {
@@ -193,14 +193,6 @@ fn incoming<S: Send + 'static>(
         drop(stream);
         Some((pause_after_failure(failed).await, None))
     })
-}
-
-/// Gives openraft's core the time to choose the next probe. Without one, the replication task spends
-/// a round trip on the commit index, which on a slow link has advanced again by the next probe.
-async fn pause_after_probe(took: Duration) {
-    if took > SLOW_PROBE {
-        tokio::time::sleep(PROBE_PAUSE).await;
-    }
 }
 
 /// Delays a failed result. openraft opens the next stream immediately after a failure: its backoff
