@@ -13,6 +13,7 @@ mod fan_out;
 mod groups;
 mod members;
 mod order;
+mod overtaken;
 mod owners;
 mod queue_limits;
 mod queues;
