@@ -65,6 +65,55 @@ async fn retained_messages_converge_after_an_outage() {
     }
 }
 
+/// Changes `count` topics on both sides during an outage, and interrupts the bridge once the values
+/// have crossed.
+async fn interrupt_conflicts(name: &'static str, count: u16, interrupt: fn(&mut Cluster, &Link)) {
+    let (hub, link) = (Cluster::start(name, single()).await, Link::default());
+    let proxy = Proxy::start(hub.mqtt(1), &link);
+    let mut site = bridged(name, proxy.address(), &["t/# both 2"], "").await;
+    wait_routed(&hub, "t/x", true).await;
+    wait_state(&site, "connected").await;
+    link.refuse(true);
+    link.cut();
+    wait_state(&site, "disconnected").await;
+    let topics: Vec<String> = (0..count).map(|number| format!("t/{number}")).collect();
+    for (cluster, payload) in [(&site, "site"), (&hub, "hub")] {
+        let mut client = client(cluster.mqtt(1), payload).await;
+        for topic in &topics {
+            let update = Sent::new(topic, payload, Qos::ExactlyOnce).retained();
+            update.publish(&mut client, 1).await;
+        }
+    }
+    link.refuse(false);
+    wait_for(&hub, topics.last().unwrap(), "site").await;
+    // The bridge receives this after the echoes.
+    retain(&hub, "t/marker", "hub", Qos::ExactlyOnce).await;
+    wait_for(&site, "t/marker", "hub").await;
+
+    interrupt(&mut site, &link);
+    site.wait_ready().await;
+    for topic in &topics {
+        wait_for(&site, topic, "site").await;
+        assert_eq!(retained(&hub, topic).await.as_deref(), Some("site"));
+    }
+}
+
+#[tokio::test]
+async fn a_retained_conflict_is_resolved_after_a_crash() {
+    let name = "a_retained_conflict_is_resolved_after_a_crash";
+    interrupt_conflicts(name, 1, |site, _| {
+        site.kill(1);
+        site.restart(1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn more_retained_conflicts_than_the_window_are_resolved_after_a_reconnect() {
+    let name = "more_retained_conflicts_than_the_window_are_resolved_after_a_reconnect";
+    interrupt_conflicts(name, 1_100, |_, link| link.cut()).await;
+}
+
 #[tokio::test]
 async fn a_remote_broker_that_restarts_empty_gets_all_retained_messages() {
     let name = "a_remote_broker_that_restarts_empty_gets_all_retained_messages";

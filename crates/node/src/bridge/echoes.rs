@@ -1,6 +1,6 @@
 //! Resolves conflicting retained messages on the topics that a bridge forwards both ways.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
@@ -8,7 +8,7 @@ use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
 use super::forwarder::{Forwarder, Marks, Output};
 use crate::cluster::broker::Broker;
 
-/// How long an echo waits, so that the messages that preceded it are stored.
+/// How long an echo waits for the messages that preceded it to be stored, and then for its correction.
 const ECHO_DELAY: Duration = Duration::from_secs(1);
 /// Further echoes are ignored.
 const ECHO_BYTES_MAX: usize = 32 << 20;
@@ -20,12 +20,25 @@ const ECHO_OVERHEAD_BYTES: usize = 512;
 /// The remote broker returns each message that the bridge sent, so its last message on a topic is
 /// its retained value. If that is such an echo, and this cluster holds a different value that came
 /// from the remote broker, the two values have crossed.
+///
+/// An echo that may need a correction is acknowledged only afterward. The remote broker therefore
+/// repeats it if the connection or this node fails first.
 #[derive(Debug)]
 pub(super) struct Echoes {
     marks: Marks,
     /// By local topic.
-    pending: BTreeMap<TopicName, (Instant, Publish)>,
+    pending: BTreeMap<TopicName, Pending>,
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct Pending {
+    echo: Publish,
+    /// When it arrived, or its correction was published.
+    since: Instant,
+    is_corrected: bool,
+    /// What to send when it is removed.
+    acknowledgement: Vec<Output>,
 }
 
 impl Echoes {
@@ -37,49 +50,92 @@ impl Echoes {
         }
     }
 
-    /// Records a retained message of this cluster that the remote broker has returned.
-    pub(super) fn insert(&mut self, echo: Publish) {
-        let Some(topic) = echo.topic.clone() else {
-            return;
-        };
-        self.remove(&topic);
-        if self.bytes < ECHO_BYTES_MAX {
-            self.bytes = self.bytes.saturating_add(cost(&echo));
-            self.pending.insert(topic, (Instant::now(), echo));
-        }
-    }
-
-    /// Forgets the echo on a topic, which is no longer the last message.
-    pub(super) fn remove(&mut self, topic: &TopicName) -> Option<Publish> {
-        let (_, echo) = self.pending.remove(topic)?;
-        self.bytes = self.bytes.saturating_sub(cost(&echo));
-        Some(echo)
-    }
-
-    /// Returns the messages to publish in this cluster.
-    pub(super) async fn corrections(
+    /// Records a retained message of this cluster that the remote broker has returned. Returns the
+    /// acknowledgements that are due.
+    pub(super) fn receive(
         &mut self,
+        echo: Publish,
         broker: &Broker,
-        forwarder: &Forwarder,
-    ) -> Vec<Publish> {
-        let unfinished = forwarder.unfinished_topics();
-        let due = self.pending.iter().filter(|(topic, (since, _))| {
-            since.elapsed() >= ECHO_DELAY && !unfinished.contains(topic)
+        forwarder: &mut Forwarder,
+    ) -> Vec<Output> {
+        let mut acknowledgement = forwarder.terminate(&echo);
+        // After a failover, this node's replica may still lack the value that crossed a repeated echo.
+        let may_have_crossed = |topic: &TopicName| {
+            echo.dup
+                || forwarder.unfinished_topics().any(|it| it == topic)
+                || self.has_crossed(broker, topic, &echo) != Some(false)
+        };
+        if !acknowledgement.is_empty() && echo.topic.as_ref().is_some_and(may_have_crossed) {
+            return self.insert(echo, acknowledgement);
+        }
+        let mut due = self.insert(echo, Vec::new());
+        due.append(&mut acknowledgement);
+        due
+    }
+
+    /// Records an echo and withholds its acknowledgement. Returns the acknowledgements that are due.
+    pub(super) fn insert(&mut self, echo: Publish, acknowledgement: Vec<Output>) -> Vec<Output> {
+        let Some(topic) = echo.topic.clone() else {
+            return acknowledgement;
+        };
+        let mut due = self.remove(&topic);
+        if self.bytes >= ECHO_BYTES_MAX {
+            due.extend(acknowledgement);
+            return due;
+        }
+        self.bytes = self.bytes.saturating_add(cost(&echo));
+        let pending = Pending {
+            echo,
+            since: Instant::now(),
+            is_corrected: false,
+            acknowledgement,
+        };
+        self.pending.insert(topic, pending);
+        due
+    }
+
+    /// Forgets the echo on a topic, and returns its acknowledgement. That must precede the one of a
+    /// later message on the topic, or the remote broker could repeat the echo as its last message.
+    pub(super) fn remove(&mut self, topic: &TopicName) -> Vec<Output> {
+        let Some(pending) = self.pending.remove(topic) else {
+            return Vec::new();
+        };
+        self.bytes = self.bytes.saturating_sub(cost(&pending.echo));
+        pending.acknowledgement
+    }
+
+    /// Returns the corrections to publish in this cluster, and the acknowledgements that are due.
+    pub(super) async fn resolve(&mut self, broker: &Broker, forwarder: &Forwarder) -> Vec<Output> {
+        let unfinished: BTreeSet<_> = forwarder.unfinished_topics().collect();
+        let due = self.pending.iter().filter(|(topic, pending)| {
+            pending.since.elapsed() >= ECHO_DELAY && !unfinished.contains(topic)
         });
         let due: Vec<TopicName> = due.map(|(topic, _)| topic.clone()).collect();
-        let mut corrections = Vec::new();
+        let mut outputs = Vec::new();
         for topic in due {
             tokio::task::coop::consume_budget().await;
-            let echo = self.remove(&topic);
-            let echo = echo.filter(|echo| self.has_crossed(broker, &topic, echo) == Some(true));
-            corrections.extend(echo.map(|echo| Publish {
-                dup: false,
-                qos: Qos::AtMostOnce,
-                packet_id: None,
-                ..echo
-            }));
+            match self.correct(broker, &topic) {
+                Some(correction) => outputs.push(Output::ToTarget(Packet::Publish(correction))),
+                None => outputs.extend(self.remove(&topic)),
+            }
         }
-        corrections
+        outputs
+    }
+
+    /// Returns the correction of a topic, at most once for each echo.
+    fn correct(&mut self, broker: &Broker, topic: &TopicName) -> Option<Publish> {
+        let pending = self.pending.get(topic).filter(|it| !it.is_corrected)?;
+        if !self.has_crossed(broker, topic, &pending.echo)? {
+            return None;
+        }
+        let pending = self.pending.get_mut(topic)?;
+        (pending.since, pending.is_corrected) = (Instant::now(), true);
+        Some(Publish {
+            dup: false,
+            qos: Qos::AtMostOnce,
+            packet_id: None,
+            ..pending.echo.clone()
+        })
     }
 
     /// Returns `None` if the retained message cannot be read.

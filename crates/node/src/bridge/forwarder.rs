@@ -89,7 +89,8 @@ pub(super) enum Output {
     ToSource(Packet),
     ToTarget(Packet),
     Dropped(TopicName, DropCause),
-    /// The source has returned a retained message that the other direction sent.
+    /// The source has returned a retained message that the other direction sent. The caller passes
+    /// it to [`Forwarder::terminate`].
     Echo(Publish),
     /// The source has sent a retained message of its own, on a topic that goes both ways.
     Retained(TopicName),
@@ -180,11 +181,9 @@ impl Forwarder {
     }
 
     /// Returns the topics of the messages that the target has not accepted yet.
-    pub(super) fn unfinished_topics(&self) -> BTreeSet<&TopicName> {
+    pub(super) fn unfinished_topics(&self) -> impl Iterator<Item = &TopicName> {
         let waiting = self.waiting.iter().filter_map(|it| it.topic.as_ref());
-        waiting
-            .chain(self.unanswered.iter().map(|it| &it.topic))
-            .collect()
+        waiting.chain(self.unanswered.iter().map(|it| &it.topic))
     }
 
     /// Handles the passing of time, in which the source has sent the messages that it has queued.
@@ -298,10 +297,11 @@ impl Forwarder {
         publish.subscription_identifiers.clear();
         publish.retain &= self.target.retains;
         let is_shared_state = is_mirrored && publish.retain;
+        if is_loop && is_shared_state {
+            return vec![Output::Echo(publish)];
+        }
         if is_loop {
-            let mut outputs = self.terminate(&publish);
-            outputs.extend(is_shared_state.then_some(Output::Echo(publish)));
-            return outputs;
+            return self.terminate(&publish);
         }
         let mark = (
             Utf8::try_from(MARK).unwrap_or_default(),

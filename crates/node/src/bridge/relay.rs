@@ -90,8 +90,15 @@ impl Inbound<'_> {
                 Output::Dropped(topic, cause) => {
                     self.leg.task.activity().add_dropped(&topic, cause)
                 }
-                Output::Echo(echo) => self.echoes.insert(echo),
-                Output::Retained(topic) => drop(self.echoes.remove(&topic)),
+                Output::Echo(echo) => {
+                    let (broker, forwarder) = (&self.leg.task.broker, &mut self.leg.forwarder);
+                    let acknowledgements = self.echoes.receive(echo, broker, forwarder);
+                    self.execute(acknowledgements, remote)?;
+                }
+                Output::Retained(topic) => {
+                    let acknowledgement = self.echoes.remove(&topic);
+                    self.execute(acknowledgement, remote)?;
+                }
             }
         }
         Ok(())
@@ -149,7 +156,11 @@ impl Outbound<'_> {
                 Output::Dropped(topic, cause) => {
                     self.leg.task.activity().add_dropped(&topic, cause)
                 }
-                Output::Echo(_) | Output::Retained(_) => {}
+                Output::Echo(echo) => {
+                    let acknowledgement = self.leg.forwarder.terminate(&echo);
+                    self.execute(acknowledgement, remote)?;
+                }
+                Output::Retained(_) => {}
             }
         }
         Ok(())
@@ -219,26 +230,26 @@ impl<'a> Relay<'a> {
             () = tokio::task::yield_now(), if may_resend => self.resend()?,
             _ = tick.tick() => self.on_tick().await?,
         }
-        self.assume_echoes();
-        Ok(())
+        self.assume_echoes()
     }
 
-    fn assume_echoes(&mut self) {
+    fn assume_echoes(&mut self) -> Result<(), BridgeError> {
         let assumed = self.outbound.as_mut().and_then(|it| it.assumed.as_mut());
         let (Some(assumed), Some(inbound)) = (assumed, &mut self.inbound) else {
-            return;
+            return Ok(());
         };
-        for echo in assumed
-            .take()
-            .into_iter()
-            .filter_map(|it| inbound.leg.forwarder.mirrored(it))
-        {
+        for echo in assumed.take() {
+            let Some(echo) = inbound.leg.forwarder.mirrored(echo) else {
+                continue;
+            };
             if echo.packet_id.is_none() {
                 // Only a ping can confirm it.
                 self.last_ping = None;
             }
-            inbound.echoes.insert(echo);
+            let acknowledgements = inbound.echoes.insert(echo, Vec::new());
+            inbound.execute(acknowledgements, &mut self.remote.link)?;
         }
+        Ok(())
     }
 
     async fn on_remote_packet(&mut self, packet: Packet) -> Result<(), BridgeError> {
@@ -289,10 +300,10 @@ impl<'a> Relay<'a> {
                 inbound.subscribe(&mut self.remote.link).await?;
             }
         }
-        if let Some(Inbound { leg, echoes, .. }) = &mut self.inbound {
-            for correction in echoes.corrections(self.broker, &leg.forwarder).await {
-                leg.local.enqueue(&Packet::Publish(correction))?;
-            }
+        if let Some(inbound) = &mut self.inbound {
+            let forwarder = &inbound.leg.forwarder;
+            let outputs = inbound.echoes.resolve(self.broker, forwarder).await;
+            inbound.execute(outputs, &mut self.remote.link)?;
         }
         self.legs().for_each(Leg::count_forwarded);
         self.report();
