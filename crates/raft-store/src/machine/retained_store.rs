@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use codec::{Message, Timestamp, TopicFilter, TopicName};
 use router::RetainedTree;
 use session::StoredMessage;
@@ -66,6 +67,15 @@ enum Found {
     Stored { key: Vec<u8> },
 }
 
+impl Found {
+    fn key(&self) -> Option<&[u8]> {
+        match self {
+            Self::Cached(_) => None,
+            Self::Stored { key } => Some(key),
+        }
+    }
+}
+
 impl RetainedLookup {
     /// Reads the page. A message that was replaced or removed since the lookup may appear in its
     /// newer state.
@@ -73,11 +83,16 @@ impl RetainedLookup {
     /// # Errors
     /// A row cannot be read. After [`ReadError::Replaced`], repeat the lookup.
     pub fn read(self) -> Result<RetainedPage, ReadError> {
+        let keys: Vec<&[u8]> = self.found.iter().filter_map(Found::key).collect();
+        let mut values = self.tables.get_each(&keys)?.into_iter();
         let mut messages = Vec::with_capacity(self.found.len());
         for found in self.found {
             let stored = match found {
                 Found::Cached(stored) => Some(stored),
-                Found::Stored { key } => read(&*self.tables, &key)?.map(Arc::new),
+                Found::Stored { key } => {
+                    let value = values.next().flatten();
+                    value.map(|value| decode(&key, value)).transpose()?
+                }
             };
             messages.extend(stored.filter(|stored| !is_expired(stored.expires_at, self.now)));
         }
@@ -88,10 +103,7 @@ impl RetainedLookup {
     }
 }
 
-fn read(tables: &dyn Tables, key: &[u8]) -> Result<Option<StoredMessage>, ReadError> {
-    let Some(value) = tables.get(key)? else {
-        return Ok(None);
-    };
+fn decode(key: &[u8], value: Bytes) -> Result<Arc<StoredMessage>, ReadError> {
     let key = decode_key(key)?;
     let StateRecord::Retained {
         message,
@@ -101,7 +113,7 @@ fn read(tables: &dyn Tables, key: &[u8]) -> Result<Option<StoredMessage>, ReadEr
     else {
         return Err(ReadError::Inconsistent(key));
     };
-    Ok(Some(StoredMessage {
+    Ok(Arc::new(StoredMessage {
         id: 0,
         message,
         expires_at,

@@ -28,6 +28,14 @@ pub trait Tables: Debug + Send + Sync {
     /// The storage failed, or a snapshot has replaced these tables.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
+    /// Returns the value of each key. Neighboring keys cost less than with [`Self::get`].
+    ///
+    /// # Errors
+    /// As for [`Self::get`].
+    fn get_each(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadError> {
+        keys.iter().map(|key| self.get(key)).collect()
+    }
+
     /// Passes the rows of a range to `visit`, in key order.
     ///
     /// # Errors

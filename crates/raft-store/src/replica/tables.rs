@@ -102,11 +102,27 @@ impl Tables for SlotTables {
         let read = match self.db.get_cached(self.shard, self.slot, key) {
             Some(value) => Ok(Some(value)),
             None => {
-                metrics::counter!("holdfast_storage_disk_reads_total").increment(1);
+                count_disk_read();
                 blocking(|| self.db.get(self.shard, self.slot, key))
             }
         };
         Ok(self.checked(read)?.map(Bytes::from))
+    }
+
+    /// Leaves the async runtime at most once, for all keys from the first that is in no cache.
+    fn get_each(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadError> {
+        let cached = |key: &&[u8]| self.db.get_cached(self.shard, self.slot, key);
+        let mut read: Vec<_> = keys
+            .iter()
+            .map_while(cached)
+            .map(|it| Ok(Some(it)))
+            .collect();
+        if let Some(rest) = keys.get(read.len()..).filter(|rest| !rest.is_empty()) {
+            count_disk_read();
+            read.extend(blocking(|| self.db.get_each(self.shard, self.slot, rest)));
+        }
+        let values = read.into_iter().map(|value| Ok(value?.map(Bytes::from)));
+        self.checked(values.collect())
     }
 
     fn scan(&self, range: KeyRange, visit: &mut VisitRow<'_>) -> Result<(), ReadError> {
@@ -123,4 +139,8 @@ impl Tables for SlotTables {
         self.scanned_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.checked(read)
     }
+}
+
+fn count_disk_read() {
+    metrics::counter!("holdfast_storage_disk_reads_total").increment(1);
 }

@@ -135,6 +135,22 @@ impl StateDb {
             .map_err(|source| self.read_error(shard, source))
     }
 
+    /// Like [`Self::get`] for each key, but reads a block only once, and adjacent blocks together.
+    pub(crate) fn get_each(
+        &self,
+        shard: ShardId,
+        slot: Slot,
+        keys: &[&[u8]],
+    ) -> Vec<Result<Option<Vec<u8>>, StoreError>> {
+        let keys = keys
+            .iter()
+            .map(|key| state_key(shard, slot_kind(slot), key));
+        let values = self.db.multi_get(keys).into_iter();
+        values
+            .map(|value| value.map_err(|source| self.read_error(shard, source)))
+            .collect()
+    }
+
     /// Reads one value from the write buffers and the block cache only. `None` does not mean that
     /// the row is absent.
     pub(crate) fn get_cached(&self, shard: ShardId, slot: Slot, key: &[u8]) -> Option<Vec<u8>> {
