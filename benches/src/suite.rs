@@ -3,6 +3,7 @@
 mod contents;
 mod rates;
 mod shapes;
+pub mod stages;
 pub mod sweep;
 
 use std::hint::black_box;
@@ -20,6 +21,7 @@ use crate::report::Report;
 use crate::run::run;
 use crate::table::{Limits, Row};
 use crate::workload::{Kill, Workload};
+use stages::StageTimes;
 use sweep::Point;
 
 /// More than any run takes from the free list.
@@ -65,6 +67,8 @@ pub enum Part {
     Contents,
     /// Many clients: point-to-point, fan-out and shared fan-in.
     Shapes,
+    /// Time per message in each single-threaded stage of a shard.
+    Stages,
     /// Each broker at many rates, for the chart.
     Sweep,
     /// Live messages at a fixed rate; fan-in. Not in the table.
@@ -80,6 +84,8 @@ pub struct Suite {
     pub runs: Vec<Report>,
     /// Each broker at many rates.
     pub sweep: Vec<Point>,
+    /// The single-threaded stages, by workload.
+    pub stages: Vec<StageTimes>,
     /// Memory of idle connections.
     pub idle: Vec<IdleReport>,
     /// Runs in which a delivery was lost or, where that must not be, repeated.
@@ -115,6 +121,9 @@ impl Suite {
         }
         if wanted(Part::Shapes) {
             suite.shapes(&bench)?;
+        }
+        if wanted(Part::Stages) {
+            suite.stages(&bench)?;
         }
         if wanted(Part::Sweep) {
             suite.sweep(&bench)?;

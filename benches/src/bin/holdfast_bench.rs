@@ -9,7 +9,7 @@ use benches::broker::end_with_this_process;
 use benches::error::LoadError;
 use benches::fleet::{self, FleetPlan, FleetRow, Outcome};
 use benches::picture::draw;
-use benches::suite::{Part, Suite, SuitePlan};
+use benches::suite::{Part, Suite, SuitePlan, stages};
 use benches::table::{Grade, markdown};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
@@ -145,6 +145,9 @@ fn execute(arguments: &Arguments) -> Result<bool, LoadError> {
         suite = Suite::run(&plan, &say)?;
         say("");
         say(&markdown(&suite.rows));
+    }
+    if !suite.stages.is_empty() {
+        say(&stages::markdown(&suite.stages));
     }
     let fleet = fleet::run(&arguments.fleet_plan(), &say);
     if !fleet.is_empty() {

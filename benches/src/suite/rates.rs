@@ -92,7 +92,8 @@ impl Suite {
             let cpu = compare(per_message, index);
             self.rows.push(Row::ratio(&workload, "us", &cpu, limits));
         }
-        let workload = "the same, publishers on one node and subscribers on another";
+        let workload =
+            "durable QoS 1 at 1000 msg/s from one node to another: CPU per message, against NATS";
         self.rows
             .push(Row::ratio(workload, "us", &two_nodes, TWO_NODES));
         let latency = compare(p99_ms, RATES.len() - 1);
