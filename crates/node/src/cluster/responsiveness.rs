@@ -175,7 +175,7 @@ impl Broker {
         has_lost_lease || self.responsiveness.judge.lock().impairment().is_some()
     }
 
-    /// Judges this node anew, and applies the result to leadership and readiness.
+    /// Judges this node anew, and applies the result to leadership, batching and readiness.
     pub(crate) fn update_responsiveness(&self) {
         let (members, cluster) = (self.members(), &self.config.cluster);
         let peers = members.counted().filter(|node| *node != self.node);
@@ -210,6 +210,9 @@ impl Broker {
             );
         }
         self.shards.set_reluctant(is_reluctant);
+        for shard in self.shards.iter() {
+            shard.set_io_latency(seen.round_trip.unwrap_or_default(), seen.write);
+        }
         match impairment {
             Some(reason) => self.health.fail(Check::Responsive, reason),
             None => self.health.pass(Check::Responsive),

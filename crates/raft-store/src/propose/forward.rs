@@ -96,6 +96,12 @@ impl Forwarder {
         batches_in_flight_max(version.unwrap_or(0))
     }
 
+    /// Returns [`Shard::io_latency`] of this node's replica.
+    pub(crate) fn io_latency(&self, shard: ShardId) -> Duration {
+        let local = self.shards.shard(shard);
+        local.map_or(Duration::MAX, Shard::io_latency)
+    }
+
     /// Returns the dialer, which opens connections to the peers.
     #[must_use]
     pub fn dialer(&self) -> &Dialer {

@@ -265,7 +265,8 @@ impl<W: Waiter> Proposer<W> {
                 () = self.answered.notified() => {
                     let (oldest, is_out_of_order) = self.progress();
                     while let Some(done) = sent.pop_front_if(|it| it.batch.sequence < oldest) {
-                        linger.record(load_of(&done.batch), done.began.elapsed());
+                        let io_latency = forwarder.io_latency(self.shard);
+                        linger.record(load_of(&done.batch), done.began.elapsed(), io_latency);
                     }
                     is_out_of_order
                 }

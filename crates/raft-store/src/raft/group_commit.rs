@@ -270,7 +270,7 @@ mod tests {
             weight: 100,
             sources: 1,
         };
-        linger.record(large, Duration::from_millis(5));
+        linger.record(large, Duration::from_millis(5), Duration::ZERO);
         let (_, group) = tokio::join!(
             tokio::time::timeout(Duration::from_secs(60), group_commit.write(batch_of(10))),
             async {

@@ -26,7 +26,8 @@ const LARGE: usize = 64;
 const LINGER_MAX: Duration = Duration::from_millis(8);
 /// Interval between entries while several nodes contribute to each: two or three commits.
 const GAP: Duration = Duration::from_millis(3);
-/// Entries overlap only if even the fastest recent one took this long, which load alone rarely causes.
+/// Entries overlap only if even the fastest recent one took this long, and a round trip or an fsync
+/// alone takes half as long. Otherwise the CPU is the bottleneck, and more entries would add to it.
 const OVERLAP_FROM: Duration = Duration::from_millis(3);
 /// The fastest duration rises by this fraction of the difference to each slower one.
 const FASTEST_RISE_DIVISOR: u32 = 64;
@@ -61,13 +62,17 @@ pub(crate) struct Linger {
     last: Load,
     /// The shortest recent duration of a batch.
     fastest: Duration,
+    /// Whether the network or the disk is slow enough to explain a slow batch.
+    has_slow_io: bool,
     /// The deadlines for waiting for more sources, and for more weight.
     until: Option<(Instant, Instant)>,
 }
 
 impl Linger {
-    /// Records a completed batch; `took` is the time from sending it to its response.
-    pub(crate) fn record(&mut self, load: Load, took: Duration) {
+    /// Records a completed batch; `took` is the time from sending it to its response. `io_latency`
+    /// is [`Shard::io_latency`](super::shard::Shard::io_latency).
+    pub(crate) fn record(&mut self, load: Load, took: Duration, io_latency: Duration) {
+        self.has_slow_io = io_latency >= OVERLAP_FROM / 2;
         self.record_at(load, took, Instant::now());
     }
 
@@ -97,7 +102,7 @@ impl Linger {
 
     /// Returns the intervals at which batches overlap, or `None` if they do not.
     pub(crate) fn pipelining(&self) -> Option<Pipelining> {
-        (self.fastest >= OVERLAP_FROM).then(|| Pipelining {
+        (self.has_slow_io && self.fastest >= OVERLAP_FROM).then(|| Pipelining {
             between_batches: self.fastest / BATCHES_PER_COMMIT,
             between_entries: self.fastest / ENTRIES_PER_COMMIT,
         })
@@ -123,8 +128,8 @@ impl Linger {
         Self {
             recent_weight: weight,
             last: Load { weight, sources: 1 },
-            fastest: Duration::ZERO,
             until: Some((until, until)),
+            ..Self::default()
         }
     }
 }
@@ -182,12 +187,25 @@ mod tests {
         let mut linger = Linger::default();
         let mut spacing_after = |times_ms: &[u64]| {
             for took_ms in times_ms.repeat(100) {
-                linger.record(Load::default(), Duration::from_millis(took_ms));
+                linger.record(Load::default(), Duration::from_millis(took_ms), TOOK);
             }
             linger.pipelining().map(|it| it.between_entries)
         };
         assert_eq!(spacing_after(&[1, 50, 50, 50, 50]), None);
         assert!(spacing_after(&[6]).is_some_and(|it| it <= Duration::from_millis(2)));
         assert_eq!(spacing_after(&[1]), None);
+    }
+
+    #[test]
+    fn entries_do_not_overlap_if_only_load_makes_them_slow() {
+        let mut linger = Linger::default();
+        let mut overlaps = |io_latency_us| {
+            let io_latency = Duration::from_micros(io_latency_us);
+            for _ in 0..100 {
+                linger.record(load(LARGE, 1), 4 * OVERLAP_FROM, io_latency);
+            }
+            linger.pipelining().is_some()
+        };
+        assert_eq!([1_499, 1_500, 300].map(&mut overlaps), [false, true, false]);
     }
 }

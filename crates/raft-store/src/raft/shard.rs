@@ -11,6 +11,7 @@ use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, ReadPolicy, ServerState};
+use parking_lot::Mutex;
 use session::{Body, StoredMessage};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -54,6 +55,7 @@ pub struct Shard {
     heard: HeardFromLeader,
     counters: Counters,
     group_commit: GroupCommit,
+    io_latency: Mutex<Duration>,
     pub(crate) pin: Arc<LeaderPin>,
 }
 
@@ -134,6 +136,7 @@ impl Shard {
             heard,
             counters,
             group_commit: GroupCommit::default(),
+            io_latency: Mutex::new(Duration::MAX),
             pin,
         }
     }

@@ -24,6 +24,17 @@ use crate::storage::type_config::TypeConfig;
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 
 impl Shard {
+    /// Returns this node's round trip to a majority or its fsync time, whichever is longer, without
+    /// the effect of load. [`Duration::MAX`] until it has been measured.
+    pub(crate) fn io_latency(&self) -> Duration {
+        *self.io_latency.lock()
+    }
+
+    /// Sets the shortest recent round trip to a majority, and the shortest recent write to the log.
+    pub fn set_io_latency(&self, round_trip: Duration, write: Duration) {
+        *self.io_latency.lock() = round_trip.max(write);
+    }
+
     /// Commits the queued batches until the node stops.
     pub(crate) async fn commit_groups(&self, stop: CancellationToken) {
         let mut linger = Linger::default();
@@ -34,7 +45,7 @@ impl Shard {
             tokio::select! {
                 // An entry must reach openraft before the next one is taken.
                 biased;
-                Some((load, took)) = entries.next() => linger.record(load, took),
+                Some((load, took)) = entries.next() => linger.record(load, took, self.io_latency()),
                 () = stop.cancelled() => break,
                 group = self.next_group(&linger, in_flight, last_began) => {
                     let Some(group) = group else { break };
