@@ -19,6 +19,8 @@ const FEW_MAX: usize = 16;
 
 /// Filter → subscription, ordered so that all replicas iterate identically. The representation
 /// depends only on the number of subscriptions, so equal sets compare equal.
+///
+/// Copy a filter with `detached`: its first `clone` allocates a reference count that stays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subscriptions {
     Few(Vec<(TopicFilter, Subscription)>),

@@ -24,7 +24,8 @@ pub(super) enum Change {
 
 impl Change {
     fn effect(self, filter: &TopicFilter, target: RouteTarget) -> Effect {
-        let filter = filter.clone();
+        // A clone would add a reference count to the filter that the session stores.
+        let filter = filter.detached();
         match self {
             Self::Added => Effect::RouteAdded { filter, target },
             Self::Removed => Effect::RouteRemoved { filter, target },

@@ -152,7 +152,7 @@ impl Machine {
         let subscriptions = session.map(|session| {
             session
                 .subscriptions()
-                .map(|(filter, subscription)| (filter.clone(), subscription.clone()))
+                .map(|(filter, subscription)| (filter.detached(), subscription.clone()))
                 .collect()
         });
         let awaiting_pubrel = session.map(|session| session.awaiting_pubrel().collect());

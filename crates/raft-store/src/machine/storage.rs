@@ -228,7 +228,7 @@ impl Machine {
             };
             keys.insert(StateKey::Inbound(client_id.clone()));
             for (filter, _) in session.subscriptions() {
-                keys.insert(StateKey::Subscription(client_id.clone(), filter.clone()));
+                keys.insert(StateKey::Subscription(client_id.clone(), filter.detached()));
             }
             for position in session.delivery_positions_from(0) {
                 keys.insert(StateKey::Delivery(client_id.clone(), position));

@@ -113,7 +113,7 @@ impl Machine {
         let subscriptions = self.session(client_id)?.subscriptions();
         Some(
             subscriptions
-                .map(|(filter, subscription)| (filter.clone(), subscription.clone()))
+                .map(|(filter, subscription)| (filter.detached(), subscription.clone()))
                 .collect(),
         )
     }
