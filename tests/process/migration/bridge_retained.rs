@@ -109,9 +109,15 @@ async fn a_retained_conflict_is_resolved_after_a_crash() {
 }
 
 #[tokio::test]
-async fn more_retained_conflicts_than_the_window_are_resolved_after_a_reconnect() {
-    let name = "more_retained_conflicts_than_the_window_are_resolved_after_a_reconnect";
-    interrupt_conflicts(name, 1_100, |_, link| link.cut()).await;
+async fn ten_retained_conflicts_are_resolved_after_a_reconnect() {
+    let name = "ten_retained_conflicts_are_resolved_after_a_reconnect";
+    interrupt_conflicts(name, 10, |_, link| link.cut()).await;
+}
+
+#[tokio::test]
+async fn more_retained_conflicts_than_the_window_are_resolved_without_an_interruption() {
+    let name = "more_retained_conflicts_than_the_window_are_resolved_without_an_interruption";
+    interrupt_conflicts(name, 150, |_, _| {}).await;
 }
 
 #[tokio::test]

@@ -12,6 +12,9 @@ use crate::cluster::broker::Broker;
 const ECHO_DELAY: Duration = Duration::from_secs(1);
 /// Further echoes are ignored.
 const ECHO_BYTES_MAX: usize = 32 << 20;
+/// Further echoes are acknowledged immediately. Each takes a place in the remote broker's window,
+/// which may have only twenty, and a full window would stop all incoming messages.
+const WITHHELD_MAX: usize = 10;
 /// The memory that an echo needs besides its payload.
 const ECHO_OVERHEAD_BYTES: usize = 512;
 
@@ -29,6 +32,8 @@ pub(super) struct Echoes {
     /// By local topic.
     pending: BTreeMap<TopicName, Pending>,
     bytes: usize,
+    /// How many of them have an acknowledgement.
+    withheld: usize,
 }
 
 #[derive(Debug)]
@@ -47,6 +52,7 @@ impl Echoes {
             marks,
             pending: BTreeMap::new(),
             bytes: 0,
+            withheld: 0,
         }
     }
 
@@ -73,8 +79,13 @@ impl Echoes {
         due
     }
 
-    /// Records an echo and withholds its acknowledgement. Returns the acknowledgements that are due.
-    pub(super) fn insert(&mut self, echo: Publish, acknowledgement: Vec<Output>) -> Vec<Output> {
+    /// Records an echo, and withholds its acknowledgement if there is capacity. Returns the
+    /// acknowledgements that are due.
+    pub(super) fn insert(
+        &mut self,
+        echo: Publish,
+        mut acknowledgement: Vec<Output>,
+    ) -> Vec<Output> {
         let Some(topic) = echo.topic.clone() else {
             return acknowledgement;
         };
@@ -83,6 +94,10 @@ impl Echoes {
             due.extend(acknowledgement);
             return due;
         }
+        if self.withheld >= WITHHELD_MAX {
+            due.append(&mut acknowledgement);
+        }
+        self.withheld += usize::from(!acknowledgement.is_empty());
         self.bytes = self.bytes.saturating_add(cost(&echo));
         let pending = Pending {
             echo,
@@ -101,6 +116,7 @@ impl Echoes {
             return Vec::new();
         };
         self.bytes = self.bytes.saturating_sub(cost(&pending.echo));
+        self.withheld -= usize::from(!pending.acknowledgement.is_empty());
         pending.acknowledgement
     }
 
@@ -189,4 +205,53 @@ impl AssumedEchoes {
 
 fn cost(echo: &Publish) -> usize {
     echo.payload.len().saturating_add(ECHO_OVERHEAD_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::{Ack, MessageProperties, Utf8};
+
+    use super::*;
+
+    fn acknowledgement(number: u16) -> Vec<Output> {
+        let ack = Ack::success(PacketId::new(number).unwrap());
+        vec![Output::ToSource(Packet::Puback(ack))]
+    }
+
+    fn topic(number: u16) -> TopicName {
+        TopicName::try_from(number.to_string().as_str()).unwrap()
+    }
+
+    fn echo(topic_number: u16) -> Publish {
+        Publish {
+            dup: false,
+            qos: Qos::AtMostOnce,
+            retain: true,
+            packet_id: None,
+            topic: Some(topic(topic_number)),
+            topic_alias: None,
+            payload: "x".into(),
+            properties: MessageProperties::default(),
+            subscription_identifiers: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn few_acknowledgements_are_withheld_and_each_is_released_once() {
+        let mut echoes = Echoes::new(Marks {
+            current: Utf8::default(),
+            former: None,
+        });
+        for number in 1..=10 {
+            assert_eq!(echoes.insert(echo(number), acknowledgement(number)), []);
+        }
+        let beyond = echoes.insert(echo(11), acknowledgement(11));
+        assert_eq!(beyond, acknowledgement(11));
+        assert_eq!(echoes.remove(&topic(11)), []);
+
+        let replaced = echoes.insert(echo(1), acknowledgement(12));
+        assert_eq!(replaced, acknowledgement(1));
+        assert_eq!(echoes.remove(&topic(1)), acknowledgement(12));
+        assert_eq!(echoes.insert(echo(11), acknowledgement(13)), []);
+    }
 }
