@@ -1,6 +1,6 @@
 //! Resolves conflicting retained messages on the topics that a bridge forwards both ways.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
@@ -8,7 +8,7 @@ use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
 use super::forwarder::{Forwarder, Marks, Output};
 use crate::cluster::broker::Broker;
 
-/// How long an echo waits for the messages that preceded it to be stored, and then for its correction.
+/// How long an echo waits, so that the messages that preceded it are stored.
 const ECHO_DELAY: Duration = Duration::from_secs(1);
 /// Further echoes are ignored.
 const ECHO_BYTES_MAX: usize = 32 << 20;
@@ -34,12 +34,42 @@ pub(super) struct Echoes {
     bytes: usize,
     /// How many of them have an acknowledgement.
     withheld: usize,
+    pub(super) corrections: Corrections,
+}
+
+/// The topics whose correction this cluster may not have stored yet. Such a correction can still
+/// replace a newer value, whose echo must then correct it in turn.
+///
+/// A correction has no acknowledgement, but a connection responds to a PINGREQ only after it has
+/// stored the retained messages before it.
+#[derive(Debug, Default)]
+pub(super) struct Corrections {
+    since_ping: BTreeSet<TopicName>,
+    /// Those before each PINGREQ that has no response yet, oldest first.
+    pinged: VecDeque<BTreeSet<TopicName>>,
+}
+
+impl Corrections {
+    pub(super) fn needs_ping(&self) -> bool {
+        !self.since_ping.is_empty()
+    }
+
+    pub(super) fn on_ping(&mut self) {
+        self.pinged.push_back(std::mem::take(&mut self.since_ping));
+    }
+
+    pub(super) fn on_ping_response(&mut self) {
+        self.pinged.pop_front();
+    }
+
+    fn contains(&self, topic: &TopicName) -> bool {
+        self.since_ping.contains(topic) || self.pinged.iter().any(|it| it.contains(topic))
+    }
 }
 
 #[derive(Debug)]
 struct Pending {
     echo: Publish,
-    /// When it arrived, or its correction was published.
     since: Instant,
     is_corrected: bool,
     /// What to send when it is removed.
@@ -53,6 +83,7 @@ impl Echoes {
             pending: BTreeMap::new(),
             bytes: 0,
             withheld: 0,
+            corrections: Corrections::default(),
         }
     }
 
@@ -68,6 +99,7 @@ impl Echoes {
         // After a failover, this node's replica may still lack the value that crossed a repeated echo.
         let may_have_crossed = |topic: &TopicName| {
             echo.dup
+                || self.corrections.contains(topic)
                 || forwarder.unfinished_topics().any(|it| it == topic)
                 || self.has_crossed(broker, topic, &echo) != Some(false)
         };
@@ -124,7 +156,9 @@ impl Echoes {
     pub(super) async fn resolve(&mut self, broker: &Broker, forwarder: &Forwarder) -> Vec<Output> {
         let unfinished: BTreeSet<_> = forwarder.unfinished_topics().collect();
         let due = self.pending.iter().filter(|(topic, pending)| {
-            pending.since.elapsed() >= ECHO_DELAY && !unfinished.contains(topic)
+            pending.since.elapsed() >= ECHO_DELAY
+                && !unfinished.contains(topic)
+                && !self.corrections.contains(topic)
         });
         let due: Vec<TopicName> = due.map(|(topic, _)| topic.clone()).collect();
         let mut outputs = Vec::new();
@@ -145,7 +179,8 @@ impl Echoes {
             return None;
         }
         let pending = self.pending.get_mut(topic)?;
-        (pending.since, pending.is_corrected) = (Instant::now(), true);
+        pending.is_corrected = true;
+        self.corrections.since_ping.insert(topic.clone());
         Some(Publish {
             dup: false,
             qos: Qos::AtMostOnce,
@@ -234,6 +269,19 @@ mod tests {
             properties: MessageProperties::default(),
             subscription_identifiers: Vec::new(),
         }
+    }
+
+    #[test]
+    fn only_the_response_to_a_later_ping_confirms_a_correction() {
+        let mut corrections = Corrections::default();
+        corrections.on_ping();
+        corrections.since_ping.insert(topic(1));
+        assert!(corrections.needs_ping() && corrections.contains(&topic(1)));
+        corrections.on_ping();
+        corrections.on_ping_response();
+        assert!(!corrections.needs_ping() && corrections.contains(&topic(1)));
+        corrections.on_ping_response();
+        assert!(!corrections.contains(&topic(1)));
     }
 
     #[test]

@@ -217,6 +217,9 @@ impl<'a> Relay<'a> {
             }
             received = progress(inbound.map(|it| &mut it.leg), true) => {
                 if let (Some(packet), Some(inbound)) = (received?, &mut self.inbound) {
+                    if matches!(packet, Packet::Pingresp) {
+                        inbound.echoes.corrections.on_ping_response();
+                    }
                     let outputs = inbound.leg.forwarder.on_target_packet(packet)?;
                     inbound.execute(outputs, &mut self.remote.link)?;
                 }
@@ -304,6 +307,9 @@ impl<'a> Relay<'a> {
             let forwarder = &inbound.leg.forwarder;
             let outputs = inbound.echoes.resolve(self.broker, forwarder).await;
             inbound.execute(outputs, &mut self.remote.link)?;
+            if inbound.echoes.corrections.needs_ping() {
+                self.last_ping = None;
+            }
         }
         self.legs().for_each(Leg::count_forwarded);
         self.report();
@@ -335,6 +341,9 @@ impl<'a> Relay<'a> {
             self.last_ping = Some(Instant::now());
             for link in links {
                 link.enqueue(&Packet::Pingreq)?;
+            }
+            if let Some(inbound) = &mut self.inbound {
+                inbound.echoes.corrections.on_ping();
             }
             if let Some(outbound) = &mut self.outbound {
                 outbound
