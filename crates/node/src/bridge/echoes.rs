@@ -45,7 +45,7 @@ pub(super) struct Echoes {
 #[derive(Debug, Default)]
 pub(super) struct Corrections {
     since_ping: BTreeSet<TopicName>,
-    /// Those before each PINGREQ that has no response yet, oldest first.
+    /// The topics corrected before each PINGREQ that has no response yet, oldest first.
     pinged: VecDeque<BTreeSet<TopicName>>,
 }
 
