@@ -28,6 +28,22 @@ pub(crate) async fn pause(period: Duration) {
     sleep_until(next(period)).await;
 }
 
+/// Limits the share of time that a repeated task takes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rest {
+    /// A round is followed by a pause of this many times its duration.
+    pub(crate) factor: u32,
+    /// The longest pause. The duration of a round includes any time for which the process was suspended.
+    pub(crate) max: Duration,
+}
+
+impl Rest {
+    /// Returns the pause that follows a round.
+    pub(crate) fn after(self, round: Duration) -> Duration {
+        round.saturating_mul(self.factor).min(self.max)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -42,5 +58,17 @@ mod tests {
         }
         assert_eq!(fast, slow);
         assert!(slow > Instant::now());
+    }
+
+    #[test]
+    fn a_suspension_during_a_round_is_not_multiplied() {
+        let max = Duration::from_secs(1);
+        let rest = Rest { factor: 10, max };
+        assert_eq!(
+            rest.after(Duration::from_millis(3)),
+            Duration::from_millis(30)
+        );
+        assert_eq!(rest.after(Duration::from_secs(6)), max);
+        assert_eq!(rest.after(Duration::MAX), max);
     }
 }

@@ -12,12 +12,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raft_store::{Machine, Shard, ShardId};
 use tokio::time::{Instant, timeout};
 
+use crate::base::ticks::Rest;
 use crate::cluster::broker::Broker;
 use crate::delivery::former_wills::Waiting;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -27,9 +29,11 @@ use crate::delivery::seen::{Change, Seen};
 /// after one such period, and a node that must deliver the will after another. A longer wait
 /// indicates a fault, which must not block a device indefinitely.
 pub(crate) const WILL_WAIT_FACTOR: u32 = 3;
-/// The pause between two scans, as a multiple of the duration of a scan. Each scan visits all
-/// waiting connections.
-const SCAN_DELAY_FACTOR: u32 = 10;
+/// The pause between two scans, each of which visits all waiting connections.
+const REST: Rest = Rest {
+    factor: 10,
+    max: Duration::from_millis(500),
+};
 /// Maximum number of groups of wills in delivery. Wills that arrive beyond it form one group.
 const GROUPS_MAX: usize = 16;
 
@@ -53,7 +57,7 @@ pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
                 std::mem::take(&mut published),
             ));
         }
-        let news = wills.news(&mut changes, started.elapsed() * SCAN_DELAY_FACTOR);
+        let news = wills.news(&mut changes, REST.after(started.elapsed()));
         tokio::pin!(news);
         loop {
             tokio::select! {

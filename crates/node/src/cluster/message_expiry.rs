@@ -8,14 +8,17 @@ use raft_store::{ExpiryScan, Shard, ShardId};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
-use crate::base::ticks;
+use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 
 /// Minimum interval between passes over all sessions.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
-/// A pass is followed by a pause of this many times its searching time.
-const PAUSE_FACTOR: u32 = 50;
+/// The pause that follows the searching of a pass.
+const REST: Rest = Rest {
+    factor: 50,
+    max: Duration::from_secs(30),
+};
 /// Delay between rounds, in which other entries are applied.
 const ROUND_DELAY: Duration = Duration::from_millis(5);
 
@@ -31,7 +34,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
             Duration::ZERO
         });
         ticks::pause(PASS_INTERVAL).await;
-        sleep((searching * PAUSE_FACTOR).saturating_sub(PASS_INTERVAL)).await;
+        sleep(REST.after(searching).saturating_sub(PASS_INTERVAL)).await;
     }
 }
 

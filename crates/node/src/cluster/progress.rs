@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raft_store::ConnectionId;
 
-use crate::base::ticks;
+use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -19,8 +19,11 @@ use crate::metrics::count;
 /// A connection is stalled once it has waited this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A check is followed by a pause of at least this many times its duration.
-const PAUSE_FACTOR: u32 = 200;
+/// The pause that follows a check.
+const REST: Rest = Rest {
+    factor: 200,
+    max: Duration::from_secs(10),
+};
 /// The number of connections that are examined before yielding to other tasks.
 const TURN_CONNECTIONS: usize = 256;
 /// The most subscribers that a node names.
@@ -96,7 +99,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
             receiving.update(subscribers, now),
         );
         report(&broker, local.as_deref(), stalled);
-        ticks::pause(CHECK_INTERVAL.max(spent * PAUSE_FACTOR)).await;
+        ticks::pause(CHECK_INTERVAL.max(REST.after(spent))).await;
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::STALLED_AFTER;
 use super::receivers::{Receivers, Slot, own_lane};
-use crate::base::ticks;
+use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::wills;
@@ -28,8 +28,11 @@ use crate::delivery::incarnation::LocalIncarnation;
 /// The interval between rounds while nothing is to be moved, and while a backlog waits for capacity.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
-/// A round is followed by a pause of at least this many times the time that it read the replicas.
-const PAUSE_FACTOR: u32 = 10;
+/// The pause that follows the reading of the replicas.
+const REST: Rest = Rest {
+    factor: 10,
+    max: Duration::from_secs(1),
+};
 /// The most messages that are placed in a round, or moved by a command.
 const BATCH_MAX: usize = 2_048;
 /// The most outbox items that are examined.
@@ -80,7 +83,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
             continue;
         };
         let Plan { commands, is_busy } = mover.plan(&broker, &local, replica);
-        let pause = began.elapsed() * PAUSE_FACTOR;
+        let pause = REST.after(began.elapsed());
         let responses = propose_as_leader(&broker, shard, &commands).await;
         let has_moved = mover.record(&commands, &responses);
         match (has_moved, is_busy) {

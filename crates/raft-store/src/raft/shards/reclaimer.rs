@@ -26,6 +26,8 @@ const PURGED_DISK_DIVISOR: u64 = 16;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(2);
 /// A full compaction is followed by a pause of this many times its duration.
 const COMPACTION_PAUSE_FACTOR: u32 = 10;
+/// The longest such pause. The duration includes any time for which the process was suspended.
+const COMPACTION_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The disk space of a node, as its owner measures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,7 +185,8 @@ impl Reclaimer {
             shard.replica().save();
             state.reclaim(shard.id(), shard.replica().live_slot());
         }
-        let pause = COMPACTION_INTERVAL.max(started.elapsed() * COMPACTION_PAUSE_FACTOR);
+        let pause = (started.elapsed() * COMPACTION_PAUSE_FACTOR)
+            .clamp(COMPACTION_INTERVAL, COMPACTION_PAUSE_MAX);
         self.state_compaction = (Instant::now() + pause, Some(applied));
     }
 }
