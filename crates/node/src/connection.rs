@@ -305,7 +305,11 @@ impl Connection {
             Packet::Pubcomp(ack) => {
                 self.on_acknowledgement(Acknowledgement::Pubcomp(ack.packet_id))
             }
-            Packet::Subscribe(subscribe) => self.on_subscribe(subscribe),
+            Packet::Subscribe(subscribe) => {
+                // The copies of the client's own earlier messages precede this packet.
+                self.take_mail()?;
+                self.on_subscribe(subscribe)
+            }
             Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(unsubscribe),
             Packet::Pingreq => {
                 self.wire.send(&Packet::Pingresp, self.client.version);

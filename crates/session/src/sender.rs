@@ -42,7 +42,7 @@ use crate::delivery::{Body, Delivery};
 use crate::event::Resend;
 use crate::limits::Lookahead;
 use ack_delay::AckDelay;
-pub use event::{Acknowledgement, Arrival, Bound, Event, Input, Live, Loss, Output, Transmission};
+pub use event::{Acknowledgement, Bound, Event, Input, Live, Loss, Output, Transmission};
 pub use facts::{Bounds, Extent, Facts, Withholding};
 use in_flight::InFlight;
 use lookahead::Demand;

@@ -144,7 +144,7 @@ fn describe(output: &Output) -> Option<String> {
         Output::Propose { .. }
         | Output::SetWindow { .. }
         | Output::Enqueue(_)
-        | Output::Admitted(..)
+        | Output::Admitted { .. }
         | Output::Noted(_) => return None,
     })
 }

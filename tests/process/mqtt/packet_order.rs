@@ -323,3 +323,29 @@ async fn a_subscribe_gets_a_retained_value_whose_live_copy_is_still_in_the_backl
         }
     }
 }
+
+#[tokio::test]
+async fn a_subscribe_resends_a_value_that_the_same_write_has_published_or_requested() {
+    let name = "a_subscribe_resends_a_value_that_the_same_write_has_published_or_requested";
+    let cluster = Cluster::start(name, sharded()).await;
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
+        for (kind, options) in both_kinds(&format!("{qos:?}")).iter().enumerate() {
+            let topic = format!("{qos:?}/{kind}");
+            let mut client = connected(&cluster, 2, options).await;
+            client.subscribe(&topic, qos).await;
+            let value = Sent::new(&topic, "value", qos).retained();
+            let value = wire::encode(&value.packet(9, false), V5).to_vec();
+            let again = subscribe(&topic, qos);
+            client
+                .send_raw(&[value, again.clone(), again].concat())
+                .await;
+            let mut copies = Vec::new();
+            while copies.len() < 3 {
+                if let Packet::Publish(copy) = client.recv().await.unwrap() {
+                    copies.push(copy.retain);
+                }
+            }
+            assert_eq!(copies, [false, true, true], "{topic}");
+        }
+    }
+}

@@ -168,7 +168,7 @@ impl Connection {
         let subscribing = self.subscribing();
         let (full_for_all, full_for_publish) = self.full_destinations();
         let (config, parked) = (&self.broker.config, &self.parked);
-        let state = State {
+        let mut state = State {
             has_unread_responses: self.has_unread_responses(),
             retained: parked.newest.map(|newest| RetainedPublishes {
                 qos: newest.qos,
@@ -188,18 +188,14 @@ impl Connection {
             has_no_lease: !self.broker.lease.is_held(),
         };
         let blocked = intake::decide(self.wire.peek(), &state);
-        if blocked != Some(Blocked::Subscribing) || self.hold_ticket() {
-            return blocked;
+        // Only the attempt to delay a newer connection shows whether one has arrived.
+        if blocked == Some(Blocked::Subscribing)
+            && let Some(subscribing) = &mut state.subscribing
+        {
+            subscribing.is_overtaken = !self.hold_ticket();
+            return intake::decide(self.wire.peek(), &state);
         }
-        // The takeover would discard the packets that wait, and it supersedes the SUBSCRIBE anyway.
-        let subscribing = None;
-        intake::decide(
-            self.wire.peek(),
-            &State {
-                subscribing,
-                ..state
-            },
-        )
+        blocked
     }
 
     /// Returns whether a reason lasts until a subscriber, possibly this client, has consumed messages.
@@ -283,6 +279,7 @@ impl Connection {
             reads_topic,
             is_hosted,
             is_disconnecting: self.gate.is_disconnecting,
+            is_overtaken: false,
         })
     }
 

@@ -176,7 +176,7 @@ impl Connection {
                 self.apply_to_session(session::Input::Deliver(delivery))?
             }
             Output::Repeat(early) => self.repeat_live(early),
-            Output::Admitted(stored, arrival) => self.record_live_version(&stored, arrival),
+            Output::Admitted { message, after } => self.record_live_version(&message, after),
             Output::Dropped(Loss::Denied(topic)) => {
                 self.client.message_dropped(&topic, LossCause::Acl)
             }

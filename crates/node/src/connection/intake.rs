@@ -79,12 +79,17 @@ pub(super) struct Subscribing {
     pub(super) is_hosted: bool,
     /// Whether the client has closed its side, or its DISCONNECT has arrived.
     pub(super) is_disconnecting: bool,
+    /// Whether a newer connection of the client is taking over, which would discard the packets that wait.
+    pub(super) is_overtaken: bool,
 }
 
 impl Subscribing {
     /// A client that disconnects may reconnect at once, and the takeover discards the packets that wait.
     /// They therefore wait only for what outlasts the connection.
     fn precede(self, next: Option<PacketType>) -> bool {
+        if self.is_overtaken {
+            return false;
+        }
         let stays = !self.is_disconnecting;
         let follows_change = self.is_pending && (stays || self.changes_session);
         let follows_read = self.is_reading && self.reads_topic && (stays || self.is_hosted);
@@ -319,6 +324,23 @@ mod tests {
         ] {
             assert_eq!(behind(waits), format!("{PUBLISHES} disconnect"));
         }
+    }
+
+    #[test]
+    fn nothing_waits_for_a_subscribe_once_a_takeover_has_begun() {
+        let overtaken = Subscribing {
+            is_pending: true,
+            changes_session: true,
+            is_reading: true,
+            reads_topic: true,
+            is_hosted: true,
+            is_disconnecting: false,
+            is_overtaken: true,
+        };
+        assert_eq!(
+            waiting(Blocked::Subscribing, |it| it.subscribing = Some(overtaken)),
+            ""
+        );
     }
 
     #[test]

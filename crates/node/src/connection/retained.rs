@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use codec::{Qos, TopicFilter, TopicName};
 use raft_store::{Command, QueueExtent, RetainedCopy, RetainedRest, ShardId, model::command};
-use session::sender::{Arrival, Input};
+use session::sender::Input;
 use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
 use tokio::time::Instant;
 
@@ -115,7 +115,7 @@ impl Connection {
     }
 
     /// Records the version of a live message, so that no older retained copy is sent after it.
-    pub(super) fn record_live_version(&mut self, stored: &StoredMessage, arrival: Arrival) {
+    pub(super) fn record_live_version(&mut self, stored: &StoredMessage, after: Option<u64>) {
         let (true, Some(version)) = (self.retained.expected > 0, stored.retained_version) else {
             return;
         };
@@ -126,10 +126,9 @@ impl Connection {
         }
         let live_versions = &mut self.retained.live_versions;
         match live_versions.get_mut(&stored.message.topic) {
-            Some((newest, _)) if *newest > version => {}
-            Some(newest) => *newest = (version, arrival),
+            Some(newest) => *newest = (version, after).max(*newest),
             None => {
-                live_versions.insert(stored.message.topic.detached(), (version, arrival));
+                live_versions.insert(stored.message.topic.detached(), (version, after));
             }
         }
     }
@@ -156,12 +155,7 @@ impl Connection {
     /// Starts the read for the SUBSCRIBE with this tag, whose subscriptions are now visible.
     /// Proposes a barrier in each shard that may have a message. Returns `false` if there is no
     /// barrier to wait for.
-    pub(super) fn begin_retained_read(
-        &mut self,
-        tag: u64,
-        from: u64,
-        wanted: Vec<FilterRead>,
-    ) -> bool {
+    pub(super) fn begin_retained_read(&mut self, tag: u64, wanted: Vec<FilterRead>) -> bool {
         let hosted = matches!(self.session_store, SessionStore::Hosted(_));
         if wanted.is_empty() && !hosted {
             self.retained.done();
@@ -182,7 +176,6 @@ impl Connection {
             .collect();
         self.retained.reads.push_back(Read {
             tag,
-            from,
             filters: wanted.into(),
             barriers: barriers.clone(),
             suback_by: Some(self.read_deadline()),

@@ -374,16 +374,16 @@ impl Connection {
     /// sends SUBACK immediately.
     pub(super) fn on_visible(&mut self, tag: u64) {
         match self.subscriptions.pending.get_mut(&tag) {
-            Some(Pending::Subscribe { wanted, from, .. }) => {
-                let (wanted, from) = (wanted.take(), *from);
-                if !wanted.is_some_and(|wanted| self.begin_retained_read(tag, from, wanted)) {
+            Some(Pending::Subscribe { wanted, .. }) => {
+                let wanted = wanted.take();
+                if !wanted.is_some_and(|wanted| self.begin_retained_read(tag, wanted)) {
                     self.acknowledge_subscribe(tag);
                 }
             }
             Some(Pending::Earlier { wanted }) => {
                 let wanted = mem::take(wanted);
                 self.subscriptions.pending.remove(&tag);
-                self.begin_retained_read(tag, 0, wanted);
+                self.begin_retained_read(tag, wanted);
             }
             Some(Pending::Replacement { .. } | Pending::Unsubscribe { .. }) | None => {}
         }

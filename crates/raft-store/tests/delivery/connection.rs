@@ -377,7 +377,7 @@ impl Connection {
                     .for_each(|live| self.mail.push_front(Input::Live(live)));
                 self.is_woken = true;
             }
-            Output::Admitted(..) => {}
+            Output::Admitted { .. } => {}
             Output::Dropped(loss) => world.events.push(name(format!("{loss:?}"))),
             Output::Noted(event @ session::sender::Event::Reached(_)) => {
                 world.events.push(format!("{event:?}"))

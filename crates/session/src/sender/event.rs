@@ -192,9 +192,14 @@ pub enum Output {
     Enqueue(Delivery),
     /// Apply these as [`Input::Live`] again, before any other live message.
     Repeat(Vec<Live>),
-    /// The client gets this version of a retained topic. A read must skip older ones, and this one too
-    /// unless it arrived before the SUBSCRIBE.
-    Admitted(Arc<StoredMessage>, Arrival),
+    /// The client gets this version of a retained topic, so a read must skip older ones.
+    Admitted {
+        /// The message.
+        message: Arc<StoredMessage>,
+        /// For a message from the live plane, [`Live::after`]: the reads up to that one skip this version
+        /// too. The shard decides that for the messages that it has queued.
+        after: Option<u64>,
+    },
     /// Count a message that the client will not get.
     Dropped(Loss),
     /// Count or log an event.
@@ -208,26 +213,6 @@ pub enum Output {
         /// What the exchange is waiting for.
         expected: PacketType,
     },
-}
-
-/// When a message reached a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arrival {
-    /// From the live plane, after the request with this tag.
-    After(u64),
-    /// From the session, at this position.
-    At(u64),
-}
-
-impl Arrival {
-    /// Returns whether it precedes the SUBSCRIBE of a read, at which the session's queue ended at `from`.
-    #[must_use]
-    pub fn precedes(self, read: u64, from: u64) -> bool {
-        match self {
-            Self::After(tag) => tag < read,
-            Self::At(position) => position < from,
-        }
-    }
 }
 
 /// Why a sender has dropped a message.

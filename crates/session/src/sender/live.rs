@@ -5,7 +5,7 @@ use std::sync::Arc;
 use codec::{Qos, TopicName};
 
 use super::order::Age;
-use super::{Arrival, Live, Loss, Output, Sender, Standing, Step, Transmission};
+use super::{Live, Loss, Output, Sender, Standing, Step, Transmission};
 use crate::delivery::{Body, Delivery, StoredMessage};
 
 impl Sender {
@@ -23,10 +23,10 @@ impl Sender {
         }
         let is_retained = message.retained_version.is_some();
         if is_retained {
-            step.out.push(Output::Admitted(
-                Arc::clone(message),
-                Arrival::After(live.after),
-            ));
+            step.out.push(Output::Admitted {
+                message: Arc::clone(message),
+                after: Some(live.after),
+            });
         }
         if live.delivery.qos != Qos::AtMostOnce {
             step.out.push(Output::Enqueue(live.delivery));

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use codec::{PacketId, TopicName};
 
 use super::order::key;
-use super::{
-    Arrival, Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of,
-};
+use super::{Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of};
 use crate::delivery::{Body, StoredMessage};
 
 /// What shows that the shard has recorded a drop.
@@ -98,10 +96,10 @@ impl Sender {
             }
             Standing::Current => {
                 if may_be_live && message.retained_version.is_some() {
-                    step.out.push(Output::Admitted(
-                        Arc::clone(&message),
-                        Arrival::At(next.position),
-                    ));
+                    step.out.push(Output::Admitted {
+                        message: Arc::clone(&message),
+                        after: None,
+                    });
                 }
                 self.in_flight.sent(&next);
                 self.record_sent(

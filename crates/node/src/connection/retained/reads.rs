@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use codec::{Qos, RetainHandling, SubscriptionIdentifier, TopicFilter, TopicName};
 use raft_store::{Response, RetainedCopy, RetainedRest, ShardId};
 use session::Subscription;
-use session::sender::Arrival;
 use tokio::time::Instant;
 
 use crate::delivery::mail::Mail;
@@ -41,8 +40,9 @@ pub(crate) struct RetainedReads {
     /// Number of SUBSCRIBEs with an unfinished read, counted from before their subscriptions can
     /// match.
     pub(super) expected: usize,
-    /// Newest version of each retained message that was delivered live during the reads.
-    pub(super) live_versions: BTreeMap<TopicName, (u64, Arrival)>,
+    /// Newest version of each retained message that was delivered live during the reads, and the last read
+    /// whose stored copy it replaces.
+    pub(super) live_versions: BTreeMap<TopicName, (u64, Option<u64>)>,
     /// Size of `live_versions` at which it is pruned against the local replicas. Set to twice the
     /// size that remains after pruning.
     pub(super) live_versions_max: usize,
@@ -99,8 +99,6 @@ pub(crate) enum Barrier {
 pub(super) struct Read {
     /// The tag of its SUBSCRIBE.
     pub(super) tag: u64,
-    /// The end of the session's queue when that arrived.
-    pub(super) from: u64,
     pub(super) filters: VecDeque<FilterRead>,
     /// Barriers still awaiting a response, by tag.
     pub(super) barriers: BTreeMap<u64, ShardId>,
@@ -336,10 +334,7 @@ impl RetainedReads {
     pub(super) fn is_stale(&self, tag: u64, topic: &TopicName, version: u64) -> bool {
         self.live_versions
             .get(topic)
-            .is_some_and(|(live, arrival)| {
-                let precedes = |read: &Read| read.tag == tag && arrival.precedes(tag, read.from);
-                *live > version || (*live == version && !self.reads.iter().any(precedes))
-            })
+            .is_some_and(|live| *live >= (version, Some(tag)))
     }
 }
 
@@ -382,7 +377,6 @@ mod tests {
     fn read(tag: u64, filters: &[&str], barriers: &[u64]) -> Read {
         Read {
             tag,
-            from: 20,
             filters: filters.iter().map(|text| wanted(text)).collect(),
             barriers: barriers.iter().map(|tag| (*tag, ShardId(0))).collect(),
             suback_by: Some(Instant::now()),
@@ -399,9 +393,7 @@ mod tests {
     fn a_retained_copy_is_stale_unless_newer_than_the_live_one() {
         let mut reads = RetainedReads::default();
         reads.expect(Instant::now());
-        reads
-            .live_versions
-            .insert(topic("a"), (7, Arrival::After(5)));
+        reads.live_versions.insert(topic("a"), (7, Some(5)));
         assert!(reads.is_stale(5, &topic("a"), 6) && reads.is_stale(5, &topic("a"), 7));
         assert!(!reads.is_stale(5, &topic("a"), 8) && !reads.is_stale(5, &topic("b"), 1));
         reads.expect(Instant::now());
@@ -417,16 +409,9 @@ mod tests {
     #[test]
     fn a_live_copy_replaces_the_retained_one_only_if_it_followed_the_subscribe() {
         let mut reads = RetainedReads::default();
-        reads.reads.push_back(read(5, &["#"], &[]));
-        let (after, at) = (Arrival::After, Arrival::At);
-        for (arrival, replaces) in [
-            (after(4), false),
-            (after(5), true),
-            (at(19), false),
-            (at(20), true),
-        ] {
-            reads.live_versions.insert(topic("a"), (7, arrival));
-            assert_eq!(reads.is_stale(5, &topic("a"), 7), replaces, "{arrival:?}");
+        for (after, replaces) in [(Some(4), false), (Some(5), true), (None, false)] {
+            reads.live_versions.insert(topic("a"), (7, after));
+            assert_eq!(reads.is_stale(5, &topic("a"), 7), replaces, "{after:?}");
             assert!(reads.is_stale(5, &topic("a"), 6));
         }
     }
