@@ -124,6 +124,7 @@ impl Connection {
         {
             self.forget_known_versions();
         }
+        let after = after.or(self.retained.resumed);
         let live_versions = &mut self.retained.live_versions;
         match live_versions.get_mut(&stored.message.topic) {
             Some(newest) => *newest = (version, after).max(*newest),

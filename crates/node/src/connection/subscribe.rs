@@ -361,6 +361,7 @@ impl Connection {
     /// The connection that subscribed may have ended before that.
     pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<FilterRead>) {
         let tag = self.tag();
+        self.retained.resumed = Some(tag);
         let earlier = Pending::Earlier { wanted };
         self.subscriptions.pending.insert(tag, earlier);
         let shard = self.client.shard;

@@ -43,6 +43,9 @@ pub(crate) struct RetainedReads {
     /// Newest version of each retained message that was delivered live during the reads, and the last read
     /// whose stored copy it replaces.
     pub(super) live_versions: BTreeMap<TopicName, (u64, Option<u64>)>,
+    /// The tag of the read that an earlier connection left unfinished. The shard tracks few topics while a
+    /// read is paused, so the queued copies replace the stored ones of this read too.
+    pub(in crate::connection) resumed: Option<u64>,
     /// Size of `live_versions` at which it is pruned against the local replicas. Set to twice the
     /// size that remains after pruning.
     pub(super) live_versions_max: usize,
