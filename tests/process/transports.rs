@@ -7,6 +7,7 @@ mod forwarded;
 mod nginx;
 mod proxy;
 mod revocation;
+mod small_devices;
 pub(crate) mod tls;
 pub(crate) mod unix;
 pub(crate) mod websocket;

@@ -79,7 +79,8 @@ pub(crate) struct Gate {
     kind: ListenerKind,
     proxied: bool,
     trusted_proxies: Vec<IpNet>,
-    certificate: Option<Arc<ListenerCertificate>>,
+    /// The certificate, and `max_record_size`.
+    tls: Option<(Arc<ListenerCertificate>, usize)>,
     identity_from: IdentityFrom,
 }
 
@@ -99,7 +100,9 @@ impl Gate {
             kind: config.kind,
             proxied: config.proxy_protocol,
             trusted_proxies: config.trusted_proxies.clone(),
-            certificate: tls.listener(&config.name),
+            tls: tls
+                .listener(&config.name)
+                .zip(config.tls.as_ref().map(|it| it.max_record_size)),
             identity_from: config.identity_from,
         }
     }
@@ -178,10 +181,13 @@ impl Gate {
         origin: &mut Origin,
     ) -> Result<TlsStream<TcpStream>, Refusal> {
         let failed = |error| refusal(RejectCause::Tls, error);
-        let Some(certificate) = &self.certificate else {
+        let Some((certificate, record_bytes_max)) = &self.tls else {
             return Err(failed(io::Error::other("the listener has no certificate")));
         };
-        let mut stream = certificate.accept(stream).await.map_err(failed)?;
+        let mut stream = certificate
+            .accept(stream, *record_bytes_max)
+            .await
+            .map_err(failed)?;
         stream.get_mut().1.set_buffer_limit(Some(TLS_BYTES_MAX));
         let presented = stream.get_ref().1.peer_certificates();
         let verified = certificate.verify_client(presented.unwrap_or_default());

@@ -32,8 +32,7 @@ pub(crate) struct ListenerConfig {
     /// `trusted_proxies`: the HTTP proxies whose `X-Forwarded-For` header names a WebSocket client.
     /// Default none, because any client can send that header.
     pub(crate) trusted_proxies: Vec<IpNet>,
-    /// `cert`, `key`, `client_ca`, `crl` and `client_cert`, for `mqtts` and `wss`. The first two
-    /// are required.
+    /// The keys for `mqtts` and `wss`, of which `cert` and `key` are required.
     pub(crate) tls: Option<ListenerTls>,
     /// `identity_from`: the source of the client's username. Default: the User Name in CONNECT.
     pub(crate) identity_from: IdentityFrom,
@@ -126,6 +125,8 @@ pub(crate) struct ListenerTls {
     pub(crate) crl: Option<PathBuf>,
     /// `client_cert`: whether clients must present a certificate. Default `none`.
     pub(crate) client_cert: ClientCertificate,
+    /// `max_record_size`, 512..16KiB: the most plaintext in a TLS record to a client. Default 16KiB.
+    pub(crate) max_record_size: usize,
 }
 
 /// Whether clients must present a certificate.
@@ -152,6 +153,8 @@ pub(crate) enum IdentityFrom {
 }
 
 const DEFAULT_BIND: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1883);
+/// The most plaintext that TLS allows in a record.
+const RECORD_BYTES_MAX: u64 = 16 * 1024;
 const SOCKET_PATH: &str = "the absolute path of a socket, such as \"/run/holdfast/mqtt.sock\"";
 const PROXY_NETWORK: &str = "an IP address or a network, such as \"10.0.0.0/24\"";
 const WS_ONLY: &str =
@@ -300,6 +303,7 @@ struct RawTlsConfig {
     client_ca: Option<PathBuf>,
     crl: Option<PathBuf>,
     client_cert: ClientCertificate,
+    max_record_size: u64,
     identity_from: IdentityFrom,
 }
 
@@ -325,6 +329,11 @@ impl RawTlsConfig {
                 "none",
                 &client_cert,
                 ClientCertificate::None,
+            ),
+            max_record_size: section.size(
+                "max_record_size",
+                RECORD_BYTES_MAX,
+                512..=RECORD_BYTES_MAX,
             ),
             identity_from: section.choice(
                 "identity_from",
@@ -352,20 +361,11 @@ impl RawTlsConfig {
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
             reader.conflict(&keys, message);
         };
-        match self.identity_from {
-            IdentityFrom::Username => {}
-            IdentityFrom::CertificateCn if requests_cert || proxied => {}
-            IdentityFrom::CertificateCn => report(
-                &["client_cert", "proxy_protocol", "identity_from"],
-                "cert_cn requires client certificates: set client_cert = \"optional\" or \"required\", or enable proxy_protocol behind a proxy that forwards the common name",
-            ),
-            IdentityFrom::CertificateSan if requests_cert => {}
-            IdentityFrom::CertificateSan => report(
-                &["client_cert", "identity_from"],
-                "cert_san requires client certificates: set client_cert = \"optional\" or \"required\"",
-            ),
-        }
-        if let Some((keys, message)) = self.crl_conflict(kind, proxied) {
+        let conflicts = [
+            self.identity_conflict(proxied),
+            self.crl_conflict(kind, proxied),
+        ];
+        for (keys, message) in conflicts.into_iter().flatten() {
             report(keys, message);
         }
         if !kind.is_tls() {
@@ -374,6 +374,7 @@ impl RawTlsConfig {
                 ("key", self.key.is_some()),
                 ("client_ca", self.client_ca.is_some()),
                 ("client_cert", requests_cert),
+                ("max_record_size", self.max_record_size != RECORD_BYTES_MAX),
             ];
             for (key, is_written) in written {
                 if is_written {
@@ -408,7 +409,26 @@ impl RawTlsConfig {
             client_ca: self.client_ca,
             crl: self.crl,
             client_cert: self.client_cert,
+            max_record_size: self.max_record_size.try_into().ok()?,
         })
+    }
+
+    /// Returns the conflicting keys and the message if no certificate can supply the username.
+    fn identity_conflict(&self, proxied: bool) -> Option<(&'static [&'static str], &'static str)> {
+        let requests_cert = self.client_cert != ClientCertificate::None;
+        match self.identity_from {
+            IdentityFrom::Username => None,
+            IdentityFrom::CertificateCn if requests_cert || proxied => None,
+            IdentityFrom::CertificateCn => Some((
+                &["client_cert", "proxy_protocol", "identity_from"],
+                "cert_cn requires client certificates: set client_cert = \"optional\" or \"required\", or enable proxy_protocol behind a proxy that forwards the common name",
+            )),
+            IdentityFrom::CertificateSan if requests_cert => None,
+            IdentityFrom::CertificateSan => Some((
+                &["client_cert", "identity_from"],
+                "cert_san requires client certificates: set client_cert = \"optional\" or \"required\"",
+            )),
+        }
     }
 
     /// Returns the conflicting keys and the message if a revoked certificate could bypass `crl`.

@@ -34,6 +34,7 @@ mod client_trust;
 mod crl;
 mod crl_log;
 mod error;
+mod hello;
 mod source;
 mod verifier;
 

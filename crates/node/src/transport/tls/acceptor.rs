@@ -5,15 +5,21 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::crypto::ring::Ticketer;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::rustls::server::ServerSessionMemoryCache;
+use tokio_rustls::server::{StartHandshake, TlsStream};
 
 use super::client_trust::ClientTrust;
 use super::verifier::{self, TrustVerifier};
-use super::{ClientAuth, Contents, FileError, Files, unix_s};
+use super::{ClientAuth, Contents, FileError, Files, hello, unix_s};
 use crate::transport::{ClientCertificate, certificate};
+
+/// The TLS 1.2 sessions that are kept for clients without session tickets, such as BearSSL.
+const CACHED_SESSIONS_MAX: usize = 10_000;
+/// rustls counts this toward the size of a fragment.
+const RECORD_HEADER_BYTES: usize = 5;
 
 /// The certificate that a listener presents to new connections, and the clients that it trusts.
 #[derive(Debug)]
@@ -71,13 +77,22 @@ impl ListenerCertificate {
         self.current.read().trust.clone()
     }
 
-    /// Performs the handshake. Call [`verify_client`](Self::verify_client) afterward.
+    /// Performs the handshake. No record has more plaintext than `record_bytes_max`, or than the client
+    /// requests. Call [`verify_client`](Self::verify_client) afterward.
     ///
     /// # Errors
     /// The handshake failed.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let acceptor = TlsAcceptor::from(self.current());
-        verifier::explained(acceptor.accept(stream)).await
+    pub(crate) async fn accept(
+        &self,
+        mut stream: TcpStream,
+        record_bytes_max: usize,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let hello = hello::read(&mut stream).await?;
+        let bytes = record_bytes_max.min(hello.record_bytes_max.unwrap_or(usize::MAX));
+        let mut config = Arc::unwrap_or_clone(self.current());
+        config.max_fragment_size = Some(bytes.saturating_add(RECORD_HEADER_BYTES));
+        let handshake = StartHandshake::from_parts(hello.accepted, stream);
+        verifier::explained(handshake.into_stream(Arc::new(config))).await
     }
 
     /// Verifies the client's certificates after a handshake, and returns their identifiers. The
@@ -111,7 +126,13 @@ impl Current {
         {
             verifier = Some(Arc::new(TrustVerifier { inner, trust }));
         }
-        let server = files.server_config(contents, verifier)?;
+        let mut server = files.server_config(contents, verifier)?;
+        let config = Arc::make_mut(&mut server);
+        // Its key changes every six hours, and the previous one stays valid.
+        config.ticketer = Ticketer::new().map_err(|error| files.cert.problem(error))?;
+        // A ticket contains the client's certificates, and a device needs only one.
+        config.send_tls13_tickets = 1;
+        config.session_storage = ServerSessionMemoryCache::new(CACHED_SESSIONS_MAX);
         Ok(Self { server, trust })
     }
 }
