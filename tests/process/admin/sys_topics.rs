@@ -5,7 +5,8 @@ use std::time::Duration;
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use testkit::client::delivery;
 use testkit::{
-    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Outgoing, VERSIONS, wait_until,
+    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Outgoing, VERSIONS, let_pass,
+    wait_until,
 };
 
 use crate::harness::scene::{options, publisher, tag};
@@ -144,4 +145,39 @@ async fn clients_do_not_publish_below_sys() {
         assert!(client.ping_barrier().await.is_empty());
         assert!(subscriber.commit_barrier().await.is_empty());
     }
+}
+
+#[tokio::test]
+async fn an_idle_cluster_writes_nothing_until_a_client_subscribes() {
+    let cluster = cluster("an_idle_cluster_writes_nothing_until_a_client_subscribes").await;
+    let fsyncs = async || {
+        let samples = cluster.metrics(2).await;
+        let found = samples
+            .iter()
+            .find(|it| it.name == "holdfast_storage_fsyncs_total");
+        found.unwrap().value
+    };
+    wait_until(
+        "three intervals pass without a write",
+        IN_TIME,
+        async || {
+            let before = fsyncs().await;
+            let_pass(Duration::from_secs(3)).await;
+            fsyncs().await <= before
+        },
+    )
+    .await;
+    let mut reader = publisher(&cluster, 2, "reader", ProtocolVersion::V5).await;
+    reader
+        .subscribe("$SYS/broker/uptime", Qos::AtMostOnce)
+        .await;
+    let mut seconds = Vec::new();
+    for _ in 0..4 {
+        let text = reader.expect_publish().await.payload;
+        seconds.push(text.trim_end_matches(" seconds").parse::<u64>().unwrap());
+    }
+    assert!(
+        seconds.is_sorted() && seconds[3] > seconds[0] + 3,
+        "{seconds:?}"
+    );
 }

@@ -2,9 +2,10 @@
 //! same.
 //!
 //! The leader of shard 0 queries all nodes, sums their counters, and publishes the values that have
-//! changed at QoS 0. `access::sys_topics` defines which of these topics clients may publish to.
+//! changed at QoS 0, unless the cluster is idle (`schedule.rs`). `access::sys_topics` defines which of these topics clients may publish to.
 
 mod load;
+mod schedule;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message, mode
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::load::Loads;
+use self::schedule::Schedule;
 use crate::access::reserved;
 use crate::base::clock;
 use crate::base::proto::StatisticsReply;
@@ -44,6 +46,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut loads = Loads::default();
     let mut published = Texts::new();
+    let mut schedule = Schedule::default();
     loop {
         tick.tick().await;
         if !broker.leads(ShardId::ZERO) {
@@ -56,17 +59,40 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let Some(local) = broker.serving() else {
             continue;
         };
-        loads.add(clock::now(), &sum(&nodes));
+        let total = sum(&nodes);
+        loads.add(clock::now(), &total);
         let mut texts = Texts::new();
         describe(&broker, &nodes, &mut texts);
         loads.describe(&mut texts);
         let has_changed =
             |topic: &str, text: &str| published.get(topic).is_none_or(|last| last != text);
         texts.retain(|topic, text| has_changed(topic, text));
+        let is_read = |topic: &str| has_subscriber(&local, topic);
+        let changed = texts.keys().map(String::as_str);
+        if !schedule.is_due(clock::now(), total.connections_opened, changed, is_read) {
+            continue;
+        }
         for (topic, text) in publish(&broker, &local, texts).await {
             published.insert(topic, text);
         }
     }
+}
+
+fn has_subscriber(local: &LocalIncarnation, topic: &str) -> bool {
+    let (Ok(publisher), Some(message)) = (ClientId::new(PUBLISHER), message(topic, "")) else {
+        return false;
+    };
+    !local.routes.route(&publisher, &message).nodes.is_empty()
+}
+
+fn message(topic: &str, text: &str) -> Option<Message> {
+    Some(Message {
+        payload: Bytes::from(text.to_owned()),
+        topic: TopicName::try_from(topic).ok()?,
+        qos: Qos::AtMostOnce,
+        retain: true,
+        properties: MessageProperties::default(),
+    })
 }
 
 /// Collects the statistics of all nodes that respond.
@@ -202,15 +228,8 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
     };
     let mut by_shard: BTreeMap<ShardId, Vec<(String, String, Message)>> = BTreeMap::new();
     for (name, text) in texts {
-        let Ok(topic) = TopicName::try_from(name.as_str()) else {
+        let Some(message) = message(&name, &text) else {
             continue;
-        };
-        let message = Message {
-            payload: Bytes::from(text.clone()),
-            topic,
-            qos: Qos::AtMostOnce,
-            retain: true,
-            properties: MessageProperties::default(),
         };
         let shard = broker.shard_of_topic(&message.topic);
         by_shard
