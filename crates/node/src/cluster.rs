@@ -36,6 +36,7 @@ pub(crate) mod peers;
 pub(crate) mod presence;
 pub(crate) mod progress;
 pub(crate) mod proposal;
+pub(crate) mod provider_keys;
 pub(crate) mod queue_limits;
 pub(crate) mod reachability;
 pub(crate) mod responsiveness;

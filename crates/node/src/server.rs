@@ -59,6 +59,7 @@ use crate::cluster::peer_probe;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::peers::PeerService;
 use crate::cluster::progress::{self, Stalls};
+use crate::cluster::provider_keys::{self, ProviderKeys};
 use crate::cluster::reachability::Reachability;
 use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::settings;
@@ -308,6 +309,7 @@ impl Server {
         self.tasks.spawn(history::run());
         self.tasks.spawn(progress::watch(Arc::clone(broker)));
         self.tasks.spawn(logins.run());
+        self.tasks.spawn(provider_keys::run(Arc::clone(broker)));
         self.tasks
             .spawn(settings::create_first_user(Arc::clone(broker)));
         self.tasks
@@ -430,6 +432,7 @@ fn broker(
         reachability,
         partitions: Partitions::default(),
         histories: Histories::default(),
+        provider_keys: ProviderKeys::default(),
         bridges: Bridges::default(),
         ages: MessageAges::default(),
         groups: Groups::default(),

@@ -2,7 +2,7 @@
 
 mod dialects;
 mod rules;
-mod service;
+pub(crate) mod service;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -7,9 +7,11 @@
 
 mod error;
 mod key_set;
+pub(crate) mod provider;
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
@@ -17,6 +19,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use codec::Utf8;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation, decode, decode_header};
+use raft_store::Settings;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -35,9 +38,14 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 const ANY_AUDIENCE: &str = "*";
 
 /// The trusted keys, and the claims that a token must have.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Tokens {
-    keys: Vec<Key>,
+    /// The keys in files.
+    configured: Arc<[Key]>,
+    /// The setting with the keys from `auth.jwt.jwks_url`, if there is one.
+    setting: Option<Utf8>,
+    /// The version of that setting, and its keys.
+    fetched: Option<(u64, Arc<[Key]>)>,
     /// `auth.jwt.audience`: what a token's `aud` must contain.
     audience: String,
     /// `auth.jwt.issuer`: the required `iss` of a token. If empty, any issuer is accepted.
@@ -106,25 +114,54 @@ impl Tokens {
             keys.extend(read_key_file(path)?);
         }
         Ok(Some(Self {
-            keys,
+            configured: keys.into(),
+            setting: config.jwks_url.as_ref().map(provider::setting),
+            fetched: None,
             audience: config.audience.clone(),
             issuer: config.issuer.clone(),
         }))
     }
 
+    /// Returns these tokens with the provider's keys that the cluster has stored.
+    pub(crate) fn with_settings(self: &Arc<Self>, settings: &Settings) -> Arc<Self> {
+        let stored = self.setting.as_ref().and_then(|name| settings.get(name));
+        if stored.map(|it| it.version) == self.fetched.as_ref().map(|(version, _)| *version) {
+            return Arc::clone(self);
+        }
+        let fetched = stored.map(|stored| {
+            let keys = key_set::parse(&String::from_utf8_lossy(&stored.value));
+            (stored.version, keys.unwrap_or_default().into())
+        });
+        Arc::new(Self {
+            fetched,
+            ..Self::clone(self)
+        })
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &Key> {
+        let fetched = self.fetched.iter().flat_map(|(_, keys)| keys.iter());
+        self.configured.iter().chain(fetched)
+    }
+
     /// Returns the number of keys.
     pub(crate) fn len(&self) -> usize {
-        self.keys.len()
+        self.keys().count()
     }
 
     /// Returns whether a key is still configured.
     pub(crate) fn has(&self, key: Fingerprint) -> bool {
-        self.keys.iter().any(|own| own.fingerprint == key)
+        self.keys().any(|own| own.fingerprint == key)
+    }
+
+    /// Returns whether the `kid` of a token names one of the keys.
+    pub(crate) fn has_key_of(&self, token: &[u8]) -> bool {
+        let id = decode_header(token).ok().and_then(|header| header.kid);
+        id.is_some() && self.keys().any(|key| key.id == id)
     }
 
     /// Returns the fingerprint of each key with that of its entry, which includes its metadata.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Fingerprint, Fingerprint)> {
-        let keys = self.keys.iter();
+        let keys = self.keys();
         keys.map(|key| (key.fingerprint, key.entry.unwrap_or(key.fingerprint)))
     }
 
@@ -147,7 +184,7 @@ impl Tokens {
             key.algorithms.contains(&header.alg) && header.kid.as_ref().is_none_or(same_id)
         };
         let mut failure = TokenError::NoMatchingKey;
-        for key in self.keys.iter().filter(is_candidate) {
+        for key in self.keys().filter(is_candidate) {
             match decode::<Claims>(token, &key.key, &validation(key)) {
                 Ok(data) => {
                     self.check_issuer_and_audience(&data.claims)?;

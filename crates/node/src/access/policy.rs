@@ -14,6 +14,7 @@ use crate::access::bans::Bans;
 use crate::access::cluster_bans::{self, Target, Terms};
 use crate::access::http_auth::LoginService;
 use crate::access::jwt::Tokens;
+use crate::access::jwt::provider::Provider;
 use crate::access::passwords::Passwords;
 use crate::access::refused::Refused;
 use crate::access::rules;
@@ -37,6 +38,8 @@ pub(crate) struct AccessPolicy {
     pub(crate) has_certificate_users: bool,
     pub(crate) users: Users,
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// Publishes further keys for tokens.
+    pub(crate) provider: Option<Arc<Provider>>,
     pub(crate) scram: Option<Arc<Scram>>,
     /// Authenticates the users that the broker does not know.
     pub(crate) service: Option<Arc<LoginService>>,
@@ -77,6 +80,7 @@ impl AccessPolicy {
                 settings: Arc::default(),
             },
             tokens: Tokens::read(&auth.jwt)?.map(Arc::new),
+            provider: Provider::new(&auth.jwt)?.map(Arc::new),
             scram: scram.transpose()?.map(Arc::new),
             service: service.transpose()?.map(Arc::new),
             bans: Arc::new(bans.transpose()?.unwrap_or_default()),
@@ -105,6 +109,7 @@ impl AccessPolicy {
     pub(crate) fn with_settings(&self, settings: &Arc<Settings>) -> Self {
         let mut next = self.clone();
         next.users.settings = Arc::clone(settings);
+        next.tokens = next.tokens.map(|it| it.with_settings(settings));
         next.banned_networks = cluster_bans::networks(settings).into();
         if ClusterUser::have_other_groups(&self.users.settings, settings) {
             next.history.record_unknown();
@@ -119,6 +124,9 @@ impl AccessPolicy {
     /// Returns the successor of this policy after `[auth]` and `[[acl]]` were loaded again.
     pub(crate) fn with_configuration(&self, mut loaded: Self) -> Self {
         loaded.users.settings = Arc::clone(&self.users.settings);
+        loaded.tokens = loaded
+            .tokens
+            .map(|it| it.with_settings(&self.users.settings));
         loaded.banned_networks = Arc::clone(&self.banned_networks);
         loaded.history = self.history.clone();
         loaded.first_user.clone_from(&self.first_user);

@@ -29,6 +29,7 @@ use crate::cluster::overload::Overload;
 use crate::cluster::partitions::Partitions;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::progress::Stalls;
+use crate::cluster::provider_keys::ProviderKeys;
 use crate::cluster::reachability::Reachability;
 use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::upgrade::Upgrade;
@@ -103,6 +104,8 @@ pub(crate) struct Broker {
     pub(crate) ages: MessageAges,
     /// What this node has observed of the shared subscriptions.
     pub(crate) groups: Groups,
+    /// The refreshes of the keys from `auth.jwt.jwks_url`.
+    pub(crate) provider_keys: ProviderKeys,
     /// The status of the bridges on this node.
     pub(crate) bridges: Bridges,
     /// The state of an upgrade that is not finalized yet.

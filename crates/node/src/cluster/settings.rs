@@ -55,7 +55,8 @@ impl Broker {
         Ok(self.access())
     }
 
-    async fn wait_until_serving(&self) -> Arc<LocalIncarnation> {
+    /// Waits until this node has its lease.
+    pub(crate) async fn wait_until_serving(&self) -> Arc<LocalIncarnation> {
         loop {
             if let Some(local) = self.serving() {
                 return local;

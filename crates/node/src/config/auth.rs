@@ -9,6 +9,7 @@ use super::error::ValueError;
 use super::listener::file;
 use super::reader::{Reader, Section, text};
 use super::value::{Kind, Table};
+use crate::base::secret_url::SecretUrl;
 
 /// `[auth]`: how clients are authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +65,7 @@ impl AuthConfig {
             ban_file,
             scram_file,
             &jwt.jwks_file,
+            &jwt.jwks_ca,
             &jwt.key_file,
         ];
         let ca = http.iter().map(|http| &http.ca);
@@ -91,6 +93,12 @@ impl fmt::Debug for FirstUser {
 pub(crate) struct JwtConfig {
     /// `jwks_file`: verification keys as a JSON Web Key Set. Default `""`, which is `None`.
     pub(crate) jwks_file: Option<PathBuf>,
+    /// `jwks_url`: where an identity provider publishes its keys. Default `""`, which is `None`.
+    pub(crate) jwks_url: Option<SecretUrl>,
+    /// `jwks_refresh`, 1s..24h: how often that URL is read. Default 5m.
+    pub(crate) jwks_refresh: Duration,
+    /// `jwks_ca`: PEM file with the CAs for that URL. With `None` (the default), the system CAs are used.
+    pub(crate) jwks_ca: Option<PathBuf>,
     /// `key_file`: PEM public keys, or an HMAC secret that cannot be mistaken for a public key.
     /// Default `""`, which is `None`.
     pub(crate) key_file: Option<PathBuf>,
@@ -106,7 +114,7 @@ impl JwtConfig {
     /// Returns whether JWT authentication is enabled.
     #[must_use]
     pub(crate) fn is_configured(&self) -> bool {
-        self.jwks_file.is_some() || self.key_file.is_some()
+        self.jwks_file.is_some() || self.jwks_url.is_some() || self.key_file.is_some()
     }
 }
 
@@ -139,6 +147,45 @@ pub(crate) enum WideSubscriptions {
     Filter,
 }
 
+fn jwt(auth: &mut Section<'_>) -> JwtConfig {
+    let mut tokens = auth.sub("jwt");
+    let any = |text: &str| Some(text.to_owned());
+    let refresh = Duration::from_secs(1)..=Duration::from_hours(24);
+    let jwt = JwtConfig {
+        jwks_file: file(&mut tokens, "jwks_file"),
+        jwks_url: tokens.http_url("jwks_url"),
+        jwks_refresh: tokens.duration("jwks_refresh", Duration::from_mins(5), refresh),
+        jwks_ca: file(&mut tokens, "jwks_ca"),
+        key_file: file(&mut tokens, "key_file"),
+        audience: tokens.parsed("audience", (String::new(), ""), "a string", any),
+        issuer: tokens.parsed("issuer", (String::new(), ""), "a string", any),
+    };
+    tokens.finish();
+    // An invalid URL reads as none, which would cause a second, misleading error.
+    if auth
+        .reader
+        .problems
+        .iter()
+        .any(|it| it.key() == "auth.jwt.jwks_url")
+    {
+        return jwt;
+    }
+    for (key, claim) in [
+        ("auth.jwt.audience", &jwt.audience),
+        ("auth.jwt.issuer", &jwt.issuer),
+    ] {
+        if !claim.is_empty() && !jwt.is_configured() {
+            let message = "JWT authentication is disabled: set auth.jwt.jwks_url, auth.jwt.jwks_file or auth.jwt.key_file";
+            auth.reader.conflict(&[key], message);
+        }
+    }
+    if jwt.jwks_ca.is_some() && jwt.jwks_url.is_none() {
+        auth.reader
+            .conflict(&["auth.jwt.jwks_ca"], "requires auth.jwt.jwks_url");
+    }
+    jwt
+}
+
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
     let mut section = reader.section(root, "auth");
     let anonymous = anonymous(&mut section);
@@ -146,17 +193,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
     let any = |text: &str| Some(text.to_owned());
     let name = section.parsed("first_user", (String::new(), ""), "a username", any);
     let password = section.secret("first_password");
-    let mut tokens = section.sub("jwt");
-    let jwks_file = file(&mut tokens, "jwks_file");
-    let key_file = file(&mut tokens, "key_file");
-    let mut claim = |key| tokens.parsed(key, (String::new(), ""), "a string", any);
-    let jwt = JwtConfig {
-        jwks_file,
-        key_file,
-        audience: claim("audience"),
-        issuer: claim("issuer"),
-    };
-    tokens.finish();
+    let jwt = jwt(&mut section);
     let scram_file = file(&mut section, "scram_file");
     let ban_file = file(&mut section, "ban_file");
     let http = auth_http::read(&mut section);
@@ -166,17 +203,6 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AuthConfig {
     let acl_grace = section.duration("acl_grace", Duration::from_mins(10), range);
     let share_logins = section.boolean("share_logins", true);
     section.finish();
-    for (key, claim) in [
-        ("auth.jwt.audience", &jwt.audience),
-        ("auth.jwt.issuer", &jwt.issuer),
-    ] {
-        if !claim.is_empty() && !jwt.is_configured() {
-            reader.conflict(
-                &[key],
-                "JWT authentication is disabled: set auth.jwt.jwks_file or auth.jwt.key_file",
-            );
-        }
-    }
     let is_reported = reader
         .problems
         .iter()

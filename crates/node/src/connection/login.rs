@@ -10,6 +10,7 @@
 //! Invalid credentials are rejected even if anonymous clients are allowed.
 
 mod password;
+mod token;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -127,7 +128,7 @@ impl Login<'_> {
             }
             LoginMethod::Exchange => self.exchange(wire).await,
             LoginMethod::Certificate => by_certificate(origin),
-            LoginMethod::Token => self.by_token(),
+            LoginMethod::Token => self.by_token().await,
             LoginMethod::Password => self.by_password().await,
         };
         let result = result.and_then(|(principal, proof)| {
@@ -202,65 +203,6 @@ impl Login<'_> {
             evidence: Evidence::Scram(line),
         };
         Ok((principal, Some(proof)))
-    }
-
-    /// Verifies the password of CONNECT as a JSON Web Token.
-    ///
-    /// # Errors
-    /// The token is invalid, or its subject differs from the username in CONNECT.
-    fn by_token(self) -> Result<(Principal, Option<Proof>), Failure> {
-        let Self {
-            broker,
-            policy,
-            connect,
-            origin,
-        } = self;
-        let user = claimed(connect);
-        let token = connect.password.as_deref().unwrap_or_default();
-        let logins = &broker.logins;
-        let digest = logins.digest(user.unwrap_or_default(), None, Some(token));
-        // A rejected token may become valid later, so verify it again, but do not throttle or count
-        // it.
-        if !logins.refused.has(&digest) {
-            check_throttle(broker, origin, user)?;
-        }
-        let bad = Failure::refused(RejectCause::Token);
-        let Some(tokens) = &policy.tokens else {
-            return Err(bad);
-        };
-        let now = SystemTime::now();
-        let verified = tokens.verify(token, now).and_then(|verified| {
-            let is_same = user.is_none_or(|user| user == verified.user.as_str());
-            is_same
-                .then_some(verified)
-                .ok_or(jwt::TokenError::UserMismatch)
-        });
-        match &verified {
-            Ok(verified) => record_attempt(broker, origin, Some(verified.user.as_str()), true),
-            // A forgery does not endanger the user that it names, so it counts only against the address.
-            Err(problem) if logins.refused.add(digest) && problem.is_guess() => {
-                record_attempt(broker, origin, None, false);
-            }
-            Err(_) => {}
-        }
-        let verified = verified.map_err(|problem| {
-            let (client_id, address) = (connect.client_id.as_str(), origin.address);
-            let problem = problem.to_string();
-            tracing::info!(client_id, user, %address, problem, "JWT rejected");
-            bad
-        })?;
-        let left = verified.expires_at.duration_since(now).unwrap_or_default();
-        let expires_at = until(left);
-        let principal = Principal {
-            user: Some(verified.user),
-            groups: verified.groups,
-            rules: Arc::default(),
-            evidence: Evidence::Token {
-                key: verified.key,
-                expires_at,
-            },
-        };
-        Ok((principal, None))
     }
 
     /// Authenticates a user that the broker does not know through `auth.http`.

@@ -38,8 +38,8 @@ mod otlp;
 pub(crate) mod stalls;
 
 pub(crate) use access::{
-    AclAction, LoginResult, PasswordCheck, access_reload_failed, acl_check, crl_expiry, login,
-    password_check, restored, verified_passwords, withheld,
+    AclAction, LoginResult, PasswordCheck, access_reload_failed, acl_check, crl_expiry,
+    key_refresh, login, password_check, restored, verified_passwords, withheld,
 };
 pub(crate) use durations::acknowledged;
 pub(crate) use integrity::{backed_up, compared, initialize_rare_counters};

@@ -105,6 +105,8 @@ pub(crate) const TLS_CRL_EXPIRY_TIMESTAMP_SECONDS: &str =
     "holdfast_tls_crl_expiry_timestamp_seconds";
 /// Reloads of changed certificate files. Label `result`: `reloaded`, `failed`.
 pub(crate) const TLS_RELOADS_TOTAL: &str = "holdfast_tls_reloads_total";
+/// Requests to `auth.jwt.jwks_url`. Label `result`.
+pub(crate) const JWKS_REFRESHES_TOTAL: &str = "holdfast_jwks_refreshes_total";
 /// Batches proposed (raft-store). Label `result`.
 pub(crate) const RAFT_PROPOSALS_TOTAL: &str = "holdfast_raft_proposals_total";
 /// Entries per log write (raft-store).

@@ -142,6 +142,10 @@ pub(crate) const TABLE: [Metric; 112] = [
         "Messages forwarded by the bridge and acknowledged by the receiving broker.",
     ),
     counter(
+        JWKS_REFRESHES_TOTAL,
+        "Attempts to read the keys at auth.jwt.jwks_url, by result. After a failure, the previous keys stay in use.",
+    ),
+    counter(
         TLS_RELOADS_TOTAL,
         "Reloads of changed certificate files, by result. After a failure, the previous certificate stays in use.",
     ),

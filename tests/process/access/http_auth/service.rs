@@ -87,7 +87,9 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<Request> {
     while let Some((name, value)) = read_line(stream).await?.split_once(':') {
         headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
     }
-    let length: usize = headers["content-length"].parse().unwrap();
+    let length = headers
+        .get("content-length")
+        .map_or(0, |it| it.parse().unwrap());
     let mut body = vec![0_u8; length];
     stream.read_exact(&mut body).await.ok()?;
     Some(Request {

@@ -63,15 +63,15 @@ impl TokenError {
     }
 }
 
-/// Why `auth.jwt.jwks_file` is invalid.
+/// Why a key set is invalid.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum KeySetError {
+pub(crate) enum KeySetError {
     #[error("expected a JSON Web Key Set, found PEM: use auth.jwt.key_file for a PEM key")]
     Pem,
     #[error("invalid JSON Web Key Set at line {line}, column {column}")]
     Syntax { line: usize, column: usize },
     #[error(
-        "no usable key: expected kty RSA, EC (P-256, P-384), OKP (Ed25519) or oct, with \"use\" absent or \"sig\""
+        "no usable key: expected kty RSA, EC (P-256, P-384), OKP (Ed25519) or, in a file, oct, with \"use\" absent or \"sig\""
     )]
     NoUsableKey,
     #[error("too many keys: the limit is {KEYS_MAX}")]

@@ -5,10 +5,10 @@ use std::str::FromStr as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{AlgorithmParameters, CommonParameters, EllipticCurve, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Key;
 use super::error::KeySetError;
@@ -32,26 +32,52 @@ pub(super) fn read(path: &Path) -> Result<Vec<Key>, CredentialsError> {
         key: "auth.jwt.jwks_file",
         path,
     };
-    let text = file.text()?;
-    let set: KeySet = serde_json::from_str(&text).map_err(|error| {
+    parse(&file.text()?).map_err(|problem| file.content_error(problem))
+}
+
+/// Returns the usable keys in a key set, at least one.
+pub(super) fn parse(text: &str) -> Result<Vec<Key>, KeySetError> {
+    let keys = usable(text, |_| true)?;
+    Ok(keys.into_iter().map(|(_, key)| key).collect())
+}
+
+/// Returns a key set with only the usable public keys of a published one, and only what verification
+/// needs. Equal keys give an equal result. A published secret would let anyone sign tokens.
+pub(super) fn reduce(text: &str) -> Result<String, KeySetError> {
+    let keys = usable(text, |key| key.key.family() != AlgorithmFamily::Hmac)?;
+    let reduced = keys.into_iter().map(|(jwk, _)| {
+        let common = CommonParameters {
+            key_id: jwk.common.key_id,
+            key_algorithm: jwk.common.key_algorithm,
+            ..CommonParameters::default()
+        };
+        json!(Jwk { common, ..jwk })
+    });
+    let mut reduced = Vec::from_iter(reduced);
+    reduced.sort_by_cached_key(Value::to_string);
+    Ok(json!({ "keys": reduced }).to_string())
+}
+
+fn usable(text: &str, is_wanted: fn(&Key) -> bool) -> Result<Vec<(Jwk, Key)>, KeySetError> {
+    let set: KeySet = serde_json::from_str(text).map_err(|error| {
         if text.contains("-----BEGIN ") {
-            return file.content_error(KeySetError::Pem);
+            return KeySetError::Pem;
         }
         // The parser's message may quote a secret, so report only the position.
         let (line, column) = (error.line(), error.column());
-        file.content_error(KeySetError::Syntax { line, column })
+        KeySetError::Syntax { line, column }
     })?;
-    let keys = set.keys.into_iter();
     // Parse each key separately, so that an unknown key type does not invalidate the others.
-    let keys = keys.filter_map(|key| serde_json::from_value(key).ok());
-    let keys: Vec<Key> = keys.filter_map(|key| key_from_jwk(&key)).collect();
-    if keys.is_empty() {
-        return Err(file.content_error(KeySetError::NoUsableKey));
+    let keys = set.keys.into_iter().filter_map(|entry| {
+        let jwk: Jwk = serde_json::from_value(entry).ok()?;
+        key_from_jwk(&jwk).filter(is_wanted).map(|key| (jwk, key))
+    });
+    let keys = Vec::from_iter(keys);
+    match keys.len() {
+        0 => Err(KeySetError::NoUsableKey),
+        1..=KEYS_MAX => Ok(keys),
+        _ => Err(KeySetError::TooManyKeys),
     }
-    if keys.len() > KEYS_MAX {
-        return Err(file.content_error(KeySetError::TooManyKeys));
-    }
-    Ok(keys)
 }
 
 fn key_from_jwk(jwk: &Jwk) -> Option<Key> {

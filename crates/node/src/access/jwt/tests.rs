@@ -86,6 +86,9 @@ fn tokens(key_file: Option<&[u8]>, jwks: Option<&str>, audience: &str) -> Result
     };
     let config = JwtConfig {
         jwks_file: jwks.map(|text| put("jwks.json", text.as_bytes())),
+        jwks_url: None,
+        jwks_refresh: Duration::ZERO,
+        jwks_ca: None,
         key_file: key_file.map(|content| put("key", content)),
         audience: audience.to_owned(),
         issuer: String::new(),
@@ -253,7 +256,7 @@ fn a_public_key_is_never_the_secret_of_an_hmac() {
         }
     }
     let tokens = tokens(Some(certificate.pem().as_bytes()), None, "").unwrap();
-    assert_eq!(tokens.keys[0].algorithms, [Algorithm::ES256]);
+    assert_eq!(tokens.configured[0].algorithms, [Algorithm::ES256]);
 }
 
 /// Bytes that an editor adds do not change which tokens are accepted.

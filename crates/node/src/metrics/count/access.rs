@@ -6,7 +6,7 @@ use metrics::{Counter, counter, gauge};
 
 use crate::metrics::{
     ACCESS_RELOAD_FAILURES_TOTAL, ACL_CHECKS_TOTAL, ACL_RESTORED_MESSAGES_TOTAL,
-    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL, PASSWORD_CHECKS_TOTAL,
+    ACL_WITHHELD_MESSAGES_TOTAL, AUTH_ATTEMPTS_TOTAL, JWKS_REFRESHES_TOTAL, PASSWORD_CHECKS_TOTAL,
     TLS_CRL_EXPIRY_TIMESTAMP_SECONDS, VERIFIED_PASSWORDS,
 };
 
@@ -29,6 +29,12 @@ pub(crate) fn login(result: LoginResult) {
         LoginResult::Throttled => "throttled",
     };
     counter!(AUTH_ATTEMPTS_TOTAL, "result" => result).increment(1);
+}
+
+/// Counts an attempt to refresh the keys of the identity provider.
+pub(crate) fn key_refresh(is_refreshed: bool) {
+    let result = if is_refreshed { "refreshed" } else { "failed" };
+    counter!(JWKS_REFRESHES_TOTAL, "result" => result).increment(1);
 }
 
 /// How a password was checked.
