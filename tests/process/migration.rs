@@ -1,6 +1,7 @@
 //! Bridges and imports from other brokers.
 
 mod bridge_outages;
+mod bridge_quotas;
 mod bridge_remotes;
 mod bridge_retained;
 mod bridged_clusters;

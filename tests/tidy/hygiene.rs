@@ -6,11 +6,13 @@ use crate::repository::{Repository, place};
 /// Where a path of one machine begins.
 const MACHINE_PATHS: [&str; 4] = ["/work/", "/root/", "/home/", "/Users/"];
 /// Hosts that a URL may name: public documents, ourselves, and placeholders.
-const HOSTS: [&str; 12] = [
+const HOSTS: [&str; 14] = [
     "github.com",
     "rustup.rs",
     "www.apache.org",
     "docs.oasis-open.org",
+    "docs.aws.amazon.com",
+    "learn.microsoft.com",
     "127.0.0.1",
     "localhost",
     "example.com",

@@ -9,17 +9,22 @@
 //! identifiers it receives. If the source has lost its session, the target gets a clean start, or
 //! has all identifiers released if its session also holds the incoming queue.
 
-mod backoff;
 mod client;
 mod echoes;
 mod error;
+mod evidence;
 mod forwarder;
+mod legs;
 mod local_session;
+mod marks;
 mod poison;
+mod queue;
 mod record;
 mod relay;
 mod remote;
+mod requests;
 mod retained;
+mod retry;
 mod subscriber;
 pub(crate) mod tail;
 
@@ -29,15 +34,16 @@ use std::time::{Duration, Instant};
 use codec::{ClientId, ProtocolVersion, Qos, RetainHandling};
 use tokio::time::{sleep, timeout};
 
-use self::backoff::Backoff;
 use self::echoes::{AssumedEchoes, Echoes};
 use self::error::BridgeError;
 use self::forwarder::{Forwarder, Mapping};
+use self::legs::{Inbound, Leg, Outbound};
 use self::poison::Suspicion;
 use self::record::Record;
-use self::relay::{Inbound, Leg, Outbound, Relay};
+use self::relay::Relay;
 use self::remote::Remote;
 use self::retained::{Resend, Versions};
+use self::retry::{Backoff, Progress};
 use self::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
 use crate::cluster::bridges::{self, Activity};
@@ -70,6 +76,9 @@ struct BridgeTask {
 struct Attempts {
     /// The index of the URL to try first.
     url: usize,
+    backoff: Backoff,
+    incoming: Progress,
+    outgoing: Progress,
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
@@ -127,7 +136,7 @@ impl BridgeTask {
     /// Runs this direction, and `inbound` too if they share a connection. Never returns.
     async fn run(&self, inbound: Option<&Self>) {
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
-        let (mut backoff, mut attempts) = (Backoff::new(), Attempts::default());
+        let mut attempts = Attempts::default();
         let report = |state: BridgeState, error: Option<&BridgeError>| {
             let carried = inbound.filter(|inbound| inbound.is_carried());
             for task in carried.into_iter().chain([self]) {
@@ -154,7 +163,7 @@ impl BridgeTask {
             }) else {
                 continue;
             };
-            let mut delay = backoff.next_delay(since.elapsed());
+            let mut delay = attempts.backoff.next_delay(since.elapsed());
             if error.is_closed_by_remote() && attempts.suspicion.has_suspect() {
                 delay = delay.min(SUSPECT_DELAY_MAX);
             }
@@ -214,9 +223,9 @@ impl BridgeTask {
             opened = self.open_remote(&record, is_new, attempts) => opened?,
             never = self.keep_sessions(inbound) => match never {},
         };
-        let mut relay = Relay::new(&self.broker, remote);
+        let mut relay = Relay::new(&self.broker, remote, self.bridge.response_timeout);
         if let Some(task) = incoming {
-            relay.inbound = Some(task.open_inbound(&relay.remote, &record).await?);
+            relay.inbound = Some(task.open_inbound(&relay.remote, &record, attempts).await?);
         }
         if let Some(task) = outgoing {
             let opened = task.open_outbound(&relay.remote, &record, is_new, attempts);
@@ -225,7 +234,14 @@ impl BridgeTask {
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
         let Err(error) = relay.run().await;
+        if let Some(inbound) = relay.inbound {
+            attempts.incoming = inbound.leg.progress;
+        }
         if let Some(Outbound { leg, resend, .. }) = relay.outbound {
+            if error.is_throttling() && leg.forwarder.advanced() > 0 {
+                attempts.backoff = Backoff::default();
+            }
+            attempts.outgoing = leg.progress;
             attempts.confirmed = resend.confirmed().clone();
             attempts.failed_resends = resend.failures();
             attempts.suspicion = leg.forwarder.finish(&error);
@@ -265,23 +281,28 @@ impl BridgeTask {
         &self,
         remote: &Remote,
         record: &Record,
+        attempts: &Attempts,
     ) -> Result<Inbound<'_>, BridgeError> {
         self.prepare_session().await?;
         let connack = &remote.link.connack;
         let local = self.connect_local(!connack.session_present).await?;
         let shares_connection = record.shares_connection(&self.bridge);
         remote.warn_about_echoes(&self.bridge, shares_connection);
-        let subscriptions = self.subscriptions(|topic| match topic.qos {
+        let mut subscriptions = self.subscriptions(|topic| match topic.qos {
             // A repeated retained message would be a duplicate.
             Qos::ExactlyOnce => RetainHandling::SendIfNew,
             Qos::AtMostOnce | Qos::AtLeastOnce => RetainHandling::Send,
         })?;
+        // Some brokers ignore a request for more than they support.
+        for wanted in &mut subscriptions {
+            wanted.options.qos = wanted.options.qos.min(remote.limits(&self.bridge).max_qos);
+        }
         let subscriber = Subscriber::new(subscriptions, &record.filters, remote.has_identifiers());
         Record::set_filters(&self.broker, &self.bridge, subscriber.filters()).await?;
-        let marks = record.marks(&self.bridge);
+        let marks = record.marks(&self.broker, &self.bridge);
         let forwarder = Forwarder::new(self.mappings(), marks.clone(), local.limits());
         Ok(Inbound {
-            leg: Leg::new(self, local, forwarder),
+            leg: Leg::new(self, local, forwarder, attempts.incoming.clone()),
             subscriber,
             echoes: Echoes::new(marks),
             is_postponed: self.lacks_echoes(record) && connack.session_present,
@@ -301,7 +322,7 @@ impl BridgeTask {
         }
         // A remote broker that has lost the session may have lost its retained messages too.
         let is_remote_empty = !remote.link.connack.session_present;
-        let marks = record.marks(&self.bridge);
+        let marks = record.marks(&self.broker, &self.bridge);
         let mut resend = Resend::new(self, marks.clone(), attempts.failed_resends);
         let lacks_echoes = self.lacks_echoes(record);
         if lacks_echoes && !is_remote_empty {
@@ -322,7 +343,7 @@ impl BridgeTask {
         let mut forwarder = Forwarder::new(self.mappings(), marks, remote.limits(&self.bridge));
         forwarder.resume(attempts.suspicion.clone());
         Ok(Outbound {
-            leg: Leg::new(self, local, forwarder),
+            leg: Leg::new(self, local, forwarder, attempts.outgoing.clone()),
             resend,
             assumed: lacks_echoes.then(AssumedEchoes::default),
         })

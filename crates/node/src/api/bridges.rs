@@ -46,7 +46,7 @@ pub(crate) struct Bridge {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum BridgeState {
     Connected,
-    /// The connection is open, but the remote broker is not responding.
+    /// The connection is open, but the bridge makes no progress, or lacks a subscription.
     Stalled,
     Disconnected,
     /// Not running on this node or, for the cluster, on any node that responded.

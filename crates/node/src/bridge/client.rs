@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::error::BridgeError;
 use super::forwarder::TargetLimits;
+use super::requests::Requests;
 use crate::transport::dial::Stream;
 
 pub(super) const KEEP_ALIVE_S: u16 = 60;
@@ -82,6 +83,8 @@ pub(super) struct Link {
     incoming: Incoming,
     outgoing: Outgoing,
     pub(super) connack: Box<Connack>,
+    /// What was sent with [`Self::enqueue`].
+    pub(super) requests: Requests,
 }
 
 impl Link {
@@ -139,6 +142,7 @@ impl Link {
             incoming,
             outgoing,
             connack,
+            requests: Requests::default(),
         })
     }
 
@@ -199,14 +203,18 @@ impl Link {
     /// Cancel-safe.
     pub(super) async fn progress(&mut self, may_read: bool) -> Result<Option<Packet>, BridgeError> {
         let Self {
-            incoming, outgoing, ..
+            incoming,
+            outgoing,
+            requests,
+            ..
         } = self;
         if !may_read {
             // The broker is not silent if the bridge does not listen.
             incoming.last_received = Instant::now();
+            requests.on_paused();
         }
         tokio::select! {
-            packet = incoming.next(), if may_read => packet.map(Some),
+            packet = incoming.next(), if may_read => packet.inspect(|it| requests.on_received(it)).map(Some),
             written = outgoing.flush(), if outgoing.needs_flush => written.map(|()| None),
             else => std::future::pending().await,
         }
@@ -214,6 +222,7 @@ impl Link {
 
     /// Appends a packet to the output buffer.
     pub(super) fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
+        self.requests.on_sent(packet);
         self.outgoing.enqueue(packet)
     }
 
@@ -245,6 +254,7 @@ impl Link {
             max_qos: connack.maximum_qos.unwrap_or(Qos::ExactlyOnce),
             retains: connack.retain_available.unwrap_or(true),
             packet_bytes_max: packet_bytes_max.and_then(|max| usize::try_from(max.get()).ok()),
+            rate_max: None,
         }
     }
 }

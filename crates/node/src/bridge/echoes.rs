@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
 
-use super::forwarder::{Forwarder, Marks, Output};
+use super::forwarder::{Forwarder, Output};
+use super::marks::Marks;
 use crate::cluster::broker::Broker;
 
 /// How long an echo waits, so that the messages that preceded it are stored.
@@ -100,7 +101,7 @@ impl Echoes {
         let may_have_crossed = |topic: &TopicName| {
             echo.dup
                 || self.corrections.contains(topic)
-                || forwarder.unfinished_topics().any(|it| it == topic)
+                || forwarder.queue().topics().any(|it| it == topic)
                 || self.has_crossed(broker, topic, &echo) != Some(false)
         };
         if !acknowledgement.is_empty() && echo.topic.as_ref().is_some_and(may_have_crossed) {
@@ -154,7 +155,7 @@ impl Echoes {
 
     /// Returns the corrections to publish in this cluster, and the acknowledgements that are due.
     pub(super) async fn resolve(&mut self, broker: &Broker, forwarder: &Forwarder) -> Vec<Output> {
-        let unfinished: BTreeSet<_> = forwarder.unfinished_topics().collect();
+        let unfinished: BTreeSet<_> = forwarder.queue().topics().collect();
         let due = self.pending.iter().filter(|(topic, pending)| {
             pending.since.elapsed() >= ECHO_DELAY
                 && !unfinished.contains(topic)
@@ -196,8 +197,7 @@ impl Echoes {
         Some(
             match shard.retained(&filter, None, 1, u64::MAX)?.messages.first() {
                 Some(stored) => {
-                    self.marks.is_on(&stored.message.properties)
-                        && stored.message.payload != echo.payload
+                    self.marks.is_on(&stored.message) && stored.message.payload != echo.payload
                 }
                 // A deletion leaves no mark.
                 None => {
@@ -289,6 +289,7 @@ mod tests {
         let mut echoes = Echoes::new(Marks {
             current: Utf8::default(),
             former: None,
+            has_hashes: true,
         });
         for number in 1..=10 {
             assert_eq!(echoes.insert(echo(number), acknowledgement(number)), []);

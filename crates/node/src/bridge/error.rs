@@ -39,10 +39,12 @@ pub(super) enum BridgeError {
     ConnectRefused(ReasonCode),
     #[error("the session of the bridge in this cluster has ended")]
     SessionEnded,
-    #[error("the source broker rejected all subscriptions")]
+    #[error("this cluster rejected all subscriptions")]
     SubscriptionsRejected,
-    #[error("the target broker rejected a message: quota exceeded")]
-    QuotaExceeded,
+    #[error(
+        "the remote broker ignored a {0} packet: set the bridge's max_rate and max_qos within its limits, or raise response_timeout"
+    )]
+    ResponseTimeout(PacketType),
     #[error("the {side} broker sent DISCONNECT: {}", reason_code::describe(*.reason))]
     Disconnected { side: Side, reason: ReasonCode },
     #[error("the {side} broker sent an unexpected {packet_type} packet")]
@@ -70,6 +72,21 @@ impl BridgeError {
         Self::Remote(Box::new(self))
     }
 
+    /// Returns whether the remote broker may have ended the connection only to slow the bridge down.
+    pub(super) fn is_throttling(&self) -> bool {
+        if let Self::Remote(cause) = self {
+            return cause.is_throttling();
+        }
+        matches!(
+            self,
+            Self::ResponseTimeout(_)
+                | Self::Disconnected {
+                    reason: ReasonCode::QuotaExceeded | ReasonCode::MessageRateTooHigh,
+                    ..
+                }
+        )
+    }
+
     /// Returns whether the remote broker ended the connection in a way that a message can cause.
     pub(super) fn is_closed_by_remote(&self) -> bool {
         let Self::Remote(cause) = self else {
@@ -79,6 +96,7 @@ impl BridgeError {
             **cause,
             Self::Disconnected {
                 reason: ReasonCode::QuotaExceeded
+                    | ReasonCode::MessageRateTooHigh
                     | ReasonCode::ServerBusy
                     | ReasonCode::ServerShuttingDown
                     | ReasonCode::SessionTakenOver

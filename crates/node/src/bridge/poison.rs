@@ -4,8 +4,6 @@
 //! A message is dropped only if it has also failed right after the broker accepted a later message,
 //! the control, on the same connection.
 
-use std::collections::VecDeque;
-
 use codec::{PacketId, Publish, TopicName};
 
 /// From this many failures on, messages are sent one at a time.
@@ -18,8 +16,8 @@ const MESSAGES_ALONE: usize = 20;
 /// Identifies a message across connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sent {
-    pub(super) packet_id: PacketId,
-    pub(super) topic: TopicName,
+    packet_id: PacketId,
+    topic: TopicName,
     payload_bytes: usize,
 }
 
@@ -81,24 +79,26 @@ impl Suspicion {
         }
     }
 
-    /// Removes the control from the waiting messages, if one is due: the one that a broker is least
-    /// likely to reject, and a different one in each attempt.
-    pub(super) fn take_control(&mut self, waiting: &mut VecDeque<Publish>) -> Option<Publish> {
+    /// Returns the index of the control among the waiting messages, if one is due: the one that a broker
+    /// is least likely to reject, and a different one in each attempt.
+    pub(super) fn choose_control<'a>(
+        &mut self,
+        waiting: impl Iterator<Item = &'a Publish>,
+    ) -> Option<usize> {
         if self.phase != Phase::Choosing {
             return None;
         }
         self.phase = Phase::InOrder;
-        let candidates = waiting.iter().enumerate().filter(|(_, publish)| {
+        let candidates = waiting.enumerate().filter(|(_, publish)| {
             publish.packet_id.is_some() && Sent::of(publish) != self.suspect
         });
         let mut candidates: Vec<_> = candidates.collect();
         candidates
             .sort_by_key(|(_, publish)| (publish.retain, publish.payload.len().checked_ilog2()));
         let attempt = usize::try_from(self.failures.saturating_sub(FAILURES_CONTROL) / 2).ok()?;
-        let (index, _) = *candidates.get(attempt.checked_rem(candidates.len())?)?;
-        let control = waiting.remove(index)?;
+        let (index, control) = *candidates.get(attempt.checked_rem(candidates.len())?)?;
         self.phase = Phase::Control(control.packet_id?);
-        Some(control)
+        Some(index)
     }
 
     /// Returns whether this is the suspect and is to be dropped, which closes its case.

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use codec::{ProtocolVersion, Utf8};
-use raft_store::Settings;
+use raft_store::{Settings, ShardId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::error::BridgeError;
-use super::forwarder::Marks;
 use super::local_session::has_connected;
+use super::marks::Marks;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
@@ -16,6 +16,15 @@ use crate::config::{BridgeConfig, Direction, RemoteClientId};
 
 /// The cluster version from which every node that may run a bridge reads its record.
 const WITH_RECORDS: u32 = 7;
+
+/// The cluster version from which every node recognizes a mark with hashes.
+const WITH_HASHES: u32 = 8;
+
+/// Returns whether the marks of bridges may have hashes.
+pub(super) fn allows_hashes(broker: &Broker) -> bool {
+    let zero = broker.shards.shard(ShardId::ZERO);
+    zero.is_some_and(|zero| zero.overview().cluster_version >= WITH_HASHES)
+}
 
 /// The setting `bridge/NAME`. The default describes a bridge that has none yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +106,7 @@ impl Record {
     }
 
     /// Returns the marks that identify the messages of this bridge. They are the same on all nodes.
-    pub(super) fn marks(&self, bridge: &BridgeConfig) -> Marks {
+    pub(super) fn marks(&self, broker: &Broker, bridge: &BridgeConfig) -> Marks {
         let mark = |suffix: &str| {
             Utf8::try_from(format!("{}-{suffix}", bridge.name).as_str()).unwrap_or_default()
         };
@@ -109,6 +118,7 @@ impl Record {
                 .as_deref()
                 .map_or_else(|| without_token.clone(), mark),
             former: (!self.has_unique_id).then_some(without_token),
+            has_hashes: allows_hashes(broker),
         }
     }
 

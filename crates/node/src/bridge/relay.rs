@@ -6,17 +6,13 @@ use std::future::pending;
 use std::time::{Duration, Instant};
 
 use codec::Packet;
-use tokio::time::{MissedTickBehavior, interval_at};
+use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
-use super::BridgeTask;
 use super::client::{KEEP_ALIVE_S, Link};
-use super::echoes::{AssumedEchoes, Echoes};
 use super::error::{BridgeError, Side};
 use super::forwarder::{Forwarder, Output, unexpected};
-use super::record::Record;
+use super::legs::{Inbound, Leg, Outbound};
 use super::remote::Remote;
-use super::retained::Resend;
-use super::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
 use crate::cluster::broker::Broker;
 
@@ -30,30 +26,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The packet identifiers of SUBSCRIBE and UNSUBSCRIBE count down to about this one.
 const SUBSCRIBE_ID_MIN: u16 = 64_000;
 
-/// One direction: its local connection and its handshakes.
-pub(super) struct Leg<'a> {
-    task: &'a BridgeTask,
-    local: Link,
-    pub(super) forwarder: Forwarder,
-}
-
-/// The direction from the remote broker to this cluster.
-pub(super) struct Inbound<'a> {
-    pub(super) leg: Leg<'a>,
-    pub(super) subscriber: Subscriber,
-    pub(super) echoes: Echoes,
-    /// Whether SUBSCRIBE waits for the outgoing backlog. It makes the remote broker repeat its retained
-    /// messages, which would otherwise replace the newer ones in that backlog.
-    pub(super) is_postponed: bool,
-}
-
-/// The direction from this cluster to the remote broker.
-pub(super) struct Outbound<'a> {
-    pub(super) leg: Leg<'a>,
-    pub(super) resend: Resend,
-    pub(super) assumed: Option<AssumedEchoes>,
-}
-
 /// A remote connection with one or both directions.
 pub(super) struct Relay<'a> {
     broker: &'a Broker,
@@ -62,114 +34,14 @@ pub(super) struct Relay<'a> {
     pub(super) outbound: Option<Outbound<'a>>,
     /// `None` if a ping is due.
     last_ping: Option<Instant>,
-}
-
-impl<'a> Leg<'a> {
-    pub(super) fn new(task: &'a BridgeTask, local: Link, forwarder: Forwarder) -> Self {
-        Self {
-            task,
-            local,
-            forwarder,
-        }
-    }
-
-    /// Adds the messages forwarded since the last call to the metrics.
-    fn count_forwarded(&mut self) {
-        self.task
-            .activity()
-            .add_forwarded(self.forwarder.take_forwarded());
-    }
-}
-
-impl Inbound<'_> {
-    fn execute(&mut self, outputs: Vec<Output>, remote: &mut Link) -> Result<(), BridgeError> {
-        for output in outputs {
-            match output {
-                Output::ToSource(packet) => remote.enqueue(&packet)?,
-                Output::ToTarget(packet) => self.leg.local.enqueue(&packet)?,
-                Output::Dropped(topic, cause) => {
-                    self.leg.task.activity().add_dropped(&topic, cause)
-                }
-                Output::Echo(echo) => {
-                    let (broker, forwarder) = (&self.leg.task.broker, &mut self.leg.forwarder);
-                    let acknowledgements = self.echoes.receive(echo, broker, forwarder);
-                    self.execute(acknowledgements, remote)?;
-                }
-                Output::Retained(topic) => {
-                    let acknowledgement = self.echoes.remove(&topic);
-                    self.execute(acknowledgement, remote)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the forwarder rejects unexpected packets"
-    )]
-    async fn on_remote_packet(
-        &mut self,
-        packet: Packet,
-        remote: &mut Link,
-    ) -> Result<(), BridgeError> {
-        let forwarder = &mut self.leg.forwarder;
-        let outputs = match packet {
-            Packet::Suback(suback) => {
-                self.subscriber.on_suback(&suback)?;
-                return self.subscribe(remote).await;
-            }
-            Packet::Unsuback(unsuback) => {
-                self.subscriber.on_unsuback(unsuback.packet_id);
-                return self.subscribe(remote).await;
-            }
-            Packet::Publish(publish) if self.subscriber.is_extra_copy(&publish) => {
-                forwarder.terminate(&publish)
-            }
-            packet => forwarder.on_source_packet(packet)?,
-        };
-        self.execute(outputs, remote)
-    }
-
-    /// Sends the next requests, and stores the result after the last response.
-    async fn subscribe(&mut self, remote: &mut Link) -> Result<(), BridgeError> {
-        for packet in self.subscriber.requests() {
-            remote.enqueue(&packet)?;
-        }
-        if !self.subscriber.is_complete() {
-            return Ok(());
-        }
-        let task = self.leg.task;
-        Record::set_filters(&task.broker, &task.bridge, self.subscriber.filters()).await
-    }
-}
-
-impl Outbound<'_> {
-    fn execute(&mut self, outputs: Vec<Output>, remote: &mut Link) -> Result<(), BridgeError> {
-        for output in outputs {
-            if let Some(assumed) = &mut self.assumed {
-                assumed.observe(&output);
-            }
-            match output {
-                Output::ToSource(packet) => self.leg.local.enqueue(&packet)?,
-                Output::ToTarget(packet) => remote.enqueue(&packet)?,
-                Output::Dropped(topic, cause) => {
-                    self.leg.task.activity().add_dropped(&topic, cause)
-                }
-                Output::Echo(echo) => {
-                    let acknowledgement = self.leg.forwarder.terminate(&echo);
-                    self.execute(acknowledgement, remote)?;
-                }
-                Output::Retained(_) => {}
-            }
-        }
-        Ok(())
-    }
+    /// The bridge's `response_timeout`.
+    response_timeout: Duration,
 }
 
 impl<'a> Relay<'a> {
-    pub(super) fn new(broker: &'a Broker, remote: Remote) -> Self {
+    pub(super) fn new(broker: &'a Broker, remote: Remote, response_timeout: Duration) -> Self {
         Self {
+            response_timeout,
             broker,
             remote,
             inbound: None,
@@ -191,17 +63,29 @@ impl<'a> Relay<'a> {
                 break error;
             }
         };
-        self.legs().for_each(Leg::count_forwarded);
+        for leg in self.legs() {
+            leg.count_forwarded();
+            leg.progress.interrupt(error.to_string());
+        }
         Err(error)
     }
 
     /// Waits for one event, and handles it.
     async fn step(&mut self, tick: &mut tokio::time::Interval) -> Result<(), BridgeError> {
+        let now = Instant::now();
+        self.advance(|forwarder| forwarder.with_due(Vec::new(), now))?;
+        let resumes_at = self
+            .legs()
+            .filter_map(|it| it.forwarder.queue().resumes_at(now))
+            .min();
         let remote = &mut self.remote.link;
         let (inbound, outbound) = (self.inbound.as_mut(), self.outbound.as_mut());
         let may_receive = inbound.as_ref().is_none_or(|it| !it.leg.local.is_full());
         // A forwarded packet identifier must not equal that of a pending SUBSCRIBE.
         let may_send = !remote.is_full()
+            && outbound
+                .as_ref()
+                .is_none_or(|it| !it.leg.forwarder.queue().is_full(now))
             && inbound
                 .as_ref()
                 .is_none_or(|it| it.is_postponed || it.subscriber.is_complete());
@@ -220,17 +104,18 @@ impl<'a> Relay<'a> {
                     if matches!(packet, Packet::Pingresp) {
                         inbound.echoes.corrections.on_ping_response();
                     }
-                    let outputs = inbound.leg.forwarder.on_target_packet(packet)?;
+                    let outputs = inbound.leg.forwarder.on_target_packet(packet, Instant::now())?;
                     inbound.execute(outputs, &mut self.remote.link)?;
                 }
             }
             received = progress(outbound.map(|it| &mut it.leg), may_send) => {
                 if let (Some(packet), Some(outbound)) = (received?, &mut self.outbound) {
-                    let outputs = outbound.leg.forwarder.on_source_packet(packet)?;
+                    let outputs = outbound.leg.forwarder.on_source_packet(packet, Instant::now())?;
                     outbound.execute(outputs, &mut self.remote.link)?;
                 }
             }
             () = tokio::task::yield_now(), if may_resend => self.resend()?,
+            () = sleep_until(resumes_at.unwrap_or(now).into()), if resumes_at.is_some() => {}
             _ = tick.tick() => self.on_tick().await?,
         }
         self.assume_echoes()
@@ -268,7 +153,10 @@ impl<'a> Relay<'a> {
                 Err(unexpected(Side::Target, &packet).of_remote())
             }
             (Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_), _, Some(outbound)) => {
-                let outputs = outbound.leg.forwarder.on_target_packet(packet)?;
+                let outputs = outbound
+                    .leg
+                    .forwarder
+                    .on_target_packet(packet, Instant::now())?;
                 outbound.execute(outputs, remote)
             }
             (_, Some(inbound), _) => inbound.on_remote_packet(packet, remote).await,
@@ -284,35 +172,71 @@ impl<'a> Relay<'a> {
             let outputs = outbound
                 .leg
                 .forwarder
-                .on_source_packet(Packet::Publish(publish))?;
+                .on_source_packet(Packet::Publish(publish), Instant::now())?;
             outbound.execute(outputs, &mut self.remote.link)?;
         }
         Ok(())
     }
 
-    async fn on_tick(&mut self) -> Result<(), BridgeError> {
+    /// Executes what `step` returns for the forwarder of each direction.
+    fn advance(&mut self, step: impl Fn(&mut Forwarder) -> Vec<Output>) -> Result<(), BridgeError> {
         if let Some(outbound) = &mut self.outbound {
-            outbound.resend.on_backlog(outbound.leg.task.backlog());
-            let outputs = outbound.leg.forwarder.on_tick();
+            let outputs = step(&mut outbound.leg.forwarder);
             outbound.execute(outputs, &mut self.remote.link)?;
-            let forwarder = &outbound.leg.forwarder;
-            let is_due =
-                outbound.resend.is_complete(forwarder) && forwarder.is_idle_from(SUBSCRIBE_ID_MIN);
-            if let Some(inbound) = self.inbound.as_mut().filter(|it| it.is_postponed && is_due) {
-                inbound.is_postponed = false;
-                inbound.subscribe(&mut self.remote.link).await?;
-            }
         }
         if let Some(inbound) = &mut self.inbound {
-            let forwarder = &inbound.leg.forwarder;
-            let outputs = inbound.echoes.resolve(self.broker, forwarder).await;
+            let outputs = step(&mut inbound.leg.forwarder);
             inbound.execute(outputs, &mut self.remote.link)?;
+        }
+        Ok(())
+    }
+
+    async fn on_tick(&mut self) -> Result<(), BridgeError> {
+        let now = Instant::now();
+        self.advance(|forwarder| forwarder.on_tick(now))?;
+        let mut may_subscribe = true;
+        if let Some(Outbound {
+            leg,
+            resend,
+            assumed,
+        }) = &mut self.outbound
+        {
+            let backlog = leg.task.backlog();
+            resend.on_backlog(backlog);
+            leg.update(backlog > 0, false, now);
+            may_subscribe = (assumed.is_none() || resend.is_complete(&leg.forwarder))
+                && leg.forwarder.queue().is_idle_from(SUBSCRIBE_ID_MIN);
+        }
+        if let Some(inbound) = &mut self.inbound {
+            let remote = &mut self.remote.link;
+            if may_subscribe && std::mem::take(&mut inbound.is_postponed) {
+                inbound.subscribe(remote).await?;
+            } else if may_subscribe {
+                inbound
+                    .subscriber
+                    .retry(now)
+                    .iter()
+                    .try_for_each(|it| remote.enqueue(it))?;
+            }
+            let outputs = inbound
+                .echoes
+                .resolve(self.broker, &inbound.leg.forwarder)
+                .await;
+            inbound.execute(outputs, remote)?;
             if inbound.echoes.corrections.needs_ping() {
                 self.last_ping = None;
             }
+            inbound.update(now);
         }
-        self.legs().for_each(Leg::count_forwarded);
         self.report();
+        if let Some(request) = self
+            .remote
+            .link
+            .requests
+            .overdue(self.response_timeout, now)
+        {
+            return Err(BridgeError::ResponseTimeout(request));
+        }
         self.keep_alive()
     }
 
@@ -336,7 +260,9 @@ impl<'a> Relay<'a> {
         let keep_alive_s = required
             .filter(|seconds| *seconds > 0)
             .fold(KEEP_ALIVE_S, u16::min);
-        let interval = PING_INTERVAL.min(Duration::from_secs(keep_alive_s.into()) / 3);
+        let interval = PING_INTERVAL
+            .min(self.response_timeout)
+            .min(Duration::from_secs(keep_alive_s.into()) / 3);
         if self.last_ping.is_none_or(|last| last.elapsed() >= interval) {
             self.last_ping = Some(Instant::now());
             for link in links {
@@ -356,17 +282,13 @@ impl<'a> Relay<'a> {
 
     fn report(&mut self) {
         let url = self.remote.url.to_string();
-        let (state, error) = if self.remote.link.silent_for() < STALLED_AFTER {
-            (BridgeState::Connected, None)
-        } else {
-            (
-                BridgeState::Stalled,
-                Some("the remote broker is not responding"),
-            )
-        };
+        let is_silent = self.remote.link.silent_for() >= STALLED_AFTER;
         for leg in self.legs() {
+            let silence = is_silent.then_some("the remote broker is not responding");
+            let stall = silence.or_else(|| leg.progress.stall(Instant::now()));
+            let state = stall.map_or(BridgeState::Connected, |_| BridgeState::Stalled);
             let activity = leg.task.activity();
-            activity.set_state(&state, error.map(str::to_owned));
+            activity.set_state(&state, stall.map(str::to_owned));
             activity.set_url(&url);
         }
     }

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{Connect, ProtocolVersion, ReasonCode, Utf8};
 use router::overlap;
+use tokio::time::sleep;
 
 use super::client::{Link, Role, persistent_connect};
 use super::error::BridgeError;
@@ -16,6 +18,9 @@ use crate::base::text_file;
 use crate::config::{BridgeConfig, Direction};
 use crate::transport::dial::{Stream, dial};
 use crate::transport::trust::{self, CaSource, ClientIdentity};
+
+/// AWS IoT Core accepts one CONNECT of a client ID in this time.
+const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection that the remote broker has accepted.
 pub(super) struct Remote {
@@ -63,6 +68,7 @@ impl Remote {
                 // Such a session ends with its connection [MQTT-3.1.2-6 of 3.1.1].
                 Link::open(dial_url(bridge, url).await?, connect.clone(), role).await?;
                 connect.clean_start = false;
+                sleep(CONNECT_INTERVAL).await;
             }
             Ok(Self {
                 link: Link::open(dial_url(bridge, url).await?, connect, role).await?,
@@ -93,6 +99,7 @@ impl Remote {
             max_qos: reported.max_qos.min(bridge.max_qos),
             retains: reported.retains && bridge.retain_available,
             packet_bytes_max: sizes.into_iter().flatten().min(),
+            rate_max: bridge.max_rate,
             ..reported
         }
     }

@@ -7,7 +7,8 @@ use codec::{Message, Publish, Qos, TopicFilter, TopicName};
 use raft_store::{Machine, Shard, ShardId};
 use session::remaining_expiry_s;
 
-use super::forwarder::{Forwarder, Marks};
+use super::forwarder::Forwarder;
+use super::marks::Marks;
 use super::{BridgeTask, mapping};
 use crate::cluster::broker::Broker;
 use crate::config::Direction;
@@ -130,7 +131,7 @@ impl Resend {
 
     /// Returns whether everything that predates the connection has been sent.
     pub(super) fn is_complete(&self, forwarder: &Forwarder) -> bool {
-        self.unread.is_empty() && forwarder.completed() >= self.backlog
+        self.unread.is_empty() && forwarder.passed() >= self.backlog
     }
 
     /// Records the current backlog of the outgoing session.
@@ -144,8 +145,8 @@ impl Resend {
     pub(super) fn is_due(&self, forwarder: &Forwarder) -> bool {
         let delay = RESEND_DELAY.saturating_mul(1 << self.failures.min(RESEND_DOUBLINGS_MAX));
         !self.unread.is_empty()
-            && forwarder.completed() >= self.backlog
-            && !forwarder.has_waiting()
+            && forwarder.passed() >= self.backlog
+            && forwarder.queue().waiting().1 == 0
             && self.connected.elapsed() >= delay
     }
 
@@ -165,7 +166,8 @@ impl Resend {
         let mut publishes = Vec::new();
         for stored in &page.messages {
             let mut publish = retained_publish(stored.message.clone());
-            let is_selected = if self.marks.remove(&mut publish.properties) {
+            self.marks.remove(&mut publish);
+            let is_selected = if self.marks.is_on(&stored.message) {
                 self.selects_received
             } else {
                 !self.selects_received && stored.message.qos.min(unread.qos) == Qos::AtMostOnce

@@ -5,15 +5,17 @@
 //! one for the oldest filter is forwarded, which Subscription Identifiers reveal [MQTT-3.3.4-4].
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use codec::{
-    Packet, PacketId, Publish, Suback, Subscribe, Subscription, SubscriptionIdentifier,
+    Packet, PacketId, Publish, ReasonCode, Suback, Subscribe, Subscription, SubscriptionIdentifier,
     TopicFilter, Unsubscribe,
 };
 use router::{covers, overlap};
 use sha2::{Digest as _, Sha256};
 
-use super::error::BridgeError;
+use super::retry;
+use crate::base::reason_code;
 
 /// The most Topic Filters that AWS IoT Core accepts in one packet.
 const FILTERS_PER_PACKET: usize = 8;
@@ -24,7 +26,8 @@ enum Status {
     Unsent,
     Requested,
     Accepted,
-    Rejected,
+    /// It stays so while it is requested again, because other filters stand in for it.
+    Rejected(ReasonCode),
 }
 
 #[derive(Debug)]
@@ -45,11 +48,18 @@ pub(super) struct Subscriber {
     /// The unanswered requests, with their positions in `wanted`.
     pending: BTreeMap<PacketId, Vec<usize>>,
     has_unsubscribed: bool,
+    /// How often the rejected filters were requested again, and when that is due next.
+    retries: u32,
+    retry_at: Option<Instant>,
 }
 
 impl Wanted {
     fn filter(&self) -> &str {
         self.subscription.filter.as_str()
+    }
+
+    fn is_rejected(&self) -> bool {
+        matches!(self.status, Status::Rejected(_))
     }
 }
 
@@ -88,6 +98,8 @@ impl Subscriber {
             earlier: earlier.to_vec(),
             pending: BTreeMap::new(),
             has_unsubscribed: false,
+            retries: 0,
+            retry_at: None,
         }
     }
 
@@ -105,7 +117,7 @@ impl Subscriber {
         };
         for (index, wanted) in self.wanted.iter().enumerate() {
             let is_listed = filters.iter().any(|filter| filter == wanted.filter());
-            if !is_listed && wanted.status != Status::Rejected && !self.is_covered(index) {
+            if !is_listed && !wanted.is_rejected() && !self.is_covered(index) {
                 filters.push(wanted.filter().to_owned());
             }
         }
@@ -118,9 +130,44 @@ impl Subscriber {
         if !self.pending.is_empty() || self.has_unsubscribed {
             return Vec::new();
         }
+        let packets = self.subscribe(|wanted| wanted.status == Status::Unsent);
+        if packets.is_empty() {
+            return self.unsubscribe_obsolete();
+        }
+        packets
+    }
+
+    /// Returns the requests for the rejected filters, if they are due. Call it regularly.
+    pub(super) fn retry(&mut self, now: Instant) -> Vec<Packet> {
+        if !self.is_complete() || self.rejection().is_none() {
+            return Vec::new();
+        }
+        self.retry_at
+            .get_or_insert_with(|| now + retry::delay(self.retries.saturating_add(1)));
+        if self.retry_at.take_if(|at| *at <= now).is_none() {
+            return Vec::new();
+        }
+        self.retries = self.retries.saturating_add(1);
+        self.subscribe(Wanted::is_rejected)
+    }
+
+    /// Describes a rejected filter that no other one covers.
+    pub(super) fn rejection(&self) -> Option<String> {
+        self.wanted.iter().enumerate().find_map(|(index, wanted)| {
+            let Status::Rejected(code) = wanted.status else {
+                return None;
+            };
+            let (filter, code) = (wanted.filter(), reason_code::describe(code));
+            (!self.is_covered(index)).then(|| {
+                format!("the remote broker rejected the subscription to {filter:?}: {code}")
+            })
+        })
+    }
+
+    fn subscribe(&mut self, is_due: impl Fn(&Wanted) -> bool) -> Vec<Packet> {
         let mut groups: Vec<(Option<SubscriptionIdentifier>, Vec<usize>)> = Vec::new();
         for (index, wanted) in self.wanted.iter().enumerate() {
-            if wanted.status != Status::Unsent || self.is_covered(index) {
+            if !is_due(wanted) || self.is_covered(index) {
                 continue;
             }
             match groups.last_mut() {
@@ -132,15 +179,14 @@ impl Subscriber {
                 Some(_) | None => groups.push((wanted.identifier, vec![index])),
             }
         }
-        if groups.is_empty() {
-            return self.unsubscribe_obsolete();
-        }
         let mut packets = Vec::new();
         for (packet_id, (subscription_identifier, group)) in packet_ids().zip(groups) {
             let mut subscriptions = Vec::new();
             for index in &group {
                 if let Some(wanted) = self.wanted.get_mut(*index) {
-                    wanted.status = Status::Requested;
+                    if !wanted.is_rejected() {
+                        wanted.status = Status::Requested;
+                    }
                     subscriptions.push(wanted.subscription.clone());
                 }
             }
@@ -155,30 +201,41 @@ impl Subscriber {
         packets
     }
 
-    /// Logs each subscription that the broker rejected.
-    ///
-    /// # Errors
-    /// It has rejected all of them.
-    pub(super) fn on_suback(&mut self, suback: &Suback) -> Result<(), BridgeError> {
+    /// Logs each subscription that the broker has rejected for the first time.
+    pub(super) fn on_suback(&mut self, suback: &Suback) {
         let group = self.pending.remove(&suback.packet_id).unwrap_or_default();
-        for (index, reason) in group.into_iter().zip(&suback.reason_codes) {
+        let mut has_recovered = false;
+        for (position, index) in group.into_iter().enumerate() {
             let Some(wanted) = self.wanted.get_mut(index) else {
                 continue;
             };
-            wanted.status = Status::Accepted;
-            if reason.is_error() {
-                wanted.status = Status::Rejected;
+            let reason = suback.reason_codes.get(position).copied();
+            let reason = reason.unwrap_or(ReasonCode::UnspecifiedError);
+            if reason.is_error() && !wanted.is_rejected() {
                 tracing::error!(
                     filter = wanted.filter(),
                     ?reason,
                     "bridge subscription rejected"
                 );
             }
+            has_recovered |= wanted.is_rejected() && !reason.is_error();
+            wanted.status = if reason.is_error() {
+                Status::Rejected(reason)
+            } else {
+                Status::Accepted
+            };
         }
-        if self.wanted.iter().all(|it| it.status == Status::Rejected) {
-            return Err(BridgeError::SubscriptionsRejected);
+        // The filters that stood in for it are obsolete.
+        for index in (0..self.wanted.len()).filter(|_| has_recovered) {
+            let is_covered = self.is_covered(index);
+            if let Some(wanted) = self
+                .wanted
+                .get_mut(index)
+                .filter(|it| is_covered && it.status == Status::Accepted)
+            {
+                (wanted.status, self.has_unsubscribed) = (Status::Unsent, false);
+            }
         }
-        Ok(())
     }
 
     pub(super) fn on_unsuback(&mut self, packet_id: PacketId) {
@@ -207,7 +264,7 @@ impl Subscriber {
     fn is_covered(&self, index: usize) -> bool {
         let filter = self.wanted.get(index).map_or("", Wanted::filter);
         self.wanted.iter().enumerate().any(|(position, other)| {
-            other.status != Status::Rejected
+            !other.is_rejected()
                 && covers(other.filter(), filter)
                 && (other.filter() != filter || position < index)
         })
@@ -252,7 +309,7 @@ fn identifier(filter: &str) -> Option<SubscriptionIdentifier> {
 
 #[cfg(test)]
 mod tests {
-    use codec::{Qos, ReasonCode, SubscriptionOptions};
+    use codec::{Qos, SubscriptionOptions};
 
     use super::*;
 
@@ -266,10 +323,13 @@ mod tests {
     }
 
     /// Responds to all requests, and returns the filters of each.
-    fn exchange(subscriber: &mut Subscriber, rejected: &str) -> Result<Vec<String>, BridgeError> {
-        let mut requests = Vec::new();
+    fn exchange(subscriber: &mut Subscriber, rejected: &str) -> Vec<String> {
+        let (mut requests, now) = (Vec::new(), Instant::now());
+        assert_eq!(subscriber.retry(now), []);
+        let mut retried = subscriber.retry(now + retry::delay(u32::MAX));
         while !subscriber.is_complete() {
-            for packet in subscriber.requests() {
+            retried.extend(subscriber.requests());
+            for packet in std::mem::take(&mut retried) {
                 if let Packet::Unsubscribe(request) = &packet {
                     let filters: Vec<_> = request.filters.iter().map(TopicFilter::as_str).collect();
                     requests.push(format!("-{}", filters.join(" ")));
@@ -290,30 +350,36 @@ mod tests {
                     reason_codes: filters.iter().map(reason).collect(),
                     reason_string: None,
                     user_properties: Vec::new(),
-                })?;
+                });
             }
         }
-        Ok(requests)
+        requests
     }
 
     #[test]
     fn a_packet_has_at_most_eight_filters() {
         let mut nine = subscriber(&["1", "2", "3", "4", "5", "6", "7", "8", "9"], &[]);
-        assert_eq!(exchange(&mut nine, "").unwrap(), ["1 2 3 4 5 6 7 8", "9"]);
+        assert_eq!(exchange(&mut nine, ""), ["1 2 3 4 5 6 7 8", "9"]);
     }
 
     #[test]
     fn covered_and_removed_filters_are_unsubscribed_last() {
         let mut subscriber = subscriber(&["a/b", "a/#", "a/#"], &["old"]);
         assert_eq!(subscriber.filters(), ["old", "a/#"]);
-        assert_eq!(exchange(&mut subscriber, "").unwrap(), ["a/#", "-old a/b"]);
+        assert_eq!(exchange(&mut subscriber, ""), ["a/#", "-old a/b"]);
         assert_eq!(subscriber.filters(), ["a/#"]);
     }
 
     #[test]
-    fn a_covered_filter_replaces_a_rejected_one() {
+    fn a_covered_filter_replaces_a_rejected_one_until_that_is_accepted() {
         let mut nested = subscriber(&["a/b", "a/#"], &[]);
-        assert_eq!(exchange(&mut nested, "a/#").unwrap(), ["a/#", "a/b"]);
-        assert!(exchange(&mut subscriber(&["a"], &[]), "a").is_err());
+        assert_eq!(exchange(&mut nested, "a/#"), ["a/#", "a/b"]);
+        assert_eq!(exchange(&mut nested, "a/#"), ["a/#"]);
+        assert!(nested.rejection().unwrap().contains("a/#"));
+        assert_eq!(exchange(&mut nested, ""), ["a/#", "-a/b"]);
+        assert_eq!(
+            (nested.rejection(), nested.filters()),
+            (None, vec!["a/#".to_owned()])
+        );
     }
 }

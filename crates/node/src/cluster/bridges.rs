@@ -28,6 +28,8 @@ pub(crate) enum DropCause {
     Poison,
     #[error("it matches none of the bridge's topics")]
     Unmapped,
+    #[error("it keeps returning on another topic: check the prefixes of the bridges in the ring")]
+    Loop,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -86,6 +88,17 @@ impl Activity<'_> {
         self.with_status(|status| status.forwarded = status.forwarded.saturating_add(messages));
     }
 
+    /// Counts a refusal of a message that the bridge will send again.
+    pub(crate) fn add_retried(&self, reason: String) {
+        count::bridges::bridge_retried(self.name, self.direction);
+        self.with_status(|status| status.last_error = Some(reason));
+    }
+
+    /// Counts a message that has come back to the bridge.
+    pub(crate) fn add_returned(&self) {
+        count::bridges::bridge_returned(self.name, self.direction);
+    }
+
     /// Logs and counts a message that the bridge has dropped.
     pub(crate) fn add_dropped(&self, topic: &TopicName, cause: DropCause) {
         let (name, direction, topic) = (self.name, self.direction, topic.as_str());
@@ -94,6 +107,7 @@ impl Activity<'_> {
             DropCause::TooLarge => LossCause::TooLarge,
             DropCause::Rejected(_) | DropCause::Poison => LossCause::BridgeRejected,
             DropCause::Unmapped => LossCause::BridgeUnmapped,
+            DropCause::Loop => LossCause::BridgeLoop,
         });
         count::bridges::bridge_dropped(name, direction);
         self.with_status(|status| status.dropped = status.dropped.saturating_add(1));

@@ -1,6 +1,8 @@
 //! `[[bridge]]`: topics forwarded to and from other brokers.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos, TopicFilter};
 
@@ -48,6 +50,11 @@ pub(crate) struct BridgeConfig {
     pub(crate) max_qos: Qos,
     /// `retain_available`: whether the remote broker accepts the RETAIN flag. Default true.
     pub(crate) retain_available: bool,
+    /// `max_rate`: the most messages per second to the remote broker. Default 0, which is `None`.
+    pub(crate) max_rate: Option<NonZeroU32>,
+    /// `response_timeout`, 1s..1h: how long the remote broker may ignore a request that it has read.
+    /// Default 15s.
+    pub(crate) response_timeout: Duration,
 }
 
 impl BridgeConfig {
@@ -137,10 +144,6 @@ pub(super) fn register_keys(reader: &mut Reader) {
 
 fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> BridgeConfig {
     let mut section = reader.open(format!("bridge.{index}"), table);
-    let is_name = |text: &str| {
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-        !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
-    };
     let name = section.parsed(
         "name",
         (String::new(), ""),
@@ -163,6 +166,10 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
     let max_packet_size = section.size("max_packet_size", 0, 0..=256 << 20);
     let max_qos = section.integer::<u8>("max_qos", 2, 0..=2);
     let retain_available = section.boolean("retain_available", true);
+    let max_rate = NonZeroU32::new(section.integer("max_rate", 0, 0..=1_000_000));
+    let second = Duration::from_secs(1);
+    let response_timeout =
+        section.duration("response_timeout", 15 * second, second..=3_600 * second);
     section.finish();
     if client_id.is_some() && exact_client_id.is_some() {
         let keys = ["client_id", "exact_client_id"].map(|key| format!("bridge.{index}.{key}"));
@@ -183,6 +190,8 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
             .filter(|bytes| *bytes > 0),
         max_qos: Qos::try_from(max_qos).unwrap_or(Qos::ExactlyOnce),
         retain_available,
+        max_rate,
+        response_timeout,
         name,
         url,
         topics,
@@ -195,6 +204,11 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
     };
     check(reader, index, origin, &bridge);
     bridge
+}
+
+fn is_name(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
 }
 
 /// Checks for missing keys and for conflicts between keys.

@@ -347,6 +347,8 @@ impl CloseCause {
 pub(crate) enum LossCause {
     /// The ACL rules deny access to the publisher or the subscriber.
     Acl,
+    /// The message keeps returning to a bridge on other topics.
+    BridgeLoop,
     /// The broker to which a bridge forwards has rejected the message.
     BridgeRejected,
     /// The message reached a bridge, but matches none of its topics.
@@ -393,6 +395,7 @@ impl LossCause {
                 ReasonCode::QuotaExceeded,
                 "this node is low on disk space",
             ),
+            Self::BridgeLoop => row("bridge_loop", ReasonCode::Success, ""),
             Self::BridgeRejected => row("bridge_rejected", ReasonCode::Success, ""),
             Self::BridgeUnmapped => row("bridge_unmapped", ReasonCode::Success, ""),
             Self::Expired => row("expired", ReasonCode::Success, ""),

@@ -87,6 +87,10 @@ pub(crate) const PEER_REFUSED_TOTAL: &str = "holdfast_peer_refused_total";
 pub(crate) const BRIDGE_UP: &str = "holdfast_bridge_up";
 /// Messages that wait for a bridge's remote broker. Label `bridge`.
 pub(crate) const BRIDGE_BACKLOG_MESSAGES: &str = "holdfast_bridge_backlog_messages";
+/// Refusals of messages that a bridge sends again. Labels `bridge`, `direction`.
+pub(crate) const BRIDGE_RETRIES_TOTAL: &str = "holdfast_bridge_retries_total";
+/// Messages that came back to a bridge. Labels `bridge`, `direction`.
+pub(crate) const BRIDGE_RETURNED_TOTAL: &str = "holdfast_bridge_returned_total";
 /// Messages that a bridge did not forward. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_DROPPED_TOTAL: &str = "holdfast_bridge_dropped_total";
 /// Messages that persistent members and the queue of a group have not completed. Label `group`.

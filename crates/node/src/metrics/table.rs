@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 112] = [
+pub(crate) const TABLE: [Metric; 115] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -127,7 +127,7 @@ pub(crate) const TABLE: [Metric; 112] = [
     ),
     gauge(
         BRIDGE_UP,
-        "1 if the bridge is connected on this node, otherwise 0. Each bridge runs on one node at a time.",
+        "1 if the bridge is connected on this node and not stalled, otherwise 0. Each bridge runs on one node at a time.",
     ),
     gauge(
         BRIDGE_BACKLOG_MESSAGES,
@@ -135,7 +135,15 @@ pub(crate) const TABLE: [Metric; 112] = [
     ),
     counter(
         BRIDGE_DROPPED_TOTAL,
-        "Messages that the bridge dropped because the receiving broker does not accept them, or no topic matches.",
+        "Messages that the bridge dropped because the receiving broker does not accept them, no topic matches, or they loop.",
+    ),
+    counter(
+        BRIDGE_RETRIES_TOTAL,
+        "Temporary refusals by the receiving broker, after which the bridge sends the message again.",
+    ),
+    counter(
+        BRIDGE_RETURNED_TOTAL,
+        "Messages that came back to the bridge that had forwarded them, and were not forwarded again.",
     ),
     counter(
         BRIDGE_MESSAGES_TOTAL,

@@ -2,7 +2,10 @@
 
 use metrics::{counter, gauge};
 
-use crate::metrics::names::{BRIDGE_DROPPED_TOTAL, BRIDGE_MESSAGES_TOTAL, BRIDGE_UP};
+use crate::metrics::names::{
+    BRIDGE_DROPPED_TOTAL, BRIDGE_MESSAGES_TOTAL, BRIDGE_RETRIES_TOTAL, BRIDGE_RETURNED_TOTAL,
+    BRIDGE_UP,
+};
 
 /// Records whether a bridge is connected on this node.
 pub(crate) fn bridge_is_up(bridge: &str, direction: &'static str, is_up: bool) {
@@ -19,5 +22,17 @@ pub(crate) fn bridge_forwarded(bridge: &str, direction: &'static str, messages: 
 /// Counts a message that a bridge has dropped.
 pub(crate) fn bridge_dropped(bridge: &str, direction: &'static str) {
     counter!(BRIDGE_DROPPED_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
+        .increment(1);
+}
+
+/// Counts a refusal of a message that a bridge will send again.
+pub(crate) fn bridge_retried(bridge: &str, direction: &'static str) {
+    counter!(BRIDGE_RETRIES_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
+        .increment(1);
+}
+
+/// Counts a message that has come back to a bridge.
+pub(crate) fn bridge_returned(bridge: &str, direction: &'static str) {
+    counter!(BRIDGE_RETURNED_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
         .increment(1);
 }

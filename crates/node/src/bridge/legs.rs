@@ -1,0 +1,215 @@
+//! The two directions of a bridge, which execute the decisions of their forwarders.
+
+use std::time::Instant;
+
+use codec::Packet;
+
+use super::BridgeTask;
+use super::client::Link;
+use super::echoes::{AssumedEchoes, Echoes};
+use super::error::BridgeError;
+use super::forwarder::{Forwarder, Output};
+use super::record::{self, Record};
+use super::retained::Resend;
+use super::retry::Progress;
+use super::subscriber::Subscriber;
+use crate::base::reason_code;
+
+/// One direction: its local connection and its handshakes.
+pub(super) struct Leg<'a> {
+    pub(super) task: &'a BridgeTask,
+    pub(super) local: Link,
+    pub(super) forwarder: Forwarder,
+    pub(super) progress: Progress,
+    /// What the forwarder had advanced at the last update.
+    advanced: u64,
+}
+
+/// The direction from the remote broker to this cluster.
+pub(super) struct Inbound<'a> {
+    pub(super) leg: Leg<'a>,
+    pub(super) subscriber: Subscriber,
+    pub(super) echoes: Echoes,
+    /// Whether SUBSCRIBE waits for the outgoing backlog. It makes the remote broker repeat its retained
+    /// messages, which would otherwise replace the newer ones in that backlog.
+    pub(super) is_postponed: bool,
+}
+
+/// The direction from this cluster to the remote broker.
+pub(super) struct Outbound<'a> {
+    pub(super) leg: Leg<'a>,
+    pub(super) resend: Resend,
+    pub(super) assumed: Option<AssumedEchoes>,
+}
+
+impl<'a> Leg<'a> {
+    pub(super) fn new(
+        task: &'a BridgeTask,
+        local: Link,
+        forwarder: Forwarder,
+        progress: Progress,
+    ) -> Self {
+        Self {
+            task,
+            local,
+            forwarder,
+            progress,
+            advanced: 0,
+        }
+    }
+
+    /// Adds the messages forwarded since the last call to the metrics.
+    pub(super) fn count_forwarded(&mut self) {
+        self.task
+            .activity()
+            .add_forwarded(self.forwarder.take_forwarded());
+    }
+
+    /// Updates the progress. `has_work` is whether there is any outside the forwarder, and `is_rejected`
+    /// whether a subscription is missing, which no forwarded message makes up for.
+    pub(super) fn update(&mut self, has_work: bool, is_rejected: bool, now: Instant) {
+        self.count_forwarded();
+        let advanced = self.forwarder.advanced();
+        let has_advanced = std::mem::replace(&mut self.advanced, advanced) != advanced;
+        let has_work = has_work || is_rejected || !self.forwarder.queue().is_empty();
+        self.progress
+            .observe(has_work, has_advanced && !is_rejected, now);
+        self.forwarder.marks.has_hashes = record::allows_hashes(&self.task.broker);
+    }
+
+    /// Logs and counts an output that is an event.
+    fn record(&mut self, event: &Output) {
+        let activity = self.task.activity();
+        match event {
+            Output::Dropped(topic, cause) => activity.add_dropped(topic, *cause),
+            Output::Retried {
+                topic,
+                code,
+                is_set_aside,
+            } => {
+                let (topic, code) = (topic.as_str(), reason_code::describe(*code));
+                let reason = format!(
+                    "the target broker refused a message on {topic:?}, which is sent again: {code}"
+                );
+                if *is_set_aside {
+                    let (name, direction) =
+                        (self.task.bridge.name.as_str(), self.task.direction.name());
+                    tracing::warn!(
+                        name,
+                        direction,
+                        reason,
+                        "bridge cannot forward a message yet"
+                    );
+                }
+                activity.add_retried(reason.clone());
+                self.progress.fail(reason);
+            }
+            Output::Returned => activity.add_returned(),
+            Output::ToSource(_) | Output::ToTarget(_) | Output::Echo(_) | Output::Retained(_) => {}
+        }
+    }
+}
+
+impl Inbound<'_> {
+    pub(super) fn execute(
+        &mut self,
+        outputs: Vec<Output>,
+        remote: &mut Link,
+    ) -> Result<(), BridgeError> {
+        for output in outputs {
+            match output {
+                Output::ToSource(packet) => remote.enqueue(&packet)?,
+                Output::ToTarget(packet) => self.leg.local.enqueue(&packet)?,
+                Output::Echo(echo) => {
+                    let (broker, forwarder) = (&self.leg.task.broker, &mut self.leg.forwarder);
+                    let acknowledgements = self.echoes.receive(echo, broker, forwarder);
+                    self.execute(acknowledgements, remote)?;
+                }
+                Output::Retained(topic) => {
+                    let acknowledgement = self.echoes.remove(&topic);
+                    self.execute(acknowledgement, remote)?;
+                }
+                Output::Dropped(..) | Output::Retried { .. } | Output::Returned => {
+                    self.leg.record(&output)
+                }
+            }
+        }
+        Ok(())
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the forwarder rejects unexpected packets"
+    )]
+    pub(super) async fn on_remote_packet(
+        &mut self,
+        packet: Packet,
+        remote: &mut Link,
+    ) -> Result<(), BridgeError> {
+        let forwarder = &mut self.leg.forwarder;
+        let outputs = match packet {
+            Packet::Suback(suback) => {
+                self.subscriber.on_suback(&suback);
+                return self.subscribe(remote).await;
+            }
+            Packet::Unsuback(unsuback) => {
+                self.subscriber.on_unsuback(unsuback.packet_id);
+                return self.subscribe(remote).await;
+            }
+            Packet::Publish(publish) if self.subscriber.is_extra_copy(&publish) => {
+                forwarder.terminate(&publish)
+            }
+            packet => forwarder.on_source_packet(packet, Instant::now())?,
+        };
+        self.execute(outputs, remote)
+    }
+
+    /// Sends the next requests, and stores the result after the last response.
+    pub(super) async fn subscribe(&mut self, remote: &mut Link) -> Result<(), BridgeError> {
+        for packet in self.subscriber.requests() {
+            remote.enqueue(&packet)?;
+        }
+        if !self.subscriber.is_complete() {
+            return Ok(());
+        }
+        let task = self.leg.task;
+        Record::set_filters(&task.broker, &task.bridge, self.subscriber.filters()).await
+    }
+
+    /// Updates the progress, which a missing subscription stops.
+    pub(super) fn update(&mut self, now: Instant) {
+        let rejection = self.subscriber.rejection();
+        let is_subscribing = !(self.is_postponed || self.subscriber.is_complete());
+        self.leg.update(is_subscribing, rejection.is_some(), now);
+        if let Some(rejection) = rejection {
+            self.leg.progress.fail(rejection);
+        }
+    }
+}
+
+impl Outbound<'_> {
+    pub(super) fn execute(
+        &mut self,
+        outputs: Vec<Output>,
+        remote: &mut Link,
+    ) -> Result<(), BridgeError> {
+        for output in outputs {
+            if let Some(assumed) = &mut self.assumed {
+                assumed.observe(&output);
+            }
+            match output {
+                Output::ToSource(packet) => self.leg.local.enqueue(&packet)?,
+                Output::ToTarget(packet) => remote.enqueue(&packet)?,
+                Output::Echo(echo) => {
+                    let acknowledgement = self.leg.forwarder.terminate(&echo);
+                    self.execute(acknowledgement, remote)?;
+                }
+                Output::Retained(_) => {}
+                Output::Dropped(..) | Output::Retried { .. } | Output::Returned => {
+                    self.leg.record(&output)
+                }
+            }
+        }
+        Ok(())
+    }
+}

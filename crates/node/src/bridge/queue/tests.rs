@@ -1,0 +1,266 @@
+//! Runs the queue against model targets, in simulated time.
+
+use std::collections::BTreeMap;
+
+use codec::{Ack, Qos};
+use proptest::prelude::*;
+
+use super::super::forwarder::tests::publish;
+use super::*;
+
+const STEP: Duration = Duration::from_millis(10);
+const WINDOW: usize = 20;
+
+#[derive(Debug, Default)]
+struct Outcome {
+    /// The time in steps, the packet ID and the RETAIN flag of each accepted message.
+    accepted: Vec<(u32, u16, bool)>,
+    acknowledged: Vec<u16>,
+    dropped: Vec<u16>,
+    attempts: usize,
+}
+
+impl Outcome {
+    fn order(&self) -> Vec<u16> {
+        self.accepted.iter().map(|(_, id, _)| *id).collect()
+    }
+}
+
+/// Queues messages, each a topic and a RETAIN flag, and forwards them for at most `steps`. The target
+/// responds one step later, with the code that `refusal` returns for the time and the message.
+fn run(
+    mut queue: Queue,
+    messages: &[(&str, bool)],
+    steps: u32,
+    mut refusal: impl FnMut(u32, &Publish) -> Option<ReasonCode>,
+) -> Outcome {
+    let (start, mut outcome) = (Instant::now(), Outcome::default());
+    for (id, (topic, retain)) in (1..).zip(messages) {
+        let message = Publish {
+            retain: *retain,
+            ..publish(topic, Some(id), Qos::AtLeastOnce)
+        };
+        assert_eq!(queue.push(message, start), None);
+    }
+    for step in 0..steps {
+        let now = start + STEP * step;
+        let sent = Vec::from_iter(std::iter::from_fn(|| queue.pop(now)));
+        assert!(sent.len() <= WINDOW);
+        outcome.attempts += sent.len();
+        for message in sent {
+            let id = message.packet_id.unwrap();
+            let acks = if let Some(code) = refusal(step, &message) {
+                let Refused::Dropped(_, acks) = queue.on_refused(id, code, now).unwrap() else {
+                    continue;
+                };
+                outcome.dropped.push(id.get());
+                acks
+            } else {
+                outcome.accepted.push((step, id.get(), message.retain));
+                queue.on_completed(id);
+                queue.on_accepted(id, Packet::Puback(Ack::success(id)), now)
+            };
+            for ack in acks {
+                let Packet::Puback(ack) = ack else {
+                    panic!("{ack:?}")
+                };
+                // After a reconnect, the source would repeat an older value but not this one.
+                let value =
+                    |id: PacketId| Some(messages[usize::from(id.get()) - 1]).filter(|it| it.1);
+                let mut unsettled = queue.entries().filter_map(|it| it.publish.packet_id);
+                assert!(!unsettled.any(|it| it < ack.packet_id
+                    && value(it).is_some()
+                    && value(it) == value(ack.packet_id)));
+                outcome.acknowledged.push(ack.packet_id.get());
+            }
+        }
+        if queue.is_empty() {
+            break;
+        }
+    }
+    outcome
+}
+
+fn queue() -> Queue {
+    Queue::new(WINDOW, None)
+}
+
+#[test]
+fn a_quota_slows_the_queue_down_to_about_its_rate_and_keeps_the_order() {
+    let mut used: BTreeMap<u32, u32> = BTreeMap::new();
+    let outcome = run(queue(), &[("t", false); 1_200], 2_000, |step, _| {
+        let used = used.entry(step / 100).or_default();
+        *used += 1;
+        (*used > 100).then_some(ReasonCode::QuotaExceeded)
+    });
+    assert_eq!(outcome.order(), Vec::from_iter(1..=1_200));
+}
+
+#[test]
+fn the_rate_limit_spreads_messages_evenly() {
+    let outcome = run(
+        Queue::new(WINDOW, NonZeroU32::new(250)),
+        &[("t", false); 1_000],
+        410,
+        |_, _| None,
+    );
+    assert_eq!(outcome.accepted.len(), 1_000);
+    assert!(
+        outcome
+            .accepted
+            .windows(254)
+            .all(|it| it[253].0 - it[0].0 >= 100)
+    );
+}
+
+#[test]
+fn an_outage_drops_nothing_and_is_probed_rarely() {
+    for code in [ReasonCode::QuotaExceeded, ReasonCode::UnspecifiedError] {
+        let outcome = run(queue(), &[("t", false); 100], 70_000, |step, _| {
+            (step < 60_000).then_some(code)
+        });
+        assert_eq!(
+            (outcome.accepted.len(), outcome.dropped.len()),
+            (100, 0),
+            "{code:?}"
+        );
+        assert!(outcome.attempts < 400, "{}", outcome.attempts);
+        assert!(code != ReasonCode::QuotaExceeded || outcome.order().is_sorted());
+    }
+}
+
+#[test]
+fn a_message_that_is_set_aside_stops_only_its_own_topic() {
+    let messages = [
+        vec![("full", false)],
+        vec![("t", false); 30],
+        vec![("full", false), ("t", false)],
+    ]
+    .concat();
+    let outcome = run(queue(), &messages, 20_000, |step, message| {
+        (message.packet_id.unwrap().get() == 1 && step < 10_000)
+            .then_some(ReasonCode::QuotaExceeded)
+    });
+    assert_eq!(outcome.order()[30..], [33, 1, 32]);
+    assert!(outcome.accepted[30].0 < 200);
+}
+
+#[test]
+fn a_target_without_room_gets_all_but_the_newest_retained_value_until_it_has_room() {
+    let messages = [("status", true), ("status", false), ("data", false)].repeat(50);
+    let outcome = run(queue(), &messages, 20_000, |step, message| {
+        (message.retain && step < 10_000).then_some(ReasonCode::QuotaExceeded)
+    });
+    let (last, others) = outcome.accepted.split_last().unwrap();
+    assert_eq!((others.len(), last.1, last.2), (149, 148, true));
+    assert!(others.iter().all(|(step, ..)| *step < 1_000), "{others:?}");
+}
+
+#[test]
+fn only_a_permanent_or_a_singled_out_message_is_dropped() {
+    for (code, dropped) in [
+        (ReasonCode::NotAuthorized, vec![1]),
+        (ReasonCode::ImplementationSpecificError, vec![1]),
+        (ReasonCode::QuotaExceeded, vec![]),
+    ] {
+        let outcome = run(queue(), &[("t", false); 50], 20_000, |_, message| {
+            (message.packet_id.unwrap().get() == 1).then_some(code)
+        });
+        assert_eq!(outcome.dropped, dropped, "{code:?}");
+        assert!(dropped.is_empty() || outcome.order() == Vec::from_iter(2..=50));
+    }
+}
+
+#[test]
+fn a_topic_that_is_always_refused_for_an_unclear_reason_is_dropped_after_one_minute() {
+    let messages = [("bad", false), ("worse", false), ("good", false)].repeat(200);
+    let outcome = run(queue(), &messages, 10_000, |_, message| {
+        (message.packet_id.unwrap().get() % 3 != 0)
+            .then_some(ReasonCode::ImplementationSpecificError)
+    });
+    assert_eq!((outcome.accepted.len(), outcome.dropped.len()), (200, 400));
+}
+
+#[test]
+fn a_quota_with_an_unclear_code_drops_nothing() {
+    let names = Vec::from_iter((0..400).map(|number| number.to_string()));
+    for (topics, quota, period) in [
+        (400, 50, 2_000),
+        (400, 10, 1_000),
+        (2, 50, 2_000),
+        (4, 10, 6_000),
+        (1, 5, 700),
+    ] {
+        let messages = Vec::from_iter(
+            names
+                .iter()
+                .take(topics)
+                .cycle()
+                .take(400)
+                .map(|it| (it.as_str(), false)),
+        );
+        let mut used: BTreeMap<u32, u32> = BTreeMap::new();
+        let outcome = run(queue(), &messages, 400_000, |step, _| {
+            let used = used.entry(step / period).or_default();
+            *used += 1;
+            (*used > quota).then_some(ReasonCode::UnspecifiedError)
+        });
+        assert_eq!(
+            (outcome.accepted.len(), outcome.dropped.len()),
+            (400, 0),
+            "{topics} {quota}"
+        );
+    }
+}
+
+#[test]
+fn a_value_that_bypasses_large_waiting_ones_stays_retained() {
+    let (mut queue, now) = (queue(), Instant::now());
+    let payload = bytes::Bytes::from(vec![0; WAITING_BYTES_MAX / 2]);
+    let value = || Publish {
+        payload: payload.clone(),
+        ..publish("t", None, Qos::AtMostOnce)
+    };
+    let bypassing = [(); 3].map(|()| queue.push(value(), now).map(|it| it.retain));
+    assert_eq!(bypassing, [None, None, Some(true)]);
+    assert_eq!(
+        [(); 3].map(|()| queue.pop(now).map(|it| it.retain)),
+        [Some(false), Some(false), None]
+    );
+}
+
+#[test]
+fn qos_0_does_not_pile_up_behind_a_target_that_acknowledges_nothing() {
+    let (mut queue, now) = (Queue::new(1, NonZeroU32::new(1)), Instant::now());
+    for packet_id in [Some(1), Some(2)]
+        .into_iter()
+        .chain([None; 2 * WAITING_MAX])
+    {
+        queue.push(publish("t", packet_id, Qos::AtMostOnce), now);
+        queue.pop(now);
+    }
+    assert_eq!(queue.waiting.len(), WAITING_MAX);
+    assert!(queue.is_full(now));
+}
+
+proptest! {
+    #[test]
+    fn random_refusals_lose_and_repeat_nothing_and_leave_the_newest_values(
+        messages in prop::collection::vec((prop::sample::select(vec!["a", "b", "c"]), any::<bool>()), 1..60),
+        refusals in prop::collection::vec(any::<bool>(), 0..120),
+    ) {
+        let mut refusals = refusals.into_iter();
+        let outcome = run(queue(), &messages, 1_000_000, |_, _| refusals.next()?.then_some(ReasonCode::QuotaExceeded));
+        let all = Vec::from_iter((1..).take(messages.len()));
+        for mut ids in [outcome.order(), outcome.acknowledged.clone()] {
+            ids.sort_unstable();
+            prop_assert_eq!(&ids, &all);
+        }
+        let message = |id: u16| messages[usize::from(id) - 1];
+        for topic in ["a", "b", "c"] {
+            let is_value = |id: &u16| message(*id) == (topic, true);
+            let stored = outcome.accepted.iter().rfind(|(_, id, retain)| *retain && is_value(id));
+            prop_assert_eq!(stored.map(|it| it.1), all.iter().copied().rfind(is_value));
+        }
+    }
+}

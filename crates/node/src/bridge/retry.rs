@@ -1,0 +1,136 @@
+//! When a bridge repeats a connection, a message or a subscription that has failed: exponential
+//! backoff without jitter. It performs no I/O.
+
+use std::time::{Duration, Instant};
+
+use codec::ReasonCode;
+
+const DELAY_MIN: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_secs(30);
+/// An attempt that lasts this long resets the delay.
+const STABLE_AFTER: Duration = Duration::from_secs(30);
+
+/// A direction that has work and completes none is stalled after this time, or after the shorter one if
+/// a request has failed.
+const STALLED_AFTER: Duration = Duration::from_secs(25);
+const STALLED_AFTER_FAILURE: Duration = Duration::from_secs(5);
+
+/// Returns the delay after this many consecutive failures.
+pub(super) fn delay(failures: u32) -> Duration {
+    let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+    DELAY_MIN.saturating_mul(factor).min(DELAY_MAX)
+}
+
+/// What the reason code of a rejected PUBLISH says about another attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Prospect {
+    Temporary,
+    /// Brokers use the code both for an overload and for a message that they will never accept.
+    Unclear,
+    Permanent,
+}
+
+impl Prospect {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "PUBACK and PUBREC have few codes"
+    )]
+    pub(super) fn of(code: ReasonCode) -> Self {
+        match code {
+            ReasonCode::QuotaExceeded => Self::Temporary,
+            ReasonCode::NotAuthorized
+            | ReasonCode::TopicNameInvalid
+            | ReasonCode::PayloadFormatInvalid => Self::Permanent,
+            _ => Self::Unclear,
+        }
+    }
+}
+
+/// The failed connections of one direction of a bridge.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    failures: u32,
+}
+
+impl Backoff {
+    /// Returns the delay after an attempt that failed after `uptime`.
+    pub(super) fn next_delay(&mut self, uptime: Duration) -> Duration {
+        if uptime >= STABLE_AFTER {
+            self.failures = 0;
+        }
+        self.failures = self.failures.saturating_add(1);
+        delay(self.failures)
+    }
+}
+
+/// Since when one direction has had work without completing any. It outlasts connections, because
+/// reconnecting is no progress.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    waits_since: Option<Instant>,
+    /// The last failure in that time.
+    failure: Option<String>,
+}
+
+impl Progress {
+    pub(super) fn observe(&mut self, has_work: bool, has_advanced: bool, now: Instant) {
+        if has_advanced || !has_work {
+            *self = Self::default();
+        }
+        if has_work {
+            self.waits_since.get_or_insert(now);
+        }
+    }
+
+    pub(super) fn fail(&mut self, failure: String) {
+        self.failure = Some(failure);
+    }
+
+    /// Records the end of a connection, which is a failure only if it has interrupted work.
+    pub(super) fn interrupt(&mut self, error: String) {
+        self.failure = self.waits_since.map(|_| error);
+    }
+
+    /// Returns why the direction is stalled, if it is.
+    pub(super) fn stall(&self, now: Instant) -> Option<&str> {
+        let (limit, reason) = match &self.failure {
+            Some(failure) => (STALLED_AFTER_FAILURE, failure.as_str()),
+            None => (
+                STALLED_AFTER,
+                "the broker is not responding to the requests of the bridge",
+            ),
+        };
+        (now.saturating_duration_since(self.waits_since?) >= limit).then_some(reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_doubles_up_to_the_limit_and_resets_after_a_stable_connection() {
+        let mut backoff = Backoff::default();
+        for expected_ms in [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
+            assert_eq!(backoff.next_delay(Duration::ZERO).as_millis(), expected_ms);
+        }
+        assert_eq!(backoff.next_delay(STABLE_AFTER), DELAY_MIN);
+        assert_eq!(backoff.next_delay(Duration::ZERO), 2 * DELAY_MIN);
+    }
+
+    #[test]
+    fn a_direction_is_stalled_until_it_completes_something_or_has_no_work() {
+        let (mut progress, start) = (Progress::default(), Instant::now());
+        progress.observe(true, false, start);
+        let (soon, late) = (start + STALLED_AFTER_FAILURE, start + STALLED_AFTER);
+        assert!(progress.stall(soon).is_none() && progress.stall(late).is_some());
+        progress.fail("refused".to_owned());
+        progress.observe(true, false, soon);
+        assert_eq!(progress.stall(soon), Some("refused"));
+        for (has_work, has_advanced) in [(true, true), (false, false)] {
+            let mut progress = progress.clone();
+            progress.observe(has_work, has_advanced, soon);
+            assert_eq!(progress.stall(late), None);
+        }
+    }
+}
