@@ -104,7 +104,9 @@ impl CredentialsFile<'_> {
         &self,
         parse: impl FnMut(&str) -> Result<(), LineError>,
     ) -> Result<(), CredentialsError> {
-        each_line(&self.text()?, parse).map_err(|(line, problem)| self.line_error(line, problem))
+        let text = text_file::decode_commented(&self.read()?, |line| line);
+        let text = text.map_err(|problem| self.content_error(problem))?;
+        each_line(&text, parse).map_err(|(line, problem)| self.line_error(line, problem))
     }
 
     /// Returns an error about one line. Lines are numbered from 1.

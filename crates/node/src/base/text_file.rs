@@ -41,15 +41,25 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The file cannot be read, or such a part is not UTF-8.
 pub(crate) fn read_commented(path: &Path, significant: fn(&str) -> &str) -> io::Result<String> {
-    let bytes = std::fs::read(path)?;
-    let text = decode_lossy(&bytes)?;
+    Ok(decode_commented(&std::fs::read(path)?, significant)?)
+}
+
+/// Like [`read_commented`], for the content of a file.
+///
+/// # Errors
+/// A significant part is not UTF-8.
+pub(crate) fn decode_commented(
+    bytes: &[u8],
+    significant: fn(&str) -> &str,
+) -> Result<String, EncodingError> {
+    let text = decode_lossy(bytes)?;
     let invalid = lines(&text).find_map(|(number, line)| {
         significant(line)
             .contains(char::REPLACEMENT_CHARACTER)
             .then_some(number)
     });
-    match invalid.filter(|_| str::from_utf8(&bytes).is_err()) {
-        Some(number) => Err(EncodingError::Line(number).into()),
+    match invalid.filter(|_| str::from_utf8(bytes).is_err()) {
+        Some(number) => Err(EncodingError::Line(number)),
         None => Ok(text),
     }
 }

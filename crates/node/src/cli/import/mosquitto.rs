@@ -218,7 +218,7 @@ impl Converter {
     /// Reports the defaults that remain more restrictive than Mosquitto's.
     fn note_defaults(&mut self, path: &Path) {
         let enabled = self.listeners.iter().filter(|it| it.is_enabled());
-        self.notes.extend(enabled.filter_map(Listener::ipv6_note));
+        self.notes.extend(enabled.flat_map(Listener::default_notes));
         self.notes.push(Note {
             file: path.display().to_string(),
             line: 1,

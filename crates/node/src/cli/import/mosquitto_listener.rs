@@ -200,10 +200,19 @@ impl Listener {
         self.port.as_deref() == Some("0")
     }
 
-    /// Returns a note if Mosquitto also listened on IPv6, which not every host has.
-    pub(super) fn ipv6_note(&self) -> Option<Note> {
-        let line = self.line.as_ref()?;
-        (self.host.is_none() && !self.is_ipv4_only).then(|| line.note(Warning::Ipv4Only))
+    /// Returns a note for each kind of client that Mosquitto accepts by default, and this listener does not.
+    pub(super) fn default_notes(&self) -> impl Iterator<Item = Note> {
+        let warnings = [
+            // Not every host has IPv6.
+            (self.host.is_none() && !self.is_ipv4_only).then_some(Warning::Ipv4Only),
+            self.is_websocket.then_some(Warning::WebSocketPaths),
+            self.keys
+                .contains_key("cert")
+                .then_some(Warning::OldCiphers),
+        ];
+        warnings
+            .into_iter()
+            .filter_map(|it| Some(self.line.as_ref()?.note(it?)))
     }
 
     /// Returns the address or path to bind, or `None` if the host is a name.

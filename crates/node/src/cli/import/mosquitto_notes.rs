@@ -67,6 +67,12 @@ pub(super) enum Warning {
          limits.queue_max_bytes, mqtt.subscriptions_max and mqtt.connect_timeout"
     )]
     FurtherLimits,
+    #[error("WebSocket clients must use the path /, /mqtt or /ws; Mosquitto accepts any")]
+    WebSocketPaths,
+    #[error(
+        "TLS clients need TLS 1.2 or later, with ECDHE and AES-GCM or ChaCha20; Mosquitto also accepts CBC ciphers and RSA key exchange"
+    )]
+    OldCiphers,
     #[error("the lowest value applies to all listeners")]
     LowestQos,
     #[error("skipped: plugins are not supported")]

@@ -6,7 +6,7 @@ use super::*;
 use crate::config::{AnonymousAccess, Bind, Loaded, Sources};
 
 /// Converts `text` and loads the result. Returns it with its TOML and the warnings by line,
-/// except the one that every conversion has.
+/// except those about defaults that every conversion or listener of a kind has.
 fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("mosquitto.conf");
@@ -22,9 +22,12 @@ fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
     let loaded = loaded.unwrap_or_else(|error| panic!("{error}\n{}", converted.toml));
     let notes = converted.notes;
     assert!(notes.iter().any(|it| it.warning == Warning::FurtherLimits));
-    let notes = notes
-        .into_iter()
-        .filter(|it| it.warning != Warning::FurtherLimits);
+    let notes = notes.into_iter().filter(|it| {
+        !matches!(
+            it.warning,
+            Warning::FurtherLimits | Warning::WebSocketPaths | Warning::OldCiphers
+        )
+    });
     (
         loaded,
         converted.toml,
@@ -321,5 +324,18 @@ fn a_listener_is_disabled_if_ignored_usernames_would_gain_access() {
         );
         let (_, toml, _) = converted(&text);
         assert_eq!(toml.contains("# bind"), is_disabled, "{acl}");
+    }
+}
+
+#[test]
+fn the_defaults_of_websocket_and_tls_listeners_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("mosquitto.conf");
+    let text = "listener 1883\nlistener 443\nprotocol websockets\ncertfile c.pem\nkeyfile k.pem\n";
+    std::fs::write(&path, text).unwrap();
+    let notes = convert(&path, Path::new("")).unwrap().notes;
+    for warning in [Warning::WebSocketPaths, Warning::OldCiphers] {
+        let lines = notes.iter().filter(|it| it.warning == warning);
+        assert_eq!(Vec::from_iter(lines.map(|it| it.line)), [2], "{warning}");
     }
 }
