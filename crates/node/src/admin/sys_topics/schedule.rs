@@ -35,8 +35,15 @@ impl Schedule {
     }
 }
 
+/// The number of retained messages includes these topics, so an update can change it.
 fn changes_when_idle(topic: &str) -> bool {
-    let parts = ["/uptime", "/load/", "/messages/", "/bytes/"];
+    let parts = [
+        "/uptime",
+        "/load/",
+        "/messages/",
+        "/bytes/",
+        "/retained messages/",
+    ];
     parts.iter().any(|part| topic.contains(part)) && !topic.contains("/publish/")
 }
 
@@ -49,6 +56,7 @@ mod tests {
         let idle = [
             "$SYS/node/1/uptime",
             "$SYS/broker/bytes/sent",
+            "$SYS/broker/retained messages/count",
             "$SYS/broker/load/connections/1min",
         ];
         let mut schedule = Schedule::default();
@@ -66,7 +74,7 @@ mod tests {
         assert!(!is_due(340, 1, &[], ""));
         for topic in [
             "$SYS/broker/publish/messages/sent",
-            "$SYS/broker/retained messages/count",
+            "$SYS/broker/subscriptions/count",
             "$SYS/node/2/up",
         ] {
             assert!(is_due(350, 1, &[topic], ""), "{topic}");
