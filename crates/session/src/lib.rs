@@ -6,7 +6,8 @@
 //! shard (persistent sessions: every replica computes the same packet IDs before anything is sent)
 //! and in the memory of one node (transient sessions).
 //!
-//! [`sender`] continues from there: it decides what a connection puts on the wire.
+//! [`sender`] continues from there: it decides what a connection puts on the wire. [`group`] lends
+//! the messages of a shared subscription to sessions.
 //!
 //! # Contract
 //! - `apply` never fails and never panics; a client's protocol error is an output or is ignored.
@@ -49,6 +50,7 @@ mod backlog;
 mod delivery;
 mod event;
 mod expiry;
+pub mod group;
 mod inbound;
 mod limits;
 mod outbound;

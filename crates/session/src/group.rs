@@ -1,0 +1,29 @@
+//! A shared subscription as one queue, whose messages are lent to its members (decision 0072).
+//!
+//! A message stays with the [`Lender`] until a member has acknowledged it, and is lent only into a free
+//! window. Each member has a [`Borrower`]. The two exchange [`Loan`]s, which may be late or repeated but
+//! keep their order, and [`Report`]s, which arrive once and in order.
+//!
+//! A borrower accepts only the next loan of its current *generation*, and only if it can send it at once.
+//! Otherwise it starts a new generation, whose first report returns every loan that it has not accepted.
+//!
+//! # Invariants
+//! 1. Each job is exactly one of queued, ready, lent, dead, acknowledged, or counted as dropped.
+//! 2. A job that is lent at QoS 2 or 0 is sent to at most one session.
+//! 3. No loan waits at a member.
+//! 4. When nothing is due, no member with a free window has a job that it may take.
+//! 5. The first transmissions of the jobs of one key are in order, unless a member declines or stalls.
+//! 6. Each job holds one reference to its body, and the rows restore an equal lender.
+
+mod borrower;
+mod entries;
+mod lender;
+mod lending;
+mod members;
+mod protocol;
+mod rows;
+
+pub use borrower::{Borrower, BorrowerState};
+pub use lender::{Extent, Input, Lender, Loss, Output, Queues};
+pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status};
+pub use rows::{Death, Entry, Focus, GroupRow, Member, Phase, Policy, Row, RowError, Rows, Seat};

@@ -1,0 +1,145 @@
+//! A member's side of the protocol: which loans it accepts, and when it reports.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use codec::{ClientId, PacketId};
+
+use super::protocol::{Grant, Group, Loan, Outcome, Report, Status};
+
+/// What a borrower consists of between two reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BorrowerState {
+    /// See [`Report::generation`].
+    pub generation: u64,
+    /// See [`Report::seen`].
+    pub seen: u64,
+    /// The limit in the last report.
+    pub limit: u64,
+    /// The member's status.
+    pub status: Status,
+    /// The numbers of the loans in flight, by packet ID.
+    pub loans: BTreeMap<PacketId, u64>,
+}
+
+/// The loans of one session. Call [`Self::report`] after each change to the session or its window.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Borrower {
+    state: BorrowerState,
+    outcomes: Vec<(u64, Outcome)>,
+    is_changed: bool,
+    has_new_grants: bool,
+}
+
+impl From<BorrowerState> for Borrower {
+    fn from(state: BorrowerState) -> Self {
+        Self {
+            state,
+            outcomes: Vec::new(),
+            is_changed: false,
+            has_new_grants: false,
+        }
+    }
+}
+
+impl Borrower {
+    /// Creates the borrower of a session that has its first shared subscription.
+    #[must_use]
+    pub fn new(status: Status) -> Self {
+        let mut borrower = Self::from(BorrowerState {
+            generation: 0,
+            seen: 0,
+            limit: 0,
+            status,
+            loans: BTreeMap::new(),
+        });
+        borrower.on_grants_changed();
+        borrower
+    }
+
+    /// Returns what to store. It is complete after [`Self::report`].
+    #[must_use]
+    pub fn state(&self) -> &BorrowerState {
+        &self.state
+    }
+
+    /// Decides about a loan. If it is accepted, the caller must send it, and then call [`Self::on_sent`] or
+    /// [`Self::on_finished`].
+    pub fn accepts(&mut self, loan: &Loan, can_send: bool) -> bool {
+        let state = &mut self.state;
+        if loan.generation != state.generation || loan.number != state.seen.saturating_add(1) {
+            return false;
+        }
+        if !can_send || !state.status.has_connection() {
+            self.refuse_unseen();
+            return false;
+        }
+        state.seen = loan.number;
+        true
+    }
+
+    /// Records the packet ID of the loan that was just accepted.
+    pub fn on_sent(&mut self, packet_id: PacketId) {
+        self.state.loans.insert(packet_id, self.state.seen);
+    }
+
+    /// Records that the loan that was just accepted has ended without a packet ID.
+    pub fn on_finished(&mut self, outcome: Outcome) {
+        self.outcomes.push((self.state.seen, outcome));
+    }
+
+    /// Records the end of a delivery, if it is a loan.
+    pub fn settle(&mut self, packet_id: PacketId, outcome: Outcome) {
+        let number = self.state.loans.remove(&packet_id);
+        self.outcomes.extend(number.map(|number| (number, outcome)));
+    }
+
+    /// Records a new status. The lender fails the loans of an ended session that have no outcome.
+    pub fn set_status(&mut self, status: Status) {
+        if mem::replace(&mut self.state.status, status) == status {
+            return;
+        }
+        self.is_changed = true;
+        if status != Status::Connected {
+            self.refuse_unseen();
+        }
+    }
+
+    /// Records a change of the shared subscriptions. Loans in transit may not fit the new ones.
+    pub fn on_grants_changed(&mut self) {
+        self.has_new_grants = true;
+        self.refuse_unseen();
+    }
+
+    fn refuse_unseen(&mut self) {
+        self.state.generation = self.state.generation.saturating_add(1);
+        self.is_changed = true;
+    }
+
+    /// Returns the report that is due, if any. `free` is how many loans could be sent now.
+    pub fn report(
+        &mut self,
+        free: u16,
+        grants: impl FnOnce() -> (ClientId, BTreeMap<Group, Grant>),
+    ) -> Option<Report> {
+        let state = &mut self.state;
+        let free = if state.status.has_connection() {
+            free
+        } else {
+            0
+        };
+        let limit = state.seen.saturating_add(free.into());
+        if !mem::take(&mut self.is_changed) && self.outcomes.is_empty() && limit <= state.limit {
+            return None;
+        }
+        state.limit = limit;
+        Some(Report {
+            generation: state.generation,
+            seen: state.seen,
+            limit,
+            status: state.status,
+            grants: mem::take(&mut self.has_new_grants).then(grants),
+            outcomes: mem::take(&mut self.outcomes),
+        })
+    }
+}

@@ -1,0 +1,267 @@
+//! The jobs of one group that have left its queue, and the indexes that find a member's next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use codec::Timestamp;
+
+use super::lender::{Extent, Lender, Loss, Output, Step};
+use super::members::Roster;
+use super::protocol::{Group, Job, MemberId};
+use super::rows::{Death, Entry, Phase, Row};
+
+/// The entries of one group by position. All other fields are derived from them and the roster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Entries {
+    all: BTreeMap<u64, Entry>,
+    /// The ready entries without a key.
+    open: BTreeSet<u64>,
+    /// The ready entries with a key, and their owners.
+    keyed: BTreeMap<u64, Option<MemberId>>,
+    owned: BTreeSet<(MemberId, u64)>,
+    resting: BTreeSet<u64>,
+    dead: BTreeSet<u64>,
+    /// The number of loans by member, and by key and member.
+    loans: BTreeMap<MemberId, usize>,
+    lent_keys: BTreeMap<u32, BTreeMap<MemberId, usize>>,
+    extent: Extent,
+}
+
+fn count(counts: &mut BTreeMap<MemberId, usize>, member: MemberId, is_added: bool) {
+    let count = counts.entry(member).or_default();
+    *count = if is_added {
+        count.saturating_add(1)
+    } else {
+        count.saturating_sub(1)
+    };
+    if *count == 0 {
+        counts.remove(&member);
+    }
+}
+
+impl Entry {
+    fn is_waiting(&self) -> bool {
+        matches!(self.phase, Phase::Ready | Phase::Resting)
+    }
+
+    fn deadline(&self) -> Option<Timestamp> {
+        let deadlines = self.job.body.expires_at.into_iter().chain(self.review_at);
+        deadlines.min().filter(|_| self.is_waiting())
+    }
+}
+
+impl Entries {
+    pub(super) fn get(&self, position: u64) -> Option<&Entry> {
+        self.all.get(&position)
+    }
+
+    pub(super) fn positions(&self) -> impl Iterator<Item = u64> {
+        self.all.keys().copied()
+    }
+
+    pub(super) fn extent(&self) -> Extent {
+        self.extent
+    }
+
+    pub(super) fn ready_len(&self) -> usize {
+        self.open.len().saturating_add(self.keyed.len())
+    }
+
+    pub(super) fn lent_to(&self, member: MemberId) -> usize {
+        self.loans.get(&member).copied().unwrap_or(0)
+    }
+
+    pub(super) fn oldest_waiting(&self) -> Option<u64> {
+        let firsts = [
+            self.open.first(),
+            self.keyed.keys().next(),
+            self.resting.first(),
+        ];
+        firsts.into_iter().flatten().min().copied()
+    }
+
+    pub(super) fn dead(&self) -> impl Iterator<Item = (u64, Job, Death)> {
+        self.dead
+            .iter()
+            .filter_map(|&position| match self.get(position)? {
+                &Entry {
+                    job,
+                    phase: Phase::Dead(death),
+                    ..
+                } => Some((position, job, death)),
+                Entry { .. } => None,
+            })
+    }
+
+    /// Returns the oldest ready entry that a member may take. Adds those that it passes to `examined`.
+    pub(super) fn first_for(
+        &self,
+        member: MemberId,
+        roster: &Roster,
+        examined: &mut u64,
+    ) -> Option<u64> {
+        let mut is_eligible = |position: &u64| {
+            *examined = examined.saturating_add(1);
+            self.get(*position).is_some_and(|entry| {
+                let mut holders = entry
+                    .job
+                    .key
+                    .iter()
+                    .filter_map(|key| self.lent_keys.get(key))
+                    .flat_map(BTreeMap::keys);
+                !entry.decliners.contains(&member)
+                    && !holders.any(|it| *it != member && roster.keeps_keys(*it))
+            })
+        };
+        let mut owned = self
+            .owned
+            .range((member, 0)..=(member, u64::MAX))
+            .map(|(_, position)| *position);
+        let firsts = [
+            owned.find(&mut is_eligible),
+            self.open.iter().copied().find(is_eligible),
+        ];
+        firsts.into_iter().flatten().min()
+    }
+
+    /// Updates the owners after a member has become more or less fit to own keys.
+    pub(super) fn reassign(&mut self, changed: MemberId, roster: &Roster) {
+        for (&position, owner) in &mut self.keyed {
+            let new = self
+                .all
+                .get(&position)
+                .and_then(|entry| match *owner == Some(changed) {
+                    true => roster.owner(entry),
+                    false => roster.best_of(entry, owner.iter().copied().chain([changed])),
+                });
+            if let Some(old) = std::mem::replace(owner, new) {
+                self.owned.remove(&(old, position));
+            }
+            self.owned.extend(new.map(|new| (new, position)));
+        }
+    }
+
+    fn insert(&mut self, position: u64, entry: Entry, roster: &Roster) {
+        self.account(&entry, true);
+        match entry.phase {
+            Phase::Ready if entry.job.key.is_some() => {
+                let owner = roster.owner(&entry);
+                self.keyed.insert(position, owner);
+                self.owned.extend(owner.map(|owner| (owner, position)));
+            }
+            Phase::Ready => self.open.extend([position]),
+            Phase::Resting => self.resting.extend([position]),
+            Phase::Dead(_) => self.dead.extend([position]),
+            Phase::Lent { .. } => {}
+        }
+        self.all.insert(position, entry);
+    }
+
+    fn remove(&mut self, position: u64) -> Option<Entry> {
+        let entry = self.all.remove(&position)?;
+        self.account(&entry, false);
+        if let Some(owner) = self.keyed.remove(&position).flatten() {
+            self.owned.remove(&(owner, position));
+        }
+        for positions in [&mut self.open, &mut self.resting, &mut self.dead] {
+            positions.remove(&position);
+        }
+        Some(entry)
+    }
+
+    fn account(&mut self, entry: &Entry, is_added: bool) {
+        let change = |sum: &mut u64, amount: u64| {
+            *sum = if is_added {
+                sum.saturating_add(amount)
+            } else {
+                sum.saturating_sub(amount)
+            };
+        };
+        if entry.is_waiting() {
+            change(&mut self.extent.waiting, 1);
+            change(
+                &mut self.extent.waiting_bytes,
+                entry.job.body.size_bytes.into(),
+            );
+        }
+        let Phase::Lent { member, .. } = entry.phase else {
+            return;
+        };
+        change(&mut self.extent.lent, 1);
+        count(&mut self.loans, member, is_added);
+        if let Some(key) = entry.job.key {
+            let holders = self.lent_keys.entry(key).or_default();
+            count(holders, member, is_added);
+            if holders.is_empty() {
+                self.lent_keys.remove(&key);
+            }
+        }
+    }
+}
+
+impl Lender {
+    /// Adds an entry to its group and to all indexes.
+    pub(super) fn index_entry(&mut self, group: &Group, position: u64, entry: Entry) {
+        let Some(state) = self.groups.get_mut(group) else {
+            return;
+        };
+        self.timers.extend(
+            entry
+                .deadline()
+                .map(|at| (at, Group::clone(group), position)),
+        );
+        let phase = entry.phase;
+        state.entries.insert(position, entry, &state.roster);
+        if let Phase::Lent { member, number, .. } = phase
+            && let Some(account) = self.accounts.get_mut(&member)
+        {
+            account
+                .loans
+                .insert(number, (Group::clone(group), position));
+            self.index_seat(member, group);
+        }
+    }
+
+    /// Removes an entry from its group and from all indexes.
+    fn take_entry(&mut self, group: &Group, position: u64, step: &mut Step<'_>) -> Option<Entry> {
+        let entry = self.groups.get_mut(group)?.entries.remove(position)?;
+        step.out
+            .push(Output::Changed(Row::Entry(Group::clone(group), position)));
+        if let Some(at) = entry.deadline() {
+            self.timers.remove(&(at, Group::clone(group), position));
+        }
+        if let Phase::Lent { member, number, .. } = entry.phase
+            && let Some(account) = self.accounts.get_mut(&member)
+        {
+            account.loans.remove(&number);
+            self.index_seat(member, group);
+        }
+        Some(entry)
+    }
+
+    pub(super) fn change_entry(
+        &mut self,
+        group: &Group,
+        position: u64,
+        step: &mut Step<'_>,
+        change: impl FnOnce(&mut Entry),
+    ) {
+        if let Some(mut entry) = self.take_entry(group, position, step) {
+            change(&mut entry);
+            self.index_entry(group, position, entry);
+        }
+    }
+
+    /// Removes an entry permanently.
+    pub(super) fn finish(
+        &mut self,
+        group: &Group,
+        position: u64,
+        loss: Option<Loss>,
+        step: &mut Step<'_>,
+    ) {
+        if let Some(entry) = self.take_entry(group, position, step) {
+            step.out.push(Output::Released(entry.job.body.id));
+            step.out.extend(loss.map(Output::Dropped));
+        }
+    }
+}

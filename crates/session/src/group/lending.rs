@@ -1,0 +1,309 @@
+//! Chooses the member for each job, and decides what follows the end of a loan.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use codec::{Qos, Timestamp};
+
+use super::lender::{Lender, Loss, Output, Queues, Step};
+use super::protocol::{Group, MemberId, Outcome};
+use super::rows::{Death, Entry, Focus, Phase, Row};
+
+/// The most ready entries for which a group takes more from its queue. Beyond it, a slow owner of keys, or
+/// the only member that may receive a topic, sets the pace.
+const LOOKAHEAD: usize = 1_024;
+/// A job that has failed this often is suspect, and is lent alone.
+const FAILURES_SUSPECT: u32 = 3;
+/// The rest after a suspect job has failed, which doubles with each failure.
+const REST_MIN: Duration = Duration::from_millis(250);
+const REST_MAX: Duration = Duration::from_secs(300);
+/// In a group with a dead-letter topic, the failures end by themselves.
+const REST_MAX_BEFORE_DEATH: Duration = Duration::from_millis(500);
+/// How long a decline stands, so that a change of the ACL rules needs no input.
+const DECLINE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A unit of work is one change, or this many entries and members that are only examined.
+const EXAMINED_PER_UNIT: u64 = 16;
+
+impl Entry {
+    /// Returns whether the job is suspected of crashing the members that receive it.
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        self.failures >= FAILURES_SUSPECT
+    }
+
+    fn is_expired(&self, now: Timestamp) -> bool {
+        self.job.body.expires_at.is_some_and(|at| at <= now)
+    }
+}
+
+impl Lender {
+    /// Handles the timers and lends jobs, one of each group in turn, until nothing is due or about `budget`
+    /// units of work are spent. Returns the units spent.
+    pub fn lend(
+        &mut self,
+        now: Timestamp,
+        budget: u64,
+        queues: &mut dyn Queues,
+        out: &mut Vec<Output>,
+    ) -> u64 {
+        let (step, mut spent) = (&mut Step { now, queues, out }, 0_u64);
+        while spent < budget {
+            let mut examined = 0;
+            if let Some((_, group, position)) =
+                self.timers.first().filter(|(at, ..)| *at <= now).cloned()
+            {
+                self.review(&group, position, step);
+            } else if let Some(group) = self.due.values().next().cloned() {
+                self.set_due(&group, false, step);
+                if self.serve(&group, &mut examined, step) {
+                    self.wake(&group, step);
+                }
+            } else {
+                break;
+            }
+            spent = spent.saturating_add(1 + examined / EXAMINED_PER_UNIT);
+        }
+        spent
+    }
+
+    /// Makes a group due if it has a job, and a member with a free window.
+    pub(super) fn wake(&mut self, group: &Group, step: &mut Step<'_>) {
+        if let Some(state) = self.groups.get(group)
+            && state.row.due.is_none()
+            && state.roster.hungry().next().is_some()
+            && (state.entries.ready_len() > 0 || !step.queues.is_empty(group))
+        {
+            self.set_due(group, true, step);
+        }
+    }
+
+    pub(super) fn set_due(&mut self, group: &Group, is_due: bool, step: &mut Step<'_>) {
+        let Some(state) = self.groups.get_mut(group) else {
+            return;
+        };
+        if let Some(place) = state.row.due.take() {
+            self.due.remove(&place);
+        }
+        if is_due {
+            let place = self
+                .due
+                .keys()
+                .next_back()
+                .map_or(0, |last| last.saturating_add(1));
+            state.row.due = Some(place);
+            self.due.insert(place, Group::clone(group));
+        }
+        step.out
+            .push(Output::Changed(Row::Group(Group::clone(group))));
+    }
+
+    /// Lends one job of a group, or takes one from its queue. Returns whether it did either.
+    fn serve(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
+        if self.lend_one(group, examined, step) {
+            return true;
+        }
+        let has_room = self.groups.get(group).is_some_and(|it| {
+            it.entries.ready_len() < LOOKAHEAD && it.roster.hungry().next().is_some()
+        });
+        let Some((position, job)) = has_room.then(|| step.queues.pop(group)).flatten() else {
+            return false;
+        };
+        let entry = Entry {
+            job,
+            phase: Phase::Ready,
+            failures: 0,
+            decliners: BTreeSet::new(),
+            unwanted_since: None,
+            review_at: None,
+        };
+        self.index_entry(group, position, entry);
+        step.out
+            .push(Output::Changed(Row::Entry(Group::clone(group), position)));
+        self.lend_one(group, examined, step);
+        true
+    }
+
+    /// Offers a ready job to the member with the fewest loans that may take one. Returns whether there is one.
+    fn lend_one(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
+        let state = self
+            .groups
+            .get(group)
+            .filter(|it| it.entries.ready_len() > 0);
+        let found = state.and_then(|state| {
+            state.roster.hungry().find_map(|member| {
+                *examined = examined.saturating_add(1);
+                Some((
+                    member,
+                    state.entries.first_for(member, &state.roster, examined)?,
+                ))
+            })
+        });
+        found
+            .map(|(member, position)| self.offer(group, position, member, step))
+            .is_some()
+    }
+
+    /// Lends a job to a member that may take it, unless it has expired or the member must drain first.
+    pub(super) fn offer(
+        &mut self,
+        group: &Group,
+        position: u64,
+        id: MemberId,
+        step: &mut Step<'_>,
+    ) {
+        let (Some(entry), Some(account)) = (self.entry(group, position), self.accounts.get(&id))
+        else {
+            return;
+        };
+        if entry.is_expired(step.now) {
+            return self.finish(group, position, Some(Loss::Expired), step);
+        }
+        if entry.is_suspect() && !account.loans.is_empty() {
+            return self.change_member(id, step, |it| {
+                it.focus = Focus::Draining(Group::clone(group))
+            });
+        }
+        let granted = account
+            .member
+            .seats
+            .get(group)
+            .map_or(Qos::AtMostOnce, |it| it.grant.qos);
+        let (number, qos) = (
+            account.member.last.saturating_add(1),
+            entry.job.qos.min(granted),
+        );
+        let focus = if entry.is_suspect() {
+            Focus::Alone
+        } else {
+            Focus::Free
+        };
+        let turn = self.groups.get_mut(group).map_or(0, |state| {
+            state.row.turns = state.row.turns.saturating_add(1);
+            state.row.turns
+        });
+        step.out
+            .push(Output::Changed(Row::Group(Group::clone(group))));
+        self.change_member(id, step, |member| {
+            (member.last, member.focus) = (number, focus);
+            if let Some(seat) = member.seats.get_mut(group) {
+                (seat.turn, seat.served) = (turn, number);
+            }
+        });
+        self.change_entry(group, position, step, |it| {
+            it.phase = Phase::Lent {
+                member: id,
+                number,
+                qos,
+            }
+        });
+        step.out.extend(
+            self.loan(group, position)
+                .map(|loan| Output::Lend(id, loan)),
+        );
+    }
+
+    /// Ends a loan. A job that returns keeps its position.
+    pub(super) fn settle(
+        &mut self,
+        id: MemberId,
+        number: u64,
+        outcome: Outcome,
+        step: &mut Step<'_>,
+    ) {
+        let Some((group, position)) = self
+            .accounts
+            .get(&id)
+            .and_then(|it| it.loans.get(&number))
+            .cloned()
+        else {
+            return;
+        };
+        let may_repeat = self
+            .loan(&group, position)
+            .is_some_and(|it| it.job.qos == Qos::AtLeastOnce);
+        match outcome {
+            Outcome::Done => self.finish(&group, position, None, step),
+            Outcome::Unsent => {
+                self.change_entry(&group, position, step, |it| it.phase = Phase::Ready)
+            }
+            Outcome::Failed if may_repeat => self.fail(&group, position, step),
+            Outcome::Failed => self.finish(&group, position, Some(Loss::SessionEnded), step),
+            Outcome::Declined { keep } => self.decline(&group, position, (id, keep), step),
+        }
+        self.wake(&group, step);
+        self.end_if_unused(&group, step);
+    }
+
+    /// Only a job that has failed alone can die of it, so that no other dies for its neighbor.
+    fn fail(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
+        let (deliveries_max, now) = (
+            self.group(group).and_then(|it| it.policy.deliveries_max),
+            step.now,
+        );
+        let is_alone = self.entry(group, position).is_some_and(Entry::is_suspect);
+        self.change_entry(group, position, step, |entry| {
+            entry.failures = entry.failures.saturating_add(1);
+            entry.phase =
+                if deliveries_max.is_some_and(|max| entry.failures >= max.get()) && is_alone {
+                    Phase::Dead(Death::Failures)
+                } else if is_alone {
+                    let factor =
+                        2_u32.saturating_pow(entry.failures.saturating_sub(FAILURES_SUSPECT + 1));
+                    let max = deliveries_max.map_or(REST_MAX, |_| REST_MAX_BEFORE_DEATH);
+                    entry.review_at = Some(now.plus(REST_MIN.saturating_mul(factor).min(max)));
+                    Phase::Resting
+                } else {
+                    Phase::Ready
+                };
+        });
+    }
+
+    fn decline(
+        &mut self,
+        group: &Group,
+        position: u64,
+        (id, keep): (MemberId, Duration),
+        step: &mut Step<'_>,
+    ) {
+        let now = step.now;
+        self.change_entry(group, position, step, |entry| {
+            entry.phase = Phase::Ready;
+            entry.decliners.insert(id);
+            entry.review_at = entry
+                .review_at
+                .filter(|at| *at > now)
+                .or(Some(now.plus(DECLINE_TIMEOUT)));
+        });
+        let found = self.groups.get(group).zip(self.entry(group, position));
+        let Some((state, entry)) = found.filter(|(state, entry)| state.roster.all_decline(entry))
+        else {
+            return;
+        };
+        let since = entry.unwanted_since.unwrap_or(now);
+        match (now >= since.plus(keep), state.row.policy.deliveries_max) {
+            (false, _) => {
+                self.change_entry(group, position, step, |it| it.unwanted_since = Some(since))
+            }
+            (true, Some(_)) => self.change_entry(group, position, step, |it| {
+                it.phase = Phase::Dead(Death::Declined)
+            }),
+            (true, None) => self.finish(group, position, Some(Loss::Declined), step),
+        }
+    }
+
+    /// Handles the timer of a waiting entry.
+    fn review(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
+        let found = self.groups.get(group).zip(self.entry(group, position));
+        let is_unwanted = found.is_some_and(|(state, entry)| state.roster.all_decline(entry));
+        if found.is_some_and(|(_, entry)| entry.is_expired(step.now)) {
+            self.finish(group, position, Some(Loss::Expired), step);
+        } else {
+            self.change_entry(group, position, step, |entry| {
+                (entry.phase, entry.review_at) = (Phase::Ready, None);
+                entry.unwanted_since = entry.unwanted_since.filter(|_| is_unwanted);
+                entry.decliners.clear();
+            });
+        }
+        self.wake(group, step);
+    }
+}

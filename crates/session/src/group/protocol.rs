@@ -1,0 +1,108 @@
+//! What a lender and its borrowers exchange.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codec::{ClientId, Qos, TopicFilter};
+
+use crate::BodyRef;
+
+/// A shared subscription: its whole filter, `$share/…`.
+pub type Group = Arc<TopicFilter>;
+
+/// One session of a client. A later session with the same client ID is another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MemberId {
+    /// The shard of the client.
+    pub shard: u16,
+    /// The epoch of the connection that made the session a member.
+    pub epoch: u64,
+}
+
+/// A message for one member of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Job {
+    /// Its content, in the lender's store.
+    pub body: BodyRef,
+    /// The QoS it was published with.
+    pub qos: Qos,
+    /// The RETAIN flag it was published with.
+    pub retain: bool,
+    /// In a sticky group, jobs with the same key go to the same member.
+    pub key: Option<u32>,
+}
+
+/// A job that a member is asked to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loan {
+    /// The borrower's generation, as the lender knows it.
+    pub generation: u64,
+    /// One more than that of the member's previous loan.
+    pub number: u64,
+    /// The group of the job.
+    pub group: Group,
+    /// The job, at the QoS at which it is to be sent.
+    pub job: Job,
+}
+
+/// A member's subscription, as far as lending depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// The granted QoS.
+    pub qos: Qos,
+    /// Whether the ACL rules deny it for now. It gets no loans, but keeps its group alive.
+    pub is_suspended: bool,
+}
+
+/// Whether a member can be sent anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// It has a connection.
+    Connected,
+    /// It has a connection, but has long acknowledged nothing. Its keys pass to other members.
+    Stalled,
+    /// Its session waits for a connection.
+    Offline,
+    /// Its session has ended. This report is its last.
+    Ended,
+}
+
+impl Status {
+    pub(super) fn has_connection(self) -> bool {
+        matches!(self, Self::Connected | Self::Stalled)
+    }
+}
+
+/// How an accepted loan has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The client has acknowledged it with any reason code, or it was written at QoS 0.
+    Done,
+    /// It was never sent, as when the connection ended first.
+    Unsent,
+    /// It may have been sent, and will not be acknowledged.
+    Failed,
+    /// This member may not receive it, or cannot, and was not sent it at QoS 2.
+    Declined {
+        /// How long it is kept if all members decline it.
+        keep: Duration,
+    },
+}
+
+/// The state of a borrower, and what has happened since its previous report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// Increases whenever the loans above `seen` are refused.
+    pub generation: u64,
+    /// The number of the last loan that was accepted.
+    pub seen: u64,
+    /// The highest number that fits the member's window.
+    pub limit: u64,
+    /// The member's status.
+    pub status: Status,
+    /// The client ID and all shared subscriptions, if those have changed. The first report has them.
+    pub grants: Option<(ClientId, BTreeMap<Group, Grant>)>,
+    /// The loans that have ended, by number.
+    pub outcomes: Vec<(u64, Outcome)>,
+}

@@ -1,0 +1,142 @@
+//! The stored form of a lender. Everything else in it is derived from these rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+
+use codec::{ClientId, Qos, Timestamp};
+
+use super::protocol::{Grant, Group, Job, MemberId, Status};
+
+/// The key of a row.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Row {
+    /// A [`GroupRow`].
+    Group(Group),
+    /// A [`Member`].
+    Member(MemberId),
+    /// The [`Entry`] at a position of a group's queue.
+    Entry(Group, u64),
+}
+
+/// All rows of a lender.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rows {
+    /// The groups that are kept, or have a member or a loan.
+    pub groups: BTreeMap<Group, GroupRow>,
+    /// The sessions that have reported and not ended.
+    pub members: BTreeMap<MemberId, Member>,
+    /// The jobs that have left their queue, by group and position.
+    pub entries: BTreeMap<(Group, u64), Entry>,
+}
+
+/// A row refers to one that does not exist.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the row {0:?} of a shared subscription is missing")]
+pub struct RowError(pub Row);
+
+/// What an operator has decided about a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// Whether the group exists without members.
+    pub is_kept: bool,
+    /// Set if the group has a dead-letter topic: a job is dead after this many failed deliveries.
+    pub deliveries_max: Option<NonZeroU32>,
+}
+
+/// A group, apart from its jobs and members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupRow {
+    /// Its declaration.
+    pub policy: Policy,
+    /// The number of its loans so far.
+    pub turns: u64,
+    /// Its place among the groups that may have a job to lend.
+    pub due: Option<u64>,
+}
+
+/// A session with shared subscriptions or loans.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Selects the keys that it owns.
+    pub client_id: ClientId,
+    /// From its last report.
+    pub status: Status,
+    /// From its last report.
+    pub generation: u64,
+    /// From its last report.
+    pub limit: u64,
+    /// The number of its last loan.
+    pub last: u64,
+    /// Whether a suspect job stops other loans.
+    pub focus: Focus,
+    /// Its subscriptions.
+    pub seats: BTreeMap<Group, Seat>,
+}
+
+/// A member's place in one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seat {
+    /// Its subscription.
+    pub grant: Grant,
+    /// [`GroupRow::turns`] at its last loan, by which the members of a group rotate.
+    pub turn: u64,
+    /// The number of that loan, by which the groups of a member rotate.
+    pub served: u64,
+}
+
+/// A job that has failed repeatedly is lent alone, so that the next failure is its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Focus {
+    /// The member may borrow.
+    Free,
+    /// It has reached such a job in this group, and finishes its loans first.
+    Draining(Group),
+    /// It has such a job.
+    Alone,
+}
+
+/// A job that has left its queue and is not finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The job.
+    pub job: Job,
+    /// Where it is.
+    pub phase: Phase,
+    /// The number of deliveries that have ended without an acknowledgement.
+    pub failures: u32,
+    /// The members that are not offered it again before `review_at`.
+    pub decliners: BTreeSet<MemberId>,
+    /// When all members were first found to decline it.
+    pub unwanted_since: Option<Timestamp>,
+    /// When its rest ends, or its decliners are asked again.
+    pub review_at: Option<Timestamp>,
+}
+
+/// The state of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// It waits for a member.
+    Ready,
+    /// It has failed alone, and lets later jobs pass for a while.
+    Resting,
+    /// A member has it, or is about to.
+    Lent {
+        /// The member.
+        member: MemberId,
+        /// The number of the loan.
+        number: u64,
+        /// The QoS at which it is sent.
+        qos: Qos,
+    },
+    /// It waits to be published to the group's dead-letter topic.
+    Dead(Death),
+}
+
+/// Why a job is dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Death {
+    /// It has reached [`Policy::deliveries_max`].
+    Failures,
+    /// No member may receive it, or can.
+    Declined,
+}

@@ -1,0 +1,505 @@
+//! The lender, model workers, the channels between them, and the checks.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use codec::{ClientId, PacketId, Qos, Timestamp, TopicFilter};
+use session::BodyRef;
+use session::group::{
+    Borrower, Death, Grant, Group, Input, Job, Lender, Loan, Loss, MemberId, Outcome, Output,
+    Phase, Queues, Report, Row, Rows, Status,
+};
+
+/// How long a worker asks for a declined job to be kept.
+pub(crate) const KEEP: Duration = Duration::from_secs(8);
+
+pub(crate) fn group(number: usize) -> Group {
+    Arc::new(TopicFilter::try_from(format!("$share/{number}/t").as_str()).unwrap())
+}
+
+/// A job to publish.
+#[derive(Clone, Copy)]
+pub(crate) struct Spec {
+    pub(crate) qos: Qos,
+    pub(crate) key: Option<u32>,
+    pub(crate) expires_in_ms: Option<u64>,
+}
+
+impl Default for Spec {
+    fn default() -> Self {
+        Self {
+            qos: Qos::AtLeastOnce,
+            key: None,
+            expires_in_ms: None,
+        }
+    }
+}
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Acknowledged,
+    Dropped(Loss),
+    Buried(Death),
+}
+
+/// The body ID of a job is also its position.
+#[derive(Default)]
+struct Store(BTreeMap<Group, VecDeque<Job>>);
+
+impl Queues for Store {
+    fn is_empty(&self, group: &Group) -> bool {
+        self.0.get(group).is_none_or(VecDeque::is_empty)
+    }
+
+    fn pop(&mut self, group: &Group) -> Option<(u64, Job)> {
+        self.0
+            .get_mut(group)?
+            .pop_front()
+            .map(|job| (job.body.id, job))
+    }
+}
+
+/// A client, whose sessions follow each other.
+pub(crate) struct Worker {
+    session: Option<(MemberId, Borrower)>,
+    grants: BTreeMap<Group, Grant>,
+    window: u16,
+    /// It declines the jobs whose ID is a multiple of this.
+    denied: Option<u64>,
+    pub(crate) in_flight: BTreeMap<PacketId, Job>,
+    /// Every job that it was sent.
+    pub(crate) received: Vec<u64>,
+    loans: VecDeque<(MemberId, Loan)>,
+    reports: VecDeque<(MemberId, Option<Report>)>,
+}
+
+pub(crate) struct World {
+    pub(crate) lender: Lender,
+    pub(crate) workers: Vec<Worker>,
+    pub(crate) fates: BTreeMap<u64, Fate>,
+    pub(crate) checks_order: bool,
+    /// Whether each step compares the lender with its rows, which takes long with many entries.
+    pub(crate) checks_rows: bool,
+    now: Timestamp,
+    store: Store,
+    /// Written only as the outputs demand.
+    rows: Rows,
+    last_job: u64,
+    /// The client of each member, by epoch.
+    clients: Vec<usize>,
+    acknowledged: BTreeSet<u64>,
+    /// The jobs that were sent, and whether they must not be sent again.
+    sent: BTreeMap<u64, bool>,
+    newest_of_key: BTreeMap<(Group, u32), u64>,
+}
+
+impl World {
+    pub(crate) fn new(workers: usize) -> Self {
+        let worker = |_| Worker {
+            session: None,
+            grants: BTreeMap::new(),
+            window: 2,
+            denied: None,
+            in_flight: BTreeMap::new(),
+            received: Vec::new(),
+            loans: VecDeque::new(),
+            reports: VecDeque::new(),
+        };
+        Self {
+            lender: Lender::default(),
+            workers: (0..workers).map(worker).collect(),
+            fates: BTreeMap::new(),
+            checks_order: true,
+            checks_rows: true,
+            now: Timestamp::ZERO,
+            store: Store::default(),
+            rows: Rows::default(),
+            last_job: 0,
+            clients: Vec::new(),
+            acknowledged: BTreeSet::new(),
+            sent: BTreeMap::new(),
+            newest_of_key: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn unfinished(&self) -> u64 {
+        self.last_job - u64::try_from(self.fates.len()).unwrap()
+    }
+
+    pub(crate) fn pass(&mut self, milliseconds: u64) {
+        self.now = self.now.plus(Duration::from_millis(milliseconds));
+    }
+
+    /// Queues a job if its group exists.
+    pub(crate) fn publish(&mut self, which: usize, spec: Spec) {
+        if self.lender.group(&group(which)).is_none() {
+            return;
+        }
+        self.last_job += 1;
+        let expires_at = spec
+            .expires_in_ms
+            .map(|it| self.now.plus(Duration::from_millis(it)));
+        let body = BodyRef {
+            id: self.last_job,
+            size_bytes: 10,
+            expires_at,
+        };
+        let job = Job {
+            body,
+            qos: spec.qos,
+            retain: false,
+            key: spec.key,
+        };
+        self.store.0.entry(group(which)).or_default().push_back(job);
+        self.input(Input::Queued(group(which)));
+    }
+
+    pub(crate) fn input(&mut self, input: Input) {
+        let mut outputs = Vec::new();
+        self.lender
+            .apply(self.now, input, &mut self.store, &mut outputs);
+        self.execute(outputs, Fate::Acknowledged);
+    }
+
+    pub(crate) fn lend(&mut self, budget: u64) {
+        let mut outputs = Vec::new();
+        let spent = self
+            .lender
+            .lend(self.now, budget, &mut self.store, &mut outputs);
+        assert!(spent >= budget || self.lender.next_deadline().is_none_or(|at| at > self.now));
+        let loans = outputs.iter().filter(|it| matches!(it, Output::Lend(..)));
+        assert!(u64::try_from(loans.count()).unwrap() <= budget);
+        self.execute(outputs, Fate::Acknowledged);
+    }
+
+    pub(crate) fn bury(&mut self, which: usize) {
+        for (position, _, death) in Vec::from_iter(self.lender.dead(&group(which))) {
+            let mut outputs = Vec::new();
+            self.lender.apply(
+                self.now,
+                Input::Buried(group(which), position),
+                &mut self.store,
+                &mut outputs,
+            );
+            self.execute(outputs, Fate::Buried(death));
+        }
+    }
+
+    /// Executes outputs. A job that is released without a loss has the fate `otherwise`.
+    fn execute(&mut self, outputs: Vec<Output>, otherwise: Fate) {
+        let mut outputs = outputs.into_iter().peekable();
+        while let Some(output) = outputs.next() {
+            match output {
+                Output::Lend(id, loan) => {
+                    let client = self.clients[usize::try_from(id.epoch).unwrap()];
+                    self.workers[client].loans.push_back((id, loan));
+                }
+                Output::Released(job) => {
+                    match outputs.next_if(|it| matches!(it, Output::Dropped(_))) {
+                        Some(Output::Dropped(loss)) => self.finish(job, Fate::Dropped(loss)),
+                        Some(_) | None => self.finish(job, otherwise),
+                    }
+                }
+                Output::Dropped(loss) => panic!("{loss:?} without a job"),
+                Output::Ended(group) => {
+                    for job in self.store.0.remove(&group).unwrap_or_default() {
+                        self.finish(job.body.id, Fate::Dropped(Loss::NoMember));
+                    }
+                }
+                Output::Changed(row) => self.save(row),
+            }
+        }
+        if self.checks_rows {
+            assert_eq!(
+                Lender::restore(self.rows.clone()).as_ref(),
+                Ok(&self.lender)
+            );
+        }
+        let queued: usize = self.store.0.values().map(VecDeque::len).sum();
+        assert_eq!(
+            u64::try_from(queued + self.rows.entries.len()).unwrap(),
+            self.unfinished()
+        );
+    }
+
+    fn finish(&mut self, job: u64, fate: Fate) {
+        assert!(
+            fate != Fate::Acknowledged || self.acknowledged.contains(&job),
+            "{job} has vanished"
+        );
+        assert_eq!(
+            self.fates.insert(job, fate),
+            None,
+            "{job} is released twice"
+        );
+    }
+
+    fn save(&mut self, row: Row) {
+        fn set<K: Ord, V: Clone>(rows: &mut BTreeMap<K, V>, key: K, value: Option<&V>) {
+            match value {
+                Some(value) => rows.insert(key, value.clone()),
+                None => rows.remove(&key),
+            };
+        }
+        let (rows, lender) = (&mut self.rows, &self.lender);
+        match row {
+            Row::Group(group) => set(&mut rows.groups, Arc::clone(&group), lender.group(&group)),
+            Row::Member(id) => set(&mut rows.members, id, lender.member(id)),
+            Row::Entry(group, at) => set(
+                &mut rows.entries,
+                (Arc::clone(&group), at),
+                lender.entry(&group, at),
+            ),
+        }
+    }
+
+    /// Changes a worker's borrower, if it has one, and sends the report that is due.
+    fn change(&mut self, number: usize, change: impl FnOnce(&mut Borrower)) {
+        let worker = &mut self.workers[number];
+        let Some((id, borrower)) = &mut worker.session else {
+            return;
+        };
+        change(borrower);
+        let free = worker
+            .window
+            .saturating_sub(worker.in_flight.len().try_into().unwrap());
+        let grants = || {
+            (
+                ClientId::new(&format!("worker-{number}")).unwrap(),
+                worker.grants.clone(),
+            )
+        };
+        worker
+            .reports
+            .extend(borrower.report(free, grants).map(|it| (*id, Some(it))));
+        assert_eq!(Borrower::from(borrower.state().clone()), *borrower);
+    }
+
+    pub(crate) fn subscribe(&mut self, number: usize, which: usize, qos: Qos, is_suspended: bool) {
+        let worker = &mut self.workers[number];
+        worker
+            .grants
+            .insert(group(which), Grant { qos, is_suspended });
+        worker.session.get_or_insert_with(|| {
+            let epoch = self.clients.len().try_into().unwrap();
+            self.clients.push(number);
+            (
+                MemberId { shard: 0, epoch },
+                Borrower::new(Status::Connected),
+            )
+        });
+        self.change(number, Borrower::on_grants_changed);
+    }
+
+    pub(crate) fn unsubscribe(&mut self, number: usize, which: usize) {
+        self.workers[number].grants.remove(&group(which));
+        self.change(number, Borrower::on_grants_changed);
+    }
+
+    pub(crate) fn set_window(&mut self, number: usize, window: u16) {
+        self.workers[number].window = window;
+        self.change(number, |_| ());
+    }
+
+    pub(crate) fn set_status(&mut self, number: usize, status: Status) {
+        self.change(number, |it| it.set_status(status));
+    }
+
+    pub(crate) fn deny(&mut self, number: usize, multiples_of: Option<u64>) {
+        self.workers[number].denied = multiples_of;
+    }
+
+    pub(crate) fn end(&mut self, number: usize) {
+        self.set_status(number, Status::Ended);
+        self.forget_session(number);
+    }
+
+    /// Loses a worker with its node. Its reports in transit are lost too.
+    pub(crate) fn lose(&mut self, number: usize) {
+        if let Some(id) = self.forget_session(number) {
+            let reports = &mut self.workers[number].reports;
+            reports.retain(|(of, _)| *of != id);
+            reports.push_back((id, None));
+        }
+    }
+
+    fn forget_session(&mut self, number: usize) -> Option<MemberId> {
+        let worker = &mut self.workers[number];
+        worker.grants.clear();
+        worker.in_flight.clear();
+        worker.session.take().map(|(id, _)| id)
+    }
+
+    fn status(&self, number: usize) -> Option<Status> {
+        self.workers[number]
+            .session
+            .as_ref()
+            .map(|(_, it)| it.state().status)
+    }
+
+    /// Gives up the QoS 1 loans of a worker that is offline.
+    pub(crate) fn outlast_grace(&mut self, number: usize) {
+        if self.status(number) == Some(Status::Offline) {
+            let given_up = self.workers[number]
+                .in_flight
+                .extract_if(.., |_, it| it.qos == Qos::AtLeastOnce);
+            let given_up = Vec::from_iter(given_up);
+            self.change(number, |it| {
+                given_up
+                    .iter()
+                    .for_each(|(id, _)| it.settle(*id, Outcome::Failed))
+            });
+        }
+    }
+
+    /// Acknowledges one of a worker's jobs. Returns whether it could.
+    fn acknowledge_one(&mut self, number: usize, index: usize) -> bool {
+        let is_connected = matches!(
+            self.status(number),
+            Some(Status::Connected | Status::Stalled)
+        );
+        let in_flight = &mut self.workers[number].in_flight;
+        let Some(&id) = in_flight.keys().cycle().nth(index).filter(|_| is_connected) else {
+            return false;
+        };
+        self.acknowledged
+            .extend(in_flight.remove(&id).map(|it| it.body.id));
+        self.change(number, |it| it.settle(id, Outcome::Done));
+        true
+    }
+
+    pub(crate) fn acknowledge(&mut self, number: usize, index: usize) {
+        self.acknowledge_one(number, index);
+    }
+
+    /// Sends a worker's open loans again, as after a snapshot.
+    pub(crate) fn repeat_loans(&mut self, number: usize) {
+        let worker = &mut self.workers[number];
+        if let Some(&(id, _)) = worker.session.as_ref() {
+            worker
+                .loans
+                .extend(self.lender.loans_after(id, 0).map(|loan| (id, loan)));
+        }
+    }
+
+    pub(crate) fn carry_loans(&mut self, number: usize, count: usize) {
+        for _ in 0..count {
+            let worker = &mut self.workers[number];
+            let Some((to, loan)) = worker.loans.pop_front() else {
+                return;
+            };
+            let Some((_, borrower)) = worker.session.as_mut().filter(|(id, _)| *id == to) else {
+                continue;
+            };
+            if borrower.accepts(&loan, worker.in_flight.len() < worker.window.into()) {
+                self.receive(number, &loan);
+            }
+            self.change(number, |_| ());
+        }
+    }
+
+    fn receive(&mut self, number: usize, loan: &Loan) {
+        let (worker, job) = (&mut self.workers[number], loan.job.body.id);
+        let grant = worker.grants[&loan.group];
+        assert!(!grant.is_suspended && loan.job.qos <= grant.qos);
+        let (_, borrower) = worker.session.as_mut().unwrap();
+        if worker.denied.is_some_and(|it| job.is_multiple_of(it)) {
+            return borrower.on_finished(Outcome::Declined { keep: KEEP });
+        }
+        let entry = self.lender.entry(&loan.group, job).unwrap();
+        assert!(matches!(entry.phase, Phase::Lent { number, .. } if number == loan.number));
+        assert!(
+            !entry.is_suspect() || worker.in_flight.is_empty(),
+            "{job} is not alone"
+        );
+        worker.received.push(job);
+        let earlier = self.sent.insert(job, loan.job.qos != Qos::AtLeastOnce);
+        assert_ne!(earlier, Some(true), "{job} is repeated");
+        if let Some(key) = loan
+            .job
+            .key
+            .filter(|_| earlier.is_none() && self.checks_order)
+        {
+            let newest = self
+                .newest_of_key
+                .insert((Arc::clone(&loan.group), key), job);
+            assert!(newest < Some(job), "{job} follows {newest:?}");
+        }
+        if loan.job.qos == Qos::AtMostOnce {
+            self.acknowledged.insert(job);
+            return borrower.on_finished(Outcome::Done);
+        }
+        let id = (1..)
+            .filter_map(PacketId::new)
+            .find(|it| !worker.in_flight.contains_key(it))
+            .unwrap();
+        worker.in_flight.insert(id, loan.job);
+        borrower.on_sent(id);
+    }
+
+    pub(crate) fn carry_reports(&mut self, number: usize, count: usize) {
+        for _ in 0..count {
+            let (id, report) = match self.workers[number].reports.pop_front() {
+                None => return,
+                Some(next) => next,
+            };
+            if report.is_none() {
+                // Any loan may have been sent, so it no longer counts as a first transmission.
+                for loan in self.lender.loans_after(id, 0) {
+                    self.sent.entry(loan.job.body.id).or_insert(false);
+                }
+            }
+            self.input(report.map_or(Input::Lost(id), |it| Input::Report(id, it)));
+        }
+    }
+
+    /// Lends and carries until nothing is in transit.
+    pub(crate) fn carry_all(&mut self) {
+        loop {
+            (0..self.workers.len()).for_each(|it| self.carry_reports(it, usize::MAX));
+            self.lend(u64::MAX);
+            if self.workers.iter().all(|it| it.loans.is_empty()) {
+                return self.check_idle();
+            }
+            (0..self.workers.len()).for_each(|it| self.carry_loans(it, usize::MAX));
+        }
+    }
+
+    /// Checks that no idle worker may take a job without a key.
+    fn check_idle(&self) {
+        for (number, worker) in self.workers.iter().enumerate() {
+            let is_idle = self.status(number) == Some(Status::Connected)
+                && worker.in_flight.is_empty()
+                && worker.window > 0;
+            let Some((id, _)) = worker.session.as_ref().filter(|_| is_idle) else {
+                continue;
+            };
+            for ((group, job), entry) in &self.rows.entries {
+                let may_take = worker.grants.get(group).is_some_and(|it| !it.is_suspended)
+                    && entry.phase == Phase::Ready
+                    && entry.job.key.is_none()
+                    && !entry.decliners.contains(id);
+                assert!(!may_take, "worker {number} could take {job}");
+            }
+        }
+    }
+
+    /// Lets these workers acknowledge everything that they get.
+    pub(crate) fn drain_by(&mut self, workers: &[usize]) {
+        loop {
+            self.carry_all();
+            if !workers
+                .iter()
+                .fold(false, |has_any, it| self.acknowledge_one(*it, 0) | has_any)
+            {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn drain(&mut self) {
+        self.drain_by(&Vec::from_iter(0..self.workers.len()));
+    }
+}
