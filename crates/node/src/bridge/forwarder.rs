@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use codec::{
     Ack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicName, encoded_len,
@@ -53,6 +53,8 @@ pub(super) struct TargetLimits {
     pub(super) packet_bytes_max: Option<usize>,
     /// The most messages per second, if that is limited.
     pub(super) rate_max: Option<NonZeroU32>,
+    /// How long it may refuse a message for an unclear reason, if that is limited.
+    pub(super) give_up_after: Option<Duration>,
 }
 
 /// A packet for one of the two brokers, or an event. Topics are those at the target, if there is one.
@@ -102,7 +104,7 @@ impl Forwarder {
             mappings,
             marks,
             target,
-            queue: Queue::new(target.window, target.rate_max),
+            queue: Queue::new(target.window, target.rate_max).giving_up_after(target.give_up_after),
             terminated: BTreeSet::new(),
             downgraded: BTreeSet::new(),
             forwarded: 0,

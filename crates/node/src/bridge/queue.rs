@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, ReasonCode, TopicName};
 
-use super::evidence::Evidence;
+use super::evidence::{Evidence, Refusal};
 use super::poison::{Sent, Suspicion};
 use super::retry::{self, Prospect};
 
@@ -106,6 +106,12 @@ impl Queue {
             probes: window,
             ..Self::default()
         }
+    }
+
+    /// Drops what the target has refused for an unclear reason for this long.
+    pub(super) fn giving_up_after(mut self, limit: Option<Duration>) -> Self {
+        self.evidence.give_up_after = limit;
+        self
     }
 
     fn entries(&self) -> impl Iterator<Item = &Entry> {
@@ -362,10 +368,17 @@ impl Queue {
         let mut entry = self.answer(packet_id)?;
         let (topic, prospect) = (entry.publish.topic.clone()?, Prospect::of(code));
         entry.refusals = entry.refusals.saturating_add(1);
+        let is_first = entry.first_refused.is_none();
         let first = *entry.first_refused.get_or_insert(now);
+        let refusal = Refusal {
+            number: entry.number,
+            first,
+            is_first,
+        };
         let is_hopeless =
-            prospect == Prospect::Unclear && self.evidence.on_refused(&topic, first, now);
+            prospect == Prospect::Unclear && self.evidence.on_refused(&topic, refusal, now);
         if prospect == Prospect::Permanent || is_hopeless {
+            self.evidence.on_dropped(&topic, entry.number);
             return Some(Refused::Dropped(topic, self.settle(entry, None)));
         }
         // The target has forgotten the message, so the next attempt is no duplicate.

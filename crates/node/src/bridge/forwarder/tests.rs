@@ -44,6 +44,7 @@ fn forwarder(window: usize) -> Forwarder {
         retains: true,
         packet_bytes_max: None,
         rate_max: None,
+        give_up_after: None,
     };
     Forwarder::new(vec![mapping], marks, target)
 }

@@ -182,6 +182,66 @@ fn a_topic_that_is_always_refused_for_an_unclear_reason_is_dropped_after_one_min
 }
 
 #[test]
+fn the_evidence_against_one_message_drops_no_later_one() {
+    let messages = [
+        vec![("t", false)],
+        vec![("other", false); 400],
+        vec![("t", false); 50],
+    ]
+    .concat();
+    // The outage begins before the first message is dropped, or after, and lasts three minutes.
+    for rate in [100, 4] {
+        let mut outage_from = None;
+        let outcome = run(
+            Queue::new(WINDOW, NonZeroU32::new(rate)),
+            &messages,
+            60_000,
+            |step, message| {
+                let id = message.packet_id.unwrap().get();
+                let is_down = id > 401 && step < *outage_from.get_or_insert(step) + 18_000;
+                (id == 1 || is_down).then_some(ReasonCode::UnspecifiedError)
+            },
+        );
+        assert_eq!(
+            (outcome.dropped, outcome.accepted.len()),
+            (vec![1], 450),
+            "{rate}"
+        );
+    }
+}
+
+#[test]
+fn only_the_time_limit_drops_messages_of_which_the_target_accepts_none() {
+    let names = Vec::from_iter((0..10).map(|number| number.to_string()));
+    let messages = Vec::from_iter(
+        names
+            .iter()
+            .cycle()
+            .take(500)
+            .map(|it| (it.as_str(), false)),
+    );
+    for (limit, steps, dropped) in [
+        (None, 30_000, 0),
+        (Some(10), 999, 0),
+        (Some(10), 6_000, 500),
+    ] {
+        let queue = queue().giving_up_after(limit.map(Duration::from_secs));
+        let outcome = run(queue, &messages, steps, |_, _| {
+            Some(ReasonCode::ImplementationSpecificError)
+        });
+        assert_eq!(outcome.dropped.len(), dropped, "{limit:?}");
+    }
+    let queue = queue().giving_up_after(Some(Duration::from_secs(10)));
+    assert!(
+        run(queue, &messages, 6_000, |_, _| Some(
+            ReasonCode::QuotaExceeded
+        ))
+        .dropped
+        .is_empty()
+    );
+}
+
+#[test]
 fn a_quota_with_an_unclear_code_drops_nothing() {
     let names = Vec::from_iter((0..400).map(|number| number.to_string()));
     for (topics, quota, period) in [
