@@ -98,6 +98,7 @@ pub use model::command::{
     RetainedRest, RouteTarget, SetMembers, SettingChange, WaitingItem,
 };
 pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
+pub use model::feature::Feature;
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 pub use model::member_table::{Member, MemberTable};
 pub use model::membership::{Members, Progress};

@@ -3,6 +3,7 @@
 pub mod batch;
 pub mod command;
 pub mod encoding;
+pub mod feature;
 pub mod ids;
 pub mod member_table;
 pub mod membership;

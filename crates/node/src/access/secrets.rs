@@ -12,8 +12,6 @@ use crate::access::credentials::LineError;
 
 /// The start of a stored hash.
 pub(crate) const HASH_PREFIX: &str = "$hf-secret$";
-/// The cluster version from which every node can verify a generated secret.
-pub(crate) const CLUSTER_VERSION: u32 = 6;
 /// The start of a secret, by which secret scanners can recognize it.
 const SECRET_PREFIX: &str = "hf_";
 const RANDOM_BYTES: usize = 24;

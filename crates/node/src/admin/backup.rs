@@ -17,6 +17,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{StreamExt as _, future, stream};
 use raft_store::BackupError;
+use raft_store::Feature;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -30,7 +31,7 @@ use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
-use crate::cluster::broker::{Broker, WITH_PAGED_QUEUES};
+use crate::cluster::broker::Broker;
 use crate::cluster::incarnations::apply_committed;
 use crate::cluster::upgrade;
 use crate::metrics::count;
@@ -133,7 +134,7 @@ pub(super) async fn backup(
 fn is_outdated_cli(headers: &HeaderMap, broker: &Broker) -> bool {
     let agent = headers.get(header::USER_AGENT);
     agent.is_some_and(|agent| agent.as_bytes().starts_with(b"ureq/3."))
-        && upgrade::version(broker).active >= WITH_PAGED_QUEUES
+        && Feature::Layout.is_in(upgrade::version(broker).active)
 }
 
 /// Handles `POST /backup/confirm`. Any node accepts it: behind a load balancer it may reach a

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use axum::Extension;
 use axum::extract::State;
 use bytes::Bytes;
+use raft_store::Feature;
 use raft_store::Settings;
 use serde::Deserialize;
 
@@ -21,8 +22,6 @@ use crate::base::timestamp::{millis, rfc_3339};
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 
-/// The cluster version from which every node enforces the bans.
-const WITH_BANS: u32 = 7;
 const REASON_BYTES_MAX: usize = 1_024;
 
 /// Query of `DELETE /bans`.
@@ -68,7 +67,7 @@ pub(super) async fn add(
     }
     broker.current_access().await?;
     broker
-        .require_version(WITH_BANS, "banning a client")
+        .require_version(Feature::Bans, "banning a client")
         .await?;
     let now = SystemTime::now();
     let terms = Terms {

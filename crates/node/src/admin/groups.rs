@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use codec::{ClientId, Qos, SubscriptionOptions, TopicFilter};
 use raft_store::model::command::ImportSession;
-use raft_store::{SessionView, group_queue_id};
+use raft_store::{Feature, SessionView, group_queue_id};
 use serde::{Deserialize, Serialize};
 use session::{SessionLimits, Subscription};
 
@@ -23,8 +23,6 @@ use crate::cluster::broker::Broker;
 use crate::cluster::groups::backlog;
 use crate::cluster::session_purge;
 
-/// The cluster version from which messages move between members.
-const WITH_GROUPS: u32 = 7;
 const MEMBERS_LISTED_MAX: usize = 100;
 /// The number of stalled members that raise an alert of their own.
 const ALERTS_MAX: usize = 10;
@@ -146,7 +144,7 @@ pub(super) async fn declare(
     }
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     broker
-        .require_version(WITH_GROUPS, "declaring a group")
+        .require_version(Feature::QueueMaintenance, "declaring a group")
         .await?;
     if !broker.knows(&client_id) {
         import::admit(broker, &client_id)?;

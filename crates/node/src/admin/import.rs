@@ -8,7 +8,9 @@ use codec::{
     ClientId, Qos, RetainHandling, SubscriptionIdentifier, SubscriptionOptions, TopicFilter, Utf8,
 };
 use raft_store::model::command::{ImportSession, QueuedMessage};
-use raft_store::{Command, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession};
+use raft_store::{
+    Command, Feature, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession,
+};
 use session::Subscription;
 use tokio::time::timeout;
 
@@ -23,7 +25,6 @@ use crate::cluster::broker::Broker;
 use crate::cluster::overload::{self, SessionKind};
 use crate::cluster::proposal::propose;
 use crate::cluster::settings::Wanted;
-use crate::cluster::upgrade::WITH_SETTINGS;
 use crate::config::Direction;
 use crate::delivery::incarnation::LocalIncarnation;
 
@@ -32,9 +33,6 @@ use crate::delivery::incarnation::LocalIncarnation;
 const BODY_BYTES_MAX: usize = 32 << 20;
 /// How long to wait for all nodes to see the subscriptions.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The cluster version from which an import can be continued.
-const WITH_PARTS: u32 = 7;
 
 /// Handles `PUT /sessions/{id}`: creates the session atomically, or continues its import. An existing
 /// session is otherwise left unchanged.
@@ -59,10 +57,11 @@ pub(super) async fn session(
     let mut import = validate(client_id, body, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     match offset {
-        None => broker.require_version(WITH_SETTINGS, "importing sessions"),
-        Some(_) => {
-            broker.require_version(WITH_PARTS, "importing a large queue or a bridge's backlog")
-        }
+        None => broker.require_version(Feature::Settings, "importing sessions"),
+        Some(_) => broker.require_version(
+            Feature::ContinuedImports,
+            "importing a large queue or a bridge's backlog",
+        ),
     }
     .await?;
     let shard = broker.shard_of(&import.client_id);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use codec::ClientId;
-use raft_store::{Command, Response, SessionView, ShardId};
+use raft_store::{Command, Feature, Response, SessionView, ShardId};
 use serde::{Deserialize, Serialize};
 use session::{DeliveryPhase, DeliveryRecord};
 
@@ -28,9 +28,6 @@ use crate::cluster::proposal::{NoResponse, propose};
 use crate::cluster::session_purge::{self, PurgeError};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
-
-/// The cluster version from which a queue can be purged.
-const WITH_PURGE: u32 = 7;
 
 /// Query for one page of a list: `?limit&cursor`.
 #[derive(Debug, Deserialize)]
@@ -258,7 +255,7 @@ pub(super) async fn purge_queue(
         ));
     }
     broker
-        .require_version(WITH_PURGE, "purging a queue")
+        .require_version(Feature::QueueMaintenance, "purging a queue")
         .await?;
     // After the barrier, this node's replica has every message that was acknowledged.
     propose(&local, shard, &Command::Barrier).await?;

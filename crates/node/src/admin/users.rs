@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use codec::Utf8;
+use raft_store::Feature;
 use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 
@@ -263,7 +264,7 @@ fn is_generated(hash: &str) -> bool {
 /// Checks that every node can verify a generated secret.
 async fn require_generated_secrets(broker: &Broker) -> Result<(), ChangeError> {
     broker
-        .require_version(secrets::CLUSTER_VERSION, "a generated secret")
+        .require_version(Feature::GeneratedSecrets, "a generated secret")
         .await
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use codec::{ProtocolVersion, Utf8};
-use raft_store::{Settings, ShardId};
+use raft_store::{Feature, Settings, ShardId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -14,16 +14,10 @@ use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 use crate::config::{BridgeConfig, Direction, RemoteClientId};
 
-/// The cluster version from which every node that may run a bridge reads its record.
-const WITH_RECORDS: u32 = 7;
-
-/// The cluster version from which every node recognizes a mark with hashes.
-const WITH_HASHES: u32 = 8;
-
 /// Returns whether the marks of bridges may have hashes.
 pub(super) fn allows_hashes(broker: &Broker) -> bool {
     let zero = broker.shards.shard(ShardId::ZERO);
-    zero.is_some_and(|zero| zero.overview().cluster_version >= WITH_HASHES)
+    zero.is_some_and(|zero| Feature::BridgeMarkHashes.is_in(zero.overview().cluster_version))
 }
 
 /// The setting `bridge/NAME`. The default describes a bridge that has none yet.
@@ -51,7 +45,7 @@ impl Record {
     ) -> Result<Self, BridgeError> {
         if Self::read(broker, bridge).token.is_none() {
             match broker
-                .require_version(WITH_RECORDS, "naming a bridge")
+                .require_version(Feature::BridgeRecords, "naming a bridge")
                 .await
             {
                 Err(ChangeError::VersionTooLow { .. }) => return Ok(Self::default()),

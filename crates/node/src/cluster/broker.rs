@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_store::{
-    Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses, ShardId,
-    Shards, WriteError, encode_command,
+    Batch, Command, Feature, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses,
+    ShardId, Shards, WriteError, encode_command,
 };
 
 use tokio::sync::watch;
@@ -40,8 +40,6 @@ use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::transport::TlsStore;
 
-/// The cluster version from which the queues of hosted sessions are on disk.
-pub(crate) const WITH_PAGED_QUEUES: u32 = 6;
 /// How long the applied index that a peer has reported counts.
 const APPLIED_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -129,7 +127,7 @@ impl Broker {
     pub(crate) fn queue_storage(&self, client_id: &codec::ClientId) -> QueueStorage {
         let shard = self.shards.shard(self.shard_of(client_id));
         let version = shard.map(|shard| shard.overview().cluster_version);
-        if version >= Some(WITH_PAGED_QUEUES) {
+        if version >= Some(Feature::Layout.version()) {
             QueueStorage::Disk
         } else {
             QueueStorage::Memory

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{BATCH_FORMAT, Command, ProposerId, Response, Responses, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Feature, ProposerId, Response, Responses, ShardId};
 
 use crate::base::clock;
 use crate::base::ticks;
@@ -124,7 +124,7 @@ async fn log_strategies(broker: &Broker, shard: ShardId) {
     };
     let wanted = &broker.config.mqtt.shared_strategies;
     let change = replica.with_machine(|machine| {
-        let is_readable = machine.cluster_version() >= upgrade::WITH_SETTINGS;
+        let is_readable = Feature::Settings.is_in(machine.cluster_version());
         machine.change_strategies(wanted).filter(|_| is_readable)
     });
     if let Some(change) = change.filter(|_| broker.serving().is_some())

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_store::{Member, MemberTable, NodeId, Refusal, Response, ShardId};
+use raft_store::{Feature, Member, MemberTable, NodeId, Refusal, Response, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::members::set_members;
-use crate::cluster::upgrade::WITH_SETTINGS;
 use crate::config::Peer;
 
 /// Maximum cluster size. Every node stores every shard and votes in it.
@@ -56,7 +55,7 @@ impl Broker {
                 }) {
                     return Ok(());
                 }
-                self.require_version(WITH_SETTINGS, "changing the membership")
+                self.require_version(Feature::Settings, "changing the membership")
                     .await?;
                 let command = [set_members(table.change, next)];
                 if let Ok(responses) = self.propose_idempotent(ShardId::ZERO, &command).await

@@ -18,14 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raft_store::{Command, Member, MemberTable, NodeId, SetMembers, ShardId};
+use raft_store::{Command, Feature, Member, MemberTable, NodeId, SetMembers, ShardId};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::drain::Stage;
 use crate::cluster::leader_duties::propose_as_leader;
-use crate::cluster::upgrade::WITH_CLUSTER_ID;
 use crate::cluster::visibility::members_seen;
 use crate::cluster::{heartbeat, peer_probe};
 use crate::delivery::seen::Seen;
@@ -233,7 +232,7 @@ fn may_retire(broker: &Broker) -> bool {
         leader.into_iter().filter(|node| *node != broker.node),
         fresh,
     );
-    !is_counted || (1..WITH_CLUSTER_ID).contains(&format)
+    !is_counted || (1..Feature::ClusterId.version()).contains(&format)
 }
 
 impl Broker {

@@ -13,7 +13,7 @@ use raft_store::storage::history::Provenance;
 use raft_store::transport::identify::{Identification, objection};
 use raft_store::transport::local_history::Relation;
 use raft_store::{
-    Command, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, ShardId,
+    Command, Feature, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, ShardId,
 };
 use tokio::time::sleep;
 
@@ -22,7 +22,6 @@ use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::join;
 use crate::cluster::leader_duties::propose_as_leader;
-use crate::cluster::upgrade::{WITH_CLUSTER_ID, WITH_LATER_LOGS};
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
 
 /// Interval between probes of an unresponsive peer.
@@ -137,7 +136,7 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
     if !is_member {
         return None;
     }
-    let is_outdated = |who: &Introduction| who.batch_format < WITH_CLUSTER_ID;
+    let is_outdated = |who: &Introduction| !Feature::ClusterId.is_in(who.batch_format);
     if own.history.provenance.history().is_some()
         && relation.is_some()
         && response.who.as_ref().is_ok_and(is_outdated)
@@ -294,8 +293,8 @@ async fn admit(broker: &Broker, replica: ReplicaId) {
     };
     let (version, instead_of) =
         zero.with_machine(|machine| (machine.cluster_version(), machine.replica_of(node)));
-    if version < WITH_LATER_LOGS {
-        broker.upgrade.need(WITH_LATER_LOGS);
+    if !Feature::LaterLogs.is_in(version) {
+        broker.upgrade.need(Feature::LaterLogs.version());
         return;
     }
     if instead_of == replica {

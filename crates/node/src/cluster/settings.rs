@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::Utf8;
-use raft_store::{Command, Response, SettingChange, Settings, ShardId};
+use raft_store::{Command, Feature, Response, SettingChange, Settings, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::access;
@@ -18,7 +18,7 @@ use crate::base::audit;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::proposal::propose;
-use crate::cluster::upgrade::{self, WITH_SETTINGS};
+use crate::cluster::upgrade;
 use crate::config::FirstUser;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::seen::Seen;
@@ -94,7 +94,7 @@ impl Broker {
                 }
                 check_limits(&settings, &wanted)?;
                 let command = Command::SetSettings(changes(&settings, &wanted));
-                self.require_version(WITH_SETTINGS, "changing users, ACL rules or traces")
+                self.require_version(Feature::Settings, "changing users, ACL rules or traces")
                     .await?;
                 // The command is not idempotent: a late duplicate would restore a removed user.
                 if matches!(
@@ -227,7 +227,7 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
         return;
     };
     // Wait for an upgrade to be finalized instead of forcing it.
-    while broker.serving().is_none() || upgrade::version(&broker).active < WITH_SETTINGS {
+    while broker.serving().is_none() || !Feature::Settings.is_in(upgrade::version(&broker).active) {
         sleep(RETRY_DELAY).await;
     }
     let marker = users::first_user_setting();

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::{Command, Layout, Response, ShardId};
+use raft_store::{Command, Feature, Layout, Response, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::broker::Broker;
@@ -61,8 +61,9 @@ pub(crate) async fn log_layout(broker: &Broker, shard: ShardId) {
         entry_work: positive(broker.config.cluster.entry_work),
     };
     let is_due = broker.shards.shard(shard).is_some_and(|replica| {
-        replica
-            .with_machine(|machine| machine.supports_layout() && machine.layout() != Some(wanted))
+        replica.with_machine(|machine| {
+            machine.has(Feature::Layout) && machine.layout() != Some(wanted)
+        })
     });
     if !is_due || broker.serving().is_none() {
         return;

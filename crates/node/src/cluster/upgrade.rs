@@ -10,21 +10,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_store::storage::history::{DirectoryId, History, Origin, Provenance};
-use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Feature, Machine, NodeId, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
-
-/// The cluster version that allows a node to rejoin with an empty disk.
-pub(crate) const WITH_LATER_LOGS: u32 = 4;
-/// The cluster version that introduced settings (users, rules, traces, strategies), membership
-/// changes, session import and the comparison of replicas.
-pub(crate) const WITH_SETTINGS: u32 = 5;
-/// The cluster version that introduced the cluster ID.
-pub(crate) const WITH_CLUSTER_ID: u32 = 6;
 
 /// How long a command waits for an imminent raise of the cluster version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +37,11 @@ impl Upgrade {
     pub(crate) fn new(is_founder: bool) -> Self {
         Self {
             common: Mutex::default(),
-            needed: AtomicU32::new(if is_founder { WITH_SETTINGS } else { 0 }),
+            needed: AtomicU32::new(if is_founder {
+                Feature::Settings.version()
+            } else {
+                0
+            }),
         }
     }
 
@@ -86,7 +82,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
     // A cluster has nothing to roll back to below the release that gave it its ID.
     match broker.shards.history().provenance() {
         Provenance::Known(history) => settled
-            .max(WITH_CLUSTER_ID)
+            .max(Feature::ClusterId.version())
             .max(history.first_version.min(format)),
         Provenance::Unknown | Provenance::Pending(_) => settled,
     }
@@ -96,7 +92,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
 pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
     let zero = broker.shards.shard(ShardId::ZERO);
-    let Some(zero) = zero.filter(|_| version >= WITH_CLUSTER_ID) else {
+    let Some(zero) = zero.filter(|_| Feature::ClusterId.is_in(version)) else {
         return commands;
     };
     let upgraded = |own: DirectoryId| {
@@ -159,9 +155,10 @@ impl Broker {
     /// The upgrade is not finalized, or this node cannot determine the version in time.
     pub(crate) async fn require_version(
         &self,
-        needed: u32,
+        feature: Feature,
         operation: &'static str,
     ) -> Result<(), ChangeError> {
+        let needed = feature.version();
         let checked = async {
             loop {
                 let active = version(self).active;
@@ -278,7 +275,7 @@ mod tests {
         let (upgrade, grace) = (Upgrade::new(false), Duration::from_hours(1));
         assert_eq!(upgrade.settled(4, grace), 0);
         assert_eq!(upgrade.settled(4, Duration::ZERO), 4);
-        upgrade.need(WITH_LATER_LOGS);
+        upgrade.need(Feature::LaterLogs.version());
         assert_eq!(upgrade.settled(3, grace), 3);
         assert_eq!(upgrade.settled(6, grace), 4, "no further than needed");
         assert_eq!(Upgrade::new(true).settled(4, grace), 4);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{Timestamp, TopicFilter, TopicName};
-use raft_store::{Machine, Shard};
+use raft_store::{Feature, Machine, Shard};
 use session::sender::{self, Bounds, Extent, Facts, Input, Output};
 use session::{Body, Lookahead, StoredMessage};
 use tokio::task::block_in_place;
@@ -116,13 +116,13 @@ impl Facts for ConnectionFacts<'_> {
     }
 
     fn may_widen(&self) -> bool {
-        self.holds(Machine::sets_windows)
+        self.holds(|it| it.has(Feature::Windows))
     }
 
     fn may_look_ahead(&self) -> bool {
         let filters = || self.local.registry.filters(self.client.holder.connection);
         self.broker.limits().lookahead
-            && self.holds(Machine::assigns_ahead)
+            && self.holds(|it| it.has(Feature::Lookahead))
             && !filters().iter().any(TopicFilter::is_shared)
     }
 

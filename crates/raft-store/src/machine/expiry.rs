@@ -12,6 +12,7 @@ use session::{BodyRef, Delivery};
 
 use super::Machine;
 use crate::model::command::{Command, Effect, Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::paging::{COUNTED_AS_FREED, FREED_BODY, PagedQueue};
 
 /// The work of one round of a search, which blocks apply. A session costs one unit.
@@ -194,7 +195,7 @@ impl Machine {
     }
 
     fn free_expired(&mut self, client_id: &ClientId, from: u64) {
-        let freed: fn(BodyRef) -> BodyRef = if self.limits_exactly() {
+        let freed: fn(BodyRef) -> BodyRef = if self.has(Feature::ExactLimits) {
             |_| COUNTED_AS_FREED
         } else {
             |body| BodyRef {

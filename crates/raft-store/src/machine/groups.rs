@@ -9,6 +9,7 @@ use session::{Delivery, DropCause, Input, Resend};
 
 use super::Machine;
 use crate::model::command::{Effect, MoveShared, OutboxTarget, Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::paging::FREED_BODY;
 
 /// The client ID of a declared group's queue is this prefix, which clients cannot use, and its filter.
@@ -190,7 +191,7 @@ impl Machine {
     /// Drops the expired deliveries that a move has brought to the front of a queue. Freed ones start no
     /// search, so they might never be counted.
     fn drop_expired_after_move(&mut self, member: &ClientId, effects: &mut Vec<Effect>) {
-        if self.limits_exactly() {
+        if self.has(Feature::ExactLimits) {
             let mut outputs = Vec::new();
             let dropped = self.drop_expired(member, &mut outputs);
             self.budget.spend(dropped);
@@ -246,7 +247,7 @@ impl Machine {
         max: u64,
         effects: &mut Vec<Effect>,
     ) -> Vec<Delivery> {
-        let drops_freed = self.limits_exactly();
+        let drops_freed = self.has(Feature::ExactLimits);
         let Some(record) = self.sessions.get_mut(&order.client_id) else {
             return Vec::new();
         };

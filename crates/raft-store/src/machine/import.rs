@@ -9,6 +9,7 @@ use super::bodies::Referrers;
 use crate::model::command::{
     Connect, Disconnect, Effect, Ending, ImportSession, QueuedMessage, Refusal, Response, Subscribe,
 };
+use crate::model::feature::Feature;
 use crate::model::ids::{ConnectionId, Holder, Incarnation, NodeId};
 
 /// Placeholder holder during the import. No node has id 0, so no node executes its effects.
@@ -27,7 +28,10 @@ impl Machine {
         let client_id = import.client_id.clone();
         let queue = std::mem::take(&mut import.queue);
         let record = self.sessions.get(&client_id);
-        let is_expected = match import.position.filter(|_| self.continues_imports()) {
+        let is_expected = match import
+            .position
+            .filter(|_| self.has(Feature::ContinuedImports))
+        {
             Some(ImportSession::ANY_POSITION) => self.next_position(&client_id).is_some(),
             Some(position) => self.next_position(&client_id) == Some(position),
             None => record.is_none(),

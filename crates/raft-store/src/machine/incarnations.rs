@@ -11,6 +11,7 @@ use super::{Machine, NodeRecord};
 use crate::model::command::{
     CloseReason, Disconnect, Effect, Ending, Refusal, Response, Responses,
 };
+use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId};
 use crate::model::state::{StateKey, StateRecord};
 
@@ -56,7 +57,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Response {
         let is_replaced = replica.is_some_and(|replica| replica != self.replica_of(node));
-        if !self.members.may_serve(node) || (is_replaced && self.checks_replicas()) {
+        if !self.members.may_serve(node) || (is_replaced && self.has(Feature::ReplicaChecks)) {
             return Response::Refused(Refusal::OtherMembers);
         }
         // An entry may contain the same proposal twice; the second changes nothing.

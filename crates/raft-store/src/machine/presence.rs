@@ -10,6 +10,7 @@ use codec::{ClientId, Message, Timestamp, Utf8, Will};
 use super::Machine;
 use super::wills::KeptWill;
 use crate::model::command::Presence;
+use crate::model::feature::Feature;
 use crate::model::ids::Epoch;
 
 /// The publisher of all events. No client can have this ID.
@@ -51,7 +52,7 @@ impl KeptWill {
 impl Machine {
     /// Returns the epoch of a new connection, after storing its events.
     pub(super) fn open_epoch(&mut self, presence: Option<Box<Presence>>) -> Epoch {
-        let presence = presence.filter(|_| self.publishes_presence());
+        let presence = presence.filter(|_| self.has(Feature::Presence));
         if let (Some(presence), Ok(publisher)) = (presence, ClientId::new(PUBLISHER)) {
             let connected = self.keep_event(&publisher, presence.connected);
             self.will_due_now(connected);

@@ -11,6 +11,7 @@ use session::{
 use super::segments::Segments;
 use super::{Machine, SessionRecord};
 use crate::model::command::{Effect, OutboxTarget, Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::paging::{EndedQueue, FREED_BODY, PagedQueue, Paging};
 use crate::model::state::StateKey;
 
@@ -161,7 +162,7 @@ impl Machine {
         inputs: impl IntoIterator<Item = Input>,
         outputs: &mut Vec<Output>,
     ) -> bool {
-        let (now, is_exact) = (self.time, self.limits_exactly());
+        let (now, is_exact) = (self.time, self.has(Feature::ExactLimits));
         let exact_limits = self.queue_limits().filter(|_| is_exact);
         let Some(record) = self.sessions.get_mut(client_id) else {
             return false;

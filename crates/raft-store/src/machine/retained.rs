@@ -17,6 +17,7 @@ use super::retained_store::RetainedLookup;
 use crate::model::command::{
     DeliverRetained, Effect, Refusal, Response, RetainedCopy, SetRetained,
 };
+use crate::model::feature::Feature;
 use crate::model::state::StateKey;
 
 /// Maximum number of expired messages that one entry removes, to bound its work.
@@ -116,7 +117,7 @@ impl Machine {
     /// Returns whether a live copy of a retained message can be tracked, or needs no tracking.
     pub(super) fn can_track(&self, client_id: &ClientId, topic: &TopicName) -> bool {
         let read = self.reads.get(client_id);
-        self.evicts_tracked_topics() || read.is_none_or(|read| read.can_track(topic))
+        self.has(Feature::TrackedTopicEviction) || read.is_none_or(|read| read.can_track(topic))
     }
 
     /// Records that the session received a live copy, so that only newer versions of the topic may
@@ -127,7 +128,7 @@ impl Machine {
         topic: &TopicName,
         version: u64,
     ) {
-        let evicts = self.evicts_tracked_topics();
+        let evicts = self.has(Feature::TrackedTopicEviction);
         if let Some(read) = self.reads.get_mut(client_id) {
             if evicts && !read.can_track(topic) {
                 read.evict_older_half();

@@ -8,6 +8,7 @@ use super::presence::{NODE_DOWN, TAKEOVER};
 use super::routes::Change;
 use super::{Machine, SessionRecord};
 use crate::model::command::{CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder};
 use crate::model::paging::{EndedQueue, PagedQueue};
 use crate::model::state::{StateKey, Widening};
@@ -49,7 +50,9 @@ impl Machine {
         if self.belongs_to_another(connect) {
             return Some(Refusal::NotOwner);
         }
-        let known = connect.newest_known.filter(|_| self.refuses_overtaken())?;
+        let known = connect
+            .newest_known
+            .filter(|_| self.has(Feature::OvertakenConnects))?;
         let record = self.sessions.get(&connect.client_id)?;
         (record.epoch > known).then_some(Refusal::StaleEpoch)
     }
@@ -138,7 +141,7 @@ impl Machine {
         };
         let deadline = record.session.as_ref().and_then(|s| s.next_deadline());
         let is_over = record.formers.is_empty() && deadline.is_some_and(|at| at <= self.time);
-        let is_adoptable = record.owner.is_none() && self.adopts_anonymous_sessions();
+        let is_adoptable = record.owner.is_none() && self.has(Feature::AnonymousAdoption);
         record.owner != connect.owner && !is_over && !is_adoptable
     }
 

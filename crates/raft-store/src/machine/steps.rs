@@ -3,6 +3,7 @@
 
 use super::Machine;
 use crate::model::command::{Effect, Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::paging::{Layout, Paging};
 use crate::model::state::{StateKey, StateRecord};
 
@@ -100,7 +101,7 @@ impl Machine {
 
     /// Sets the layout. The first one starts the migration of existing queues.
     pub(super) fn set_layout(&mut self, layout: Layout) -> Response {
-        if !self.supports_layout() {
+        if !self.has(Feature::Layout) {
             return Response::Refused(Refusal::Malformed);
         }
         if let Some(paging) = &mut self.paging {

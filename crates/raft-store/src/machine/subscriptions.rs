@@ -7,6 +7,7 @@ use session::{Input, Output, Session, Subscription};
 use super::Machine;
 use super::routes::Change;
 use crate::model::command::{Effect, Refusal, Response, Subscribe};
+use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
 
@@ -38,7 +39,7 @@ impl Machine {
             let qos = subscription.options.qos;
             let replaced = self.granted(client_id, &filter);
             if reads_retained
-                && self.keeps_rests()
+                && self.has(Feature::RetainedRests)
                 && is_read(&filter, &subscription, replaced.is_some())
             {
                 unread.push(filter.clone());

@@ -25,6 +25,7 @@ use session::will::{SessionEnd, due_at};
 use super::Machine;
 use super::presence::{self, PresenceEvent};
 use crate::model::command::{Effect, Ending, PublishWill, Response};
+use crate::model::feature::Feature;
 use crate::model::ids::Epoch;
 use crate::model::state::{StateKey, StateRecord};
 
@@ -274,7 +275,7 @@ impl Machine {
                 message: will.message.detached(),
                 delay_interval_s: will.delay_interval_s,
             },
-            author: author.filter(|_| self.keeps_will_authors()),
+            author: author.filter(|_| self.has(Feature::WillAuthors)),
             seen,
             due: None,
         };

@@ -4,6 +4,7 @@ use codec::ClientId;
 
 use super::{Machine, SessionRecord};
 use crate::model::command::{Effect, Refusal, Response, SetWindow};
+use crate::model::feature::Feature;
 
 impl SessionRecord {
     /// Returns the window that the client last connected with.
@@ -23,7 +24,7 @@ impl Machine {
         if self.current_session(client_id, set.epoch).is_none() {
             return Response::Refused(Refusal::StaleEpoch);
         }
-        let (mut outputs, assigns_ahead) = (Vec::new(), self.assigns_ahead());
+        let (mut outputs, assigns_ahead) = (Vec::new(), self.has(Feature::Lookahead));
         if let Some(record) = self.sessions.get_mut(client_id) {
             if assigns_ahead {
                 record.widening.own_window = record.own_window();
@@ -44,7 +45,7 @@ impl Machine {
         let record = self
             .sessions
             .get(client_id)
-            .filter(|_| self.assigns_ahead());
+            .filter(|_| self.has(Feature::Lookahead));
         let beyond =
             record.and_then(|it| Some(it.session.as_ref()?.in_flight_beyond(it.own_window())));
         beyond

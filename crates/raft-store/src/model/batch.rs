@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use codec::Timestamp;
 
+use crate::model::feature::Feature;
 use crate::model::ids::{Incarnation, NodeId, ShardId};
 
 /// The numbered FIFO stream of batches that an entry belongs to (DESIGN section 5).
@@ -48,5 +49,9 @@ pub(crate) fn weight(commands: usize, bytes: usize) -> usize {
 /// Returns the most batches that a numbered stream may have in flight at a cluster version. A shard
 /// keeps the responses to that many.
 pub(crate) const fn batches_in_flight_max(cluster_version: u32) -> usize {
-    if cluster_version >= 7 { 8 } else { 1 }
+    if Feature::Pipelining.is_in(cluster_version) {
+        8
+    } else {
+        1
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codec::{ClientId, PacketId, Timestamp, TopicFilter, TopicName};
 use raft_store::model::command::SetWindow;
-use raft_store::{BodyLookup, Command, Effect, Epoch, Holder, Machine, Response};
+use raft_store::{BodyLookup, Command, Effect, Epoch, Feature, Holder, Machine, Response};
 use session::sender::{
     Acknowledgement, Bounds, Extent, Facts, Input, Output, Sender, Transmission, Withholding,
 };
@@ -85,11 +85,11 @@ impl Facts for Surroundings<'_> {
     }
 
     fn may_widen(&self) -> bool {
-        self.replica.sets_windows()
+        self.replica.has(Feature::Windows)
     }
 
     fn may_look_ahead(&self) -> bool {
-        self.replica.assigns_ahead()
+        self.replica.has(Feature::Lookahead)
     }
 
     fn may_receive(&self, topic: &TopicName) -> bool {

@@ -11,10 +11,11 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use raft_store::Feature;
 use serde::Deserialize;
 
 use super::{PATH, all_users, described, find, is_earlier_release, merge_warnings, path};
-use crate::access::secrets::{CLUSTER_VERSION, GeneratedSecret};
+use crate::access::secrets::GeneratedSecret;
 use crate::access::users::ClusterUser;
 use crate::api::cluster::ClusterVersion;
 use crate::api::users::{NewUser, NewUsers, UserChange, UserChanged, UserPage, UsersAdded};
@@ -144,7 +145,7 @@ fn check_version(api: &Api) -> Result<(), CliError> {
     loop {
         let report: VersionReport = api.get("/api/v1/cluster")?;
         let active = report.version.active;
-        if active >= CLUSTER_VERSION {
+        if Feature::GeneratedSecrets.is_in(active) {
             return Ok(());
         }
         if started.elapsed() >= VERSION_TIMEOUT {
