@@ -12,7 +12,6 @@
 mod client;
 mod echoes;
 mod error;
-mod evidence;
 mod forwarder;
 mod legs;
 mod local_session;

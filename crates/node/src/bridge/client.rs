@@ -255,7 +255,7 @@ impl Link {
             retains: connack.retain_available.unwrap_or(true),
             packet_bytes_max: packet_bytes_max.and_then(|max| usize::try_from(max.get()).ok()),
             rate_max: None,
-            give_up_after: None,
+            drops_unclear: false,
         }
     }
 }

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use codec::{
     Ack, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicName, encoded_len,
@@ -53,8 +53,8 @@ pub(super) struct TargetLimits {
     pub(super) packet_bytes_max: Option<usize>,
     /// The most messages per second, if that is limited.
     pub(super) rate_max: Option<NonZeroU32>,
-    /// How long it may refuse a message for an unclear reason, if that is limited.
-    pub(super) give_up_after: Option<Duration>,
+    /// Whether a message that it refuses for an unclear reason is dropped.
+    pub(super) drops_unclear: bool,
 }
 
 /// A packet for one of the two brokers, or an event. Topics are those at the target, if there is one.
@@ -104,7 +104,8 @@ impl Forwarder {
             mappings,
             marks,
             target,
-            queue: Queue::new(target.window, target.rate_max).giving_up_after(target.give_up_after),
+            queue: Queue::new(target.window, target.rate_max)
+                .dropping_unclear(target.drops_unclear),
             terminated: BTreeSet::new(),
             downgraded: BTreeSet::new(),
             forwarded: 0,

@@ -4,7 +4,8 @@
 //! A refusal pauses all messages, since it usually means an overload, and the oldest then probes the
 //! target. A message that is refused repeatedly is *set aside*: it has a timer of its own, and stops only
 //! the later messages on its topic. A retained one stops none, because the target may lack only the
-//! room to retain it.
+//! room to retain it. Nor does one that is refused for an unclear reason for long, because the target may
+//! never accept it. No pattern of refusals proves that, so only the reason code drops a message.
 //!
 //! Invariants:
 //! - The unacknowledged messages at the target never exceed its window.
@@ -16,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, ReasonCode, TopicName};
 
-use super::evidence::{Evidence, Refusal};
 use super::poison::{Sent, Suspicion};
 use super::retry::{self, Prospect};
 
@@ -25,8 +25,8 @@ const WAITING_MAX: usize = 1_000;
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// A message is set aside at this many refusals.
 const REFUSALS_ASIDE: u32 = 3;
-/// From this many refusals for an unclear reason, each lets a later message on the topic test the target.
-const REFUSALS_TESTED: u32 = 6;
+/// From this many refusals, one for an unclear reason lets the later messages on the topic pass.
+const REFUSALS_PASSED: u32 = 6;
 /// How far the pace may be made up after a late timer.
 const PACE_SLACK: Duration = Duration::from_millis(10);
 
@@ -38,9 +38,8 @@ struct Entry {
     refusals: u32,
     /// When it is sent again, if it is set aside.
     due: Option<Instant>,
-    first_refused: Option<Instant>,
-    /// Whether one later message on its topic may test the target.
-    lets_one_pass: bool,
+    /// Whether the later messages on its topic pass it.
+    is_passed: bool,
     /// Whether it is retained, and a later retained message has its topic.
     is_superseded: bool,
     /// The acknowledgements of such messages. A new connection must repeat them after this one.
@@ -75,7 +74,8 @@ pub(super) struct Queue {
     paused_until: Option<Instant>,
     paced_until: Option<Instant>,
     last_number: u64,
-    evidence: Evidence,
+    /// Whether an unclear reason counts as a permanent one.
+    drops_unclear: bool,
     /// Whether a retained message was set aside, and no refused one has been retained since.
     lacks_room: bool,
     pub(super) suspicion: Suspicion,
@@ -87,7 +87,7 @@ impl Entry {
     }
 
     fn stops_topic(&self) -> bool {
-        self.refusals >= REFUSALS_ASIDE && !self.publish.retain && !self.lets_one_pass
+        self.refusals >= REFUSALS_ASIDE && !self.publish.retain && !self.is_passed
     }
 
     /// Makes a refused message an ordinary one if its retained value is obsolete.
@@ -108,10 +108,12 @@ impl Queue {
         }
     }
 
-    /// Drops what the target has refused for an unclear reason for this long.
-    pub(super) fn giving_up_after(mut self, limit: Option<Duration>) -> Self {
-        self.evidence.give_up_after = limit;
-        self
+    /// Sets whether a message is dropped if the target refuses it for an unclear reason.
+    pub(super) fn dropping_unclear(self, drops_unclear: bool) -> Self {
+        Self {
+            drops_unclear,
+            ..self
+        }
     }
 
     fn entries(&self) -> impl Iterator<Item = &Entry> {
@@ -211,8 +213,7 @@ impl Queue {
             publish,
             refusals: 0,
             due: None,
-            first_refused: None,
-            lets_one_pass: false,
+            is_passed: false,
             is_superseded: false,
             withheld: Vec::new(),
         };
@@ -237,13 +238,6 @@ impl Queue {
             .get(index)
             .filter(|it| has_capacity || !needs_capacity(it))?;
         let entry = self.remove(index)?;
-        if entry.publish.packet_id.is_some() {
-            let passed = self
-                .waiting
-                .range_mut(..index)
-                .filter(|it| it.publish.topic == entry.publish.topic);
-            passed.for_each(|it| it.lets_one_pass = false);
-        }
         Some(self.send(entry, now))
     }
 
@@ -284,7 +278,6 @@ impl Queue {
             self.suspicion.on_unacknowledged();
             return entry.publish;
         };
-        entry.lets_one_pass = false;
         let publish = entry.publish.clone();
         self.in_flight.insert(packet_id);
         self.unanswered.push_back(entry);
@@ -322,17 +315,6 @@ impl Queue {
             return vec![ack];
         };
         self.lacks_room &= !(entry.publish.retain && entry.refusals > 0);
-        if let Some(topic) = &entry.publish.topic {
-            let retried = self.evidence.on_accepted(topic, entry.refusals > 0);
-            for other in self.waiting.iter_mut().take_while(|_| !retried.is_empty()) {
-                let is_retried = other
-                    .publish
-                    .topic
-                    .as_ref()
-                    .is_some_and(|it| retried.contains(it));
-                other.due = other.due.map(|due| if is_retried { now } else { due });
-            }
-        }
         self.settle(entry, Some(ack))
     }
 
@@ -368,22 +350,13 @@ impl Queue {
         let mut entry = self.answer(packet_id)?;
         let (topic, prospect) = (entry.publish.topic.clone()?, Prospect::of(code));
         entry.refusals = entry.refusals.saturating_add(1);
-        let is_first = entry.first_refused.is_none();
-        let first = *entry.first_refused.get_or_insert(now);
-        let refusal = Refusal {
-            number: entry.number,
-            first,
-            is_first,
-        };
-        let is_hopeless =
-            prospect == Prospect::Unclear && self.evidence.on_refused(&topic, refusal, now);
-        if prospect == Prospect::Permanent || is_hopeless {
-            self.evidence.on_dropped(&topic, entry.number);
+        if prospect == Prospect::Permanent || (prospect == Prospect::Unclear && self.drops_unclear)
+        {
             return Some(Refused::Dropped(topic, self.settle(entry, None)));
         }
         // The target has forgotten the message, so the next attempt is no duplicate.
         entry.publish.dup = false;
-        entry.lets_one_pass = prospect == Prospect::Unclear && entry.refusals >= REFUSALS_TESTED;
+        entry.is_passed = prospect == Prospect::Unclear && entry.refusals >= REFUSALS_PASSED;
         let is_expected =
             self.lacks_room && entry.publish.retain && entry.refusals < REFUSALS_ASIDE;
         if is_expected {

@@ -100,7 +100,7 @@ impl Remote {
             retains: reported.retains && bridge.retain_available,
             packet_bytes_max: sizes.into_iter().flatten().min(),
             rate_max: bridge.max_rate,
-            give_up_after: bridge.give_up_after,
+            drops_unclear: !bridge.retry_unclear_refusals,
             ..reported
         }
     }

@@ -55,9 +55,9 @@ pub(crate) struct BridgeConfig {
     /// `response_timeout`, 1s..1h: how long the remote broker may ignore a request that it has read.
     /// Default 15s.
     pub(crate) response_timeout: Duration,
-    /// `give_up_after`, up to 7d: how long the remote broker may refuse a message with an unclear code.
-    /// Default 0, which is `None`.
-    pub(crate) give_up_after: Option<Duration>,
+    /// `retry_unclear_refusals`. Default true. If false, a message that the remote broker refuses with a
+    /// code such as 0x80 or 0x83 is dropped.
+    pub(crate) retry_unclear_refusals: bool,
 }
 
 impl BridgeConfig {
@@ -173,11 +173,7 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
     let second = Duration::from_secs(1);
     let response_timeout =
         section.duration("response_timeout", 15 * second, second..=3_600 * second);
-    let give_up_after = section.duration(
-        "give_up_after",
-        Duration::ZERO,
-        Duration::ZERO..=604_800 * second,
-    );
+    let retry_unclear_refusals = section.boolean("retry_unclear_refusals", true);
     section.finish();
     if client_id.is_some() && exact_client_id.is_some() {
         let keys = ["client_id", "exact_client_id"].map(|key| format!("bridge.{index}.{key}"));
@@ -200,7 +196,7 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
         retain_available,
         max_rate,
         response_timeout,
-        give_up_after: Some(give_up_after).filter(|it| !it.is_zero()),
+        retry_unclear_refusals,
         name,
         url,
         topics,

@@ -44,7 +44,7 @@ fn forwarder(window: usize) -> Forwarder {
         retains: true,
         packet_bytes_max: None,
         rate_max: None,
-        give_up_after: None,
+        drops_unclear: false,
     };
     Forwarder::new(vec![mapping], marks, target)
 }

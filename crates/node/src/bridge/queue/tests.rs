@@ -157,88 +157,40 @@ fn a_target_without_room_gets_all_but_the_newest_retained_value_until_it_has_roo
 }
 
 #[test]
-fn only_a_permanent_or_a_singled_out_message_is_dropped() {
-    for (code, dropped) in [
-        (ReasonCode::NotAuthorized, vec![1]),
-        (ReasonCode::ImplementationSpecificError, vec![1]),
-        (ReasonCode::QuotaExceeded, vec![]),
+fn only_the_reason_code_drops_a_message_and_only_a_quota_stops_its_topic() {
+    for (code, drops_unclear, dropped, accepted) in [
+        (ReasonCode::NotAuthorized, false, vec![1], 49),
+        (ReasonCode::ImplementationSpecificError, false, vec![], 49),
+        (ReasonCode::ImplementationSpecificError, true, vec![1], 49),
+        (ReasonCode::QuotaExceeded, true, vec![], WINDOW - 1),
     ] {
-        let outcome = run(queue(), &[("t", false); 50], 20_000, |_, message| {
-            (message.packet_id.unwrap().get() == 1).then_some(code)
-        });
-        assert_eq!(outcome.dropped, dropped, "{code:?}");
-        assert!(dropped.is_empty() || outcome.order() == Vec::from_iter(2..=50));
-    }
-}
-
-#[test]
-fn a_topic_that_is_always_refused_for_an_unclear_reason_is_dropped_after_one_minute() {
-    let messages = [("bad", false), ("worse", false), ("good", false)].repeat(200);
-    let outcome = run(queue(), &messages, 10_000, |_, message| {
-        (message.packet_id.unwrap().get() % 3 != 0)
-            .then_some(ReasonCode::ImplementationSpecificError)
-    });
-    assert_eq!((outcome.accepted.len(), outcome.dropped.len()), (200, 400));
-}
-
-#[test]
-fn the_evidence_against_one_message_drops_no_later_one() {
-    let messages = [
-        vec![("t", false)],
-        vec![("other", false); 400],
-        vec![("t", false); 50],
-    ]
-    .concat();
-    // The outage begins before the first message is dropped, or after, and lasts three minutes.
-    for rate in [100, 4] {
-        let mut outage_from = None;
         let outcome = run(
-            Queue::new(WINDOW, NonZeroU32::new(rate)),
-            &messages,
-            60_000,
-            |step, message| {
-                let id = message.packet_id.unwrap().get();
-                let is_down = id > 401 && step < *outage_from.get_or_insert(step) + 18_000;
-                (id == 1 || is_down).then_some(ReasonCode::UnspecifiedError)
-            },
+            queue().dropping_unclear(drops_unclear),
+            &[("t", false); 50],
+            20_000,
+            |_, message| (message.packet_id.unwrap().get() == 1).then_some(code),
         );
+        assert_eq!(outcome.dropped, dropped, "{code:?}");
         assert_eq!(
-            (outcome.dropped, outcome.accepted.len()),
-            (vec![1], 450),
-            "{rate}"
+            outcome.order(),
+            Vec::from_iter((2..).take(accepted)),
+            "{code:?}"
         );
     }
 }
 
 #[test]
-fn only_the_time_limit_drops_messages_of_which_the_target_accepts_none() {
-    let names = Vec::from_iter((0..10).map(|number| number.to_string()));
-    let messages = Vec::from_iter(
-        names
-            .iter()
-            .cycle()
-            .take(500)
-            .map(|it| (it.as_str(), false)),
+fn dropping_at_an_unclear_reason_never_pauses() {
+    let messages = [("bad", false), ("good", false)].repeat(200);
+    let outcome = run(
+        queue().dropping_unclear(true),
+        &messages,
+        20,
+        |_, message| {
+            (message.packet_id.unwrap().get() % 2 == 1).then_some(ReasonCode::UnspecifiedError)
+        },
     );
-    for (limit, steps, dropped) in [
-        (None, 30_000, 0),
-        (Some(10), 999, 0),
-        (Some(10), 6_000, 500),
-    ] {
-        let queue = queue().giving_up_after(limit.map(Duration::from_secs));
-        let outcome = run(queue, &messages, steps, |_, _| {
-            Some(ReasonCode::ImplementationSpecificError)
-        });
-        assert_eq!(outcome.dropped.len(), dropped, "{limit:?}");
-    }
-    let queue = queue().giving_up_after(Some(Duration::from_secs(10)));
-    assert!(
-        run(queue, &messages, 6_000, |_, _| Some(
-            ReasonCode::QuotaExceeded
-        ))
-        .dropped
-        .is_empty()
-    );
+    assert_eq!((outcome.accepted.len(), outcome.dropped.len()), (200, 200));
 }
 
 #[test]
@@ -250,6 +202,8 @@ fn a_quota_with_an_unclear_code_drops_nothing() {
         (2, 50, 2_000),
         (4, 10, 6_000),
         (1, 5, 700),
+        (2, 1, 500),
+        (3, 1, 50),
     ] {
         let messages = Vec::from_iter(
             names
