@@ -10,6 +10,7 @@
 //! Invariants:
 //! - The unacknowledged messages at the target never exceed its window.
 //! - A repeated message never replaces a newer retained value.
+//! - A refused message delays the acknowledgement of at most one accepted message.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU32;
@@ -42,8 +43,9 @@ struct Entry {
     is_passed: bool,
     /// Whether it is retained, and a later retained message has its topic.
     is_superseded: bool,
-    /// The acknowledgements of such messages. A new connection must repeat them after this one.
-    withheld: Vec<Packet>,
+    /// The number and acknowledgement of the newest such message that the target has accepted. A new
+    /// connection must repeat it after this one.
+    withheld: Option<(u64, Packet)>,
 }
 
 /// The result of a refusal.
@@ -215,7 +217,7 @@ impl Queue {
             due: None,
             is_passed: false,
             is_superseded: false,
-            withheld: Vec::new(),
+            withheld: None,
         };
         if bypasses {
             return Some(self.send(entry, now));
@@ -269,7 +271,7 @@ impl Queue {
         Some(self.send(entry, now))
     }
 
-    fn send(&mut self, mut entry: Entry, now: Instant) -> Publish {
+    fn send(&mut self, entry: Entry, now: Instant) -> Publish {
         if let Some(pace) = self.pace {
             let earliest = now.checked_sub(PACE_SLACK).unwrap_or(now);
             self.paced_until = Some(self.paced_until.map_or(now, |at| at.max(earliest)) + pace);
@@ -318,25 +320,21 @@ impl Queue {
         self.settle(entry, Some(ack))
     }
 
-    fn settle(&mut self, mut entry: Entry, ack: Option<Packet>) -> Vec<Packet> {
-        let mut acks = Vec::from_iter(ack);
-        acks.append(&mut entry.withheld);
-        if !entry.publish.retain && !entry.is_superseded {
-            return acks;
-        }
+    fn settle(&mut self, entry: Entry, ack: Option<Packet>) -> Vec<Packet> {
+        let is_value = entry.publish.retain || entry.is_superseded;
         let is_older = |it: &&mut Entry| {
             it.number < entry.number && it.is_superseded && it.publish.topic == entry.publish.topic
         };
-        if let Some(older) = self
-            .unanswered
-            .iter_mut()
-            .chain(&mut self.waiting)
-            .filter(is_older)
-            .max_by_key(|it| it.number)
-        {
-            older.withheld.append(&mut acks);
+        let unsettled = self.unanswered.iter_mut().chain(&mut self.waiting);
+        let older = is_value.then(|| unsettled.filter(is_older).max_by_key(|it| it.number));
+        let mut acks = Vec::from_iter(ack.map(|ack| (entry.number, ack)));
+        acks.extend(entry.withheld);
+        if let Some(older) = older.flatten() {
+            acks.extend(older.withheld.take());
+            acks.sort_by_key(|(number, _)| *number);
+            older.withheld = acks.pop();
         }
-        acks
+        acks.into_iter().map(|(_, ack)| ack).collect()
     }
 
     /// Records that the target has refused a message. Returns `None` if it was not sent.

@@ -60,18 +60,20 @@ fn run(
                 queue.on_completed(id);
                 queue.on_accepted(id, Packet::Puback(Ack::success(id)), now)
             };
-            for ack in acks {
-                let Packet::Puback(ack) = ack else {
-                    panic!("{ack:?}")
-                };
-                // After a reconnect, the source would repeat an older value but not this one.
-                let value =
-                    |id: PacketId| Some(messages[usize::from(id.get()) - 1]).filter(|it| it.1);
-                let mut unsettled = queue.entries().filter_map(|it| it.publish.packet_id);
-                assert!(!unsettled.any(|it| it < ack.packet_id
-                    && value(it).is_some()
-                    && value(it) == value(ack.packet_id)));
-                outcome.acknowledged.push(ack.packet_id.get());
+            outcome
+                .acknowledged
+                .extend(acks.iter().map(|ack| match ack {
+                    Packet::Puback(ack) => ack.packet_id.get(),
+                    _ => panic!("{ack:?}"),
+                }));
+            // After a reconnect, the source repeats an unsettled value, and must end on the newest one.
+            let value = |id: u16| Some(messages[usize::from(id) - 1]).filter(|it| it.1);
+            let unsettled = queue.entries().filter_map(|it| it.publish.packet_id);
+            let is_value = |it: &u16| value(*it).is_some() && value(*it) == value(id.get());
+            let oldest = unsettled.map(PacketId::get).filter(is_value).min();
+            let newest = outcome.order().into_iter().filter(is_value).max();
+            if let Some((_, newest)) = oldest.zip(newest).filter(|(old, new)| old < new) {
+                assert!(!outcome.acknowledged.contains(&newest));
             }
         }
         if queue.is_empty() {
@@ -143,6 +145,16 @@ fn a_message_that_is_set_aside_stops_only_its_own_topic() {
     });
     assert_eq!(outcome.order()[30..], [33, 1, 32]);
     assert!(outcome.accepted[30].0 < 200);
+}
+
+#[test]
+fn a_value_that_is_always_refused_delays_only_the_acknowledgement_of_the_newest() {
+    let mut outcome = run(queue(), &[("t", true); 200], 20_000, |_, message| {
+        (message.packet_id.unwrap().get() == 1).then_some(ReasonCode::ImplementationSpecificError)
+    });
+    assert_eq!(outcome.order(), Vec::from_iter(2..=200));
+    outcome.acknowledged.sort_unstable();
+    assert_eq!(outcome.acknowledged, Vec::from_iter(2..200));
 }
 
 #[test]
