@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use codec::Utf8;
-use raft_store::Feature;
-use raft_store::Settings;
+use raft_store::{Feature, Settings};
 use serde::{Deserialize, Serialize};
 
 use super::AdminState;

@@ -114,7 +114,7 @@ mod tests {
     fn only_the_credentials_of_a_url_do_not_select_its_keys() {
         let name = |url: &str| setting(&url.into());
         let plain = name("https://example.com/keys");
-        assert_eq!(name("https://ann:pencil@example.com/keys"), plain);
+        assert_eq!(name("https://x:pencil@example.com/keys"), plain);
         for other in [
             "http://example.com/keys",
             "https://example.com:444/keys",
