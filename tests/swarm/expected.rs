@@ -76,6 +76,10 @@ pub(crate) fn explain(
     ledger: &Ledger,
     violation: &Violation,
 ) -> Option<BTreeSet<&'static str>> {
+    // The nodes inherit this variable, which starts those queues.
+    if std::env::var_os("HOLDFAST_TEST_GROUP_QUEUES").is_some() {
+        return None;
+    }
     match violation.rule {
         Rule::Lost => {
             let books = Books::of(workload, ledger, violation.recipients[0]);

@@ -18,7 +18,6 @@ pub(crate) mod rules;
 pub(crate) mod scram;
 pub(crate) mod scram_file;
 pub(crate) mod secrets;
-pub(crate) mod suspended;
 pub(crate) mod sys_topics;
 pub(crate) mod throttle;
 pub(crate) mod users;

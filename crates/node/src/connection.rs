@@ -27,6 +27,7 @@ mod intake;
 mod keep_alive;
 mod lifecycle;
 mod login;
+mod membership;
 pub(crate) mod negotiated;
 mod order;
 mod output;
@@ -64,6 +65,7 @@ use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::inbox::Inbox;
 use crate::connection::lifecycle::Requests;
+use crate::connection::membership::Membership;
 use crate::connection::pending::{ParkedPublishes, PendingPublishes};
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
@@ -110,6 +112,8 @@ pub(crate) struct Connection {
     retained: RetainedReads,
     /// Shared subscription messages that the session has not yet settled.
     unsettled_shared: UnsettledShared,
+    /// The loans of shared subscriptions.
+    membership: Option<Box<Membership>>,
     requests: Requests,
     aliases: Aliases,
     /// The connection's progress in a node drain.
@@ -157,6 +161,7 @@ impl Connection {
             subscriptions: PendingSubscriptions::default(),
             retained: RetainedReads::default(),
             unsettled_shared: UnsettledShared::new(),
+            membership: None,
             requests: Requests::default(),
             drain_state: DrainState::No,
             tally: Tally::default(),
@@ -235,6 +240,7 @@ impl Connection {
             self.acknowledge_unsubscribes();
             self.acknowledge_publishes();
         }
+        self.settle_membership();
         self.settle();
         Ok(held)
     }

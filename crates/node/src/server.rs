@@ -39,7 +39,7 @@ use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
 use crate::cluster::epochs::{Epochs, record_epochs};
-use crate::cluster::groups::{Groups, mover, stalls};
+use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::heartbeat;
 use crate::cluster::histories::{self, Histories};
@@ -333,14 +333,13 @@ impl Server {
             }
         }
         for shard in shards() {
-            self.tasks.spawn(mover::run(Arc::clone(broker), shard));
             self.tasks
                 .spawn(wills::publish_due(Arc::clone(broker), shard));
             self.tasks.spawn(steps::run(Arc::clone(broker), shard));
             self.tasks
                 .spawn(message_expiry::run(Arc::clone(broker), shard));
         }
-        self.tasks.spawn(stalls::watch(Arc::clone(broker)));
+        groups::spawn(broker, &mut self.tasks);
         self.tasks.spawn(outbox::report_taken(Arc::clone(broker)));
         self.tasks.spawn(outbox::watch_bound(Arc::clone(broker)));
     }

@@ -229,6 +229,7 @@ pub(crate) fn taken(client_id: &str, acknowledgement: Acknowledgement) {
         // A QoS 2 delivery ends with PUBCOMP, unless PUBREC reports an error.
         Acknowledgement::Pubrec(id, code) if code.is_error() => (id, "PUBREC with an error"),
         Acknowledgement::Pubrec(..) => return,
+        Acknowledgement::Decline { packet_id, .. } => (packet_id, "returned to its group"),
     };
     recorder().end(Direction::ToClient, client_id, packet_id, || {
         detail.to_owned()

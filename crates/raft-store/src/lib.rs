@@ -86,10 +86,11 @@ pub mod proto {
 }
 
 pub use machine::{
-    Applied, BodyLookup, DueSession, DueWill, ExpiryScan, FormerWill, GroupView, LaterReplica,
-    Machine, MemberView, OutboxMarks, Outline, PendingWork, PresenceEvent, QueueExtent, ReadError,
-    RetainedLookup, RetainedPage, SessionTally, SessionView, SharedItem, StateError, StoredSession,
-    SubscriberView, Tables, VisitRow, WillOrigin, group_queue_id, is_group_queue,
+    Applied, BodyLookup, DeadJob, DueSession, DueWill, ExpiryScan, FormerWill, GroupView,
+    LaterReplica, LentGroup, LentMember, Machine, MemberView, OutboxMarks, Outline, PendingWork,
+    PresenceEvent, QueueExtent, ReadError, RetainedLookup, RetainedPage, SessionTally, SessionView,
+    SharedItem, StateError, StoredSession, SubscriberView, Tables, VisitRow, WillOrigin,
+    group_of_queue, group_queue_id, is_group_queue,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{
@@ -100,6 +101,7 @@ pub use model::command::{
 pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
 pub use model::feature::Feature;
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
+pub use model::lending::{Declaration, GroupCommand, Joiner, SentLoan};
 pub use model::member_table::{Member, MemberTable};
 pub use model::membership::{Members, Progress};
 pub use model::paging::{Layout, QueueLimits};

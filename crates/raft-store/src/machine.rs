@@ -21,10 +21,12 @@
 //! | `epoch_times` | when the recent connections were opened |
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
 //! | `publish`, `shared` | delivery and acknowledgements; member selection for shared subscriptions |
+//! | `lending` | shared subscriptions as queues that lend their messages |
 //! | `queues`, `segments` | paged queues; their cached segments |
 //! | `queue_limits`, `expiry` | the limits of all queues; freeing their expired messages |
 //! | `steps`, `fan_out` | the work budget, and work that takes several entries |
 //! | `handover`, `outbox` | exactly-once forwarding of QoS 2 messages and wills |
+//! | `unplaced` | shared messages that have lost their target |
 //! | `order` | QoS 2 order across a change between persistent and transient sessions |
 //! | `wills`, `presence` | storing, scheduling and publishing wills; presence events, stored as wills |
 //! | `retained`, `retained_store` | versioned retained messages; their index and cache |
@@ -67,6 +69,7 @@ mod growth;
 mod handover;
 mod import;
 mod incarnations;
+mod lending;
 mod load;
 mod members;
 mod order;
@@ -90,6 +93,7 @@ mod storage;
 mod subscriptions;
 mod tables;
 mod tally;
+mod unplaced;
 mod version;
 mod view;
 mod wills;
@@ -102,7 +106,10 @@ pub use applied::Applied;
 pub use bodies::BodyLookup;
 pub use catch_up::Outline;
 pub use expiry::ExpiryScan;
-pub use groups::{GroupView, MemberView, SharedItem, group_queue_id, is_group_queue};
+pub use groups::{
+    GroupView, MemberView, SharedItem, group_of_queue, group_queue_id, is_group_queue,
+};
+pub use lending::{DeadJob, LentGroup, LentMember};
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
@@ -119,6 +126,7 @@ use bodies::Bodies;
 use epoch_times::EpochTimes;
 use fan_out::FanOuts;
 use handover::TakenFrom;
+use lending::Lending;
 use outbox::Outbox;
 use retained_read::RetainedRead;
 use retained_store::RetainedMessages;
@@ -154,6 +162,7 @@ pub struct Machine {
     /// Unshared subscriptions. Derived from `sessions`.
     router: SubscriptionIndex<ClientId>,
     shared: SharedMembers,
+    lending: Lending,
     bodies: Bodies,
     /// `None` until the log sets a layout.
     paging: Option<Paging>,
@@ -256,6 +265,7 @@ impl Machine {
             sessions: BTreeMap::new(),
             router: SubscriptionIndex::default(),
             shared: SharedMembers::default(),
+            lending: Lending::default(),
             bodies: Bodies::starting_at(1),
             paging: None,
             segments: Segments::default(),
@@ -331,13 +341,7 @@ impl Machine {
             || self.wills.has_due()
             || self.bodies.has_expiring()
             || self.retained.has_expiring()
-    }
-
-    /// Returns the newest known incarnation of each node, and whether it was declared down.
-    pub fn incarnations(&self) -> impl Iterator<Item = (NodeId, Incarnation, bool)> + '_ {
-        self.nodes
-            .iter()
-            .map(|(node, record)| (*node, record.incarnation, record.down))
+            || self.lending_deadline().is_some()
     }
 
     /// Decides whether a batch is new, a duplicate, or from an incarnation that has ended.
@@ -382,6 +386,7 @@ impl Machine {
                     Ok(command) => self.apply_command(index, command, effects),
                     Err(_) => Response::Refused(Refusal::Malformed),
                 };
+                self.lend(effects);
                 effects_after.push(effects.len());
                 response
             })
@@ -413,6 +418,7 @@ impl Machine {
             // `admit` has already done the work.
             Command::Hello => Response::Done,
             Command::Compare => self.compare(),
+            Command::Group(command) => self.apply_group_command(*command, effects),
             Command::Barrier => self.barrier(),
             Command::NodeUp { node, replica } => self.node_up(node, replica, effects),
             Command::NodeDown { node, incarnation } => {

@@ -5,6 +5,7 @@ pub mod command;
 pub mod encoding;
 pub mod feature;
 pub mod ids;
+pub mod lending;
 pub mod member_table;
 pub mod membership;
 pub mod paging;

@@ -21,9 +21,11 @@ mod lender;
 mod lending;
 mod members;
 mod protocol;
+mod queries;
 mod rows;
+pub mod suspended;
 
 pub use borrower::{Borrower, BorrowerState};
 pub use lender::{Extent, Input, Lender, Loss, Output, Queues};
-pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status};
+pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status, grants};
 pub use rows::{Death, Entry, Focus, GroupRow, Member, Phase, Policy, Row, RowError, Rows, Seat};

@@ -146,7 +146,21 @@ impl Sender {
             Input::Unsendable {
                 packet_id,
                 qos,
+                is_declined: true,
+                ..
+            } => {
+                let decline = Acknowledgement::Decline {
+                    packet_id,
+                    qos,
+                    keep_s: 0,
+                };
+                self.in_flight.record(decline, step.out);
+            }
+            Input::Unsendable {
+                packet_id,
+                qos,
                 transmission,
+                is_declined: false,
             } => self
                 .in_flight
                 .discard(packet_id, qos, transmission, step.out),
@@ -312,7 +326,7 @@ impl Sender {
         let (packet_id, qos) = match acknowledgement {
             Acknowledgement::Puback(id) => (id, Qos::AtLeastOnce),
             Acknowledgement::Pubrec(id, _) => (id, Qos::ExactlyOnce),
-            Acknowledgement::Pubcomp(_) => return,
+            Acknowledgement::Pubcomp(_) | Acknowledgement::Decline { .. } => return,
         };
         // A client may acknowledge what it received on an earlier connection before it is resent.
         let resumed = self.resumed;

@@ -153,6 +153,19 @@ impl Session {
         window.is_some_and(|window| self.inflight_len() < usize::from(window))
     }
 
+    /// Returns the number of deliveries that would be sent immediately, unless there is a backlog.
+    #[must_use]
+    pub fn free_window(&self) -> u16 {
+        let in_flight = u16::try_from(self.inflight_len()).unwrap_or(u16::MAX);
+        self.meta().window().unwrap_or(0).saturating_sub(in_flight)
+    }
+
+    /// Returns the delivery in flight with a packet ID, and its position. `None` after its PUBREC.
+    #[must_use]
+    pub fn unacknowledged(&self, packet_id: PacketId) -> Option<(u64, &Delivery)> {
+        self.outbound.unacknowledged(packet_id)
+    }
+
     /// Returns the positions of the QoS 1 deliveries in flight beyond the oldest `window`, ascending. A
     /// client with that window has probably not received them.
     pub fn in_flight_beyond(&self, window: u16) -> impl Iterator<Item = u64> {

@@ -38,7 +38,6 @@ fn step(world: &mut World, (kind, who, how): (u8, usize, usize), is_orderly: boo
                     // The second group is sticky.
                     key: u32::try_from(who % 3).ok().filter(|_| which == 1),
                     expires_in_ms: (how % 7 == 0).then_some(500),
-                    ..Spec::default()
                 };
                 world.publish(which, spec);
             }

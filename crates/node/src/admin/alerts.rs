@@ -75,6 +75,8 @@ pub(super) async fn list(
     alerts.extend(outages.map(|(node, detail)| warning(AlertName::BridgeDown, node, detail)));
     let stalled = super::groups::stalled(&nodes);
     alerts.extend(stalled.map(|(node, detail)| warning(AlertName::MemberStalled, node, detail)));
+    let failing = super::groups::failing_jobs(&cluster.broker).into_iter();
+    alerts.extend(failing.map(|detail| warning(AlertName::JobFailing, None, detail)));
     alerts.extend(queues::alerts(&cluster.broker).await);
     for (NodeId(node), status) in &nodes {
         match status {

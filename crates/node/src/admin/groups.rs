@@ -4,14 +4,17 @@
 //! offline one.
 
 use std::cmp::Reverse;
+use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
-use codec::{ClientId, Qos, SubscriptionOptions, TopicFilter};
+use codec::{ClientId, Qos, SubscriptionOptions, TopicFilter, TopicName};
 use raft_store::model::command::ImportSession;
-use raft_store::{Feature, SessionView, group_queue_id};
+use raft_store::{Declaration, Feature, GroupCommand, SessionView, ShardId, group_queue_id};
 use serde::{Deserialize, Serialize};
 use session::{SessionLimits, Subscription};
+use tokio::time::timeout;
 
 use super::problem::Problem;
 use super::query::{NodeStatus, Nodes, unreachable_nodes};
@@ -20,9 +23,14 @@ use super::response::{Reply, ok};
 use super::{AdminState, cursor, import};
 use crate::api::groups::{GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::cluster::broker::Broker;
-use crate::cluster::groups::backlog;
+use crate::cluster::groups::{backlog, start};
+use crate::cluster::proposal::propose;
 use crate::cluster::session_purge;
+use crate::delivery::incarnation::LocalIncarnation;
 
+/// The default of `max_deliveries`.
+const DELIVERIES_MAX: u32 = 20;
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBERS_LISTED_MAX: usize = 100;
 /// The number of stalled members that raise an alert of their own.
 const ALERTS_MAX: usize = 10;
@@ -58,7 +66,8 @@ pub(super) async fn list(
     let after: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let nodes = cluster.nodes().await;
     let mut groups = backlog::stored(&cluster.broker);
-    for reported in reported_members(&nodes) {
+    let is_lending = cluster.broker.dispatch.routes.is_lending();
+    for reported in reported_members(&nodes).filter(|_| !is_lending) {
         let group = backlog::entry(&mut groups, &reported.group);
         match group
             .members
@@ -142,6 +151,7 @@ pub(super) async fn declare(
             "max_messages and max_bytes must be at least 1",
         ));
     }
+    let dead_letters = dead_letters(&body, &filter, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     broker
         .require_version(Feature::QueueMaintenance, "declaring a group")
@@ -149,6 +159,36 @@ pub(super) async fn declare(
     if !broker.knows(&client_id) {
         import::admit(broker, &client_id)?;
     }
+    if has_queues(broker).await? {
+        let declaration = Declaration {
+            messages_max: body.max_messages.unwrap_or(u32::MAX),
+            bytes_max: body.max_bytes.unwrap_or(u64::MAX),
+            dead_letters,
+        };
+        propose(
+            &local,
+            ShardId::ZERO,
+            &GroupCommand::Declare(Arc::new(filter), Some(declaration)).into(),
+        )
+        .await?;
+        import::wait_until_visible(broker, &local, ShardId::ZERO).await?;
+        return ok(GroupChanged { declared: true });
+    }
+    if dead_letters.is_some() {
+        return Err(Problem::bad_request(
+            "dead_letter_topic is not supported: omit it",
+        ));
+    }
+    declare_by_import(broker, &local, (filter, client_id), &body).await
+}
+
+/// Declares a group while shard 0 does not have the queues.
+async fn declare_by_import(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    (filter, client_id): (TopicFilter, ClientId),
+    body: &NewGroup,
+) -> Reply<GroupChanged> {
     let options = SubscriptionOptions {
         retain_as_published: true,
         ..SubscriptionOptions::new(Qos::ExactlyOnce)
@@ -173,11 +213,11 @@ pub(super) async fn declare(
         position: None,
         client_id,
     };
-    while !import::store(broker, &local, session.clone()).await? {
+    while !import::store(broker, local, session.clone()).await? {
         session.position =
             Some(ImportSession::ANY_POSITION).filter(|_| broker.knows(&session.client_id));
     }
-    import::wait_until_visible(broker, &local, shard).await?;
+    import::wait_until_visible(broker, local, shard).await?;
     ok(GroupChanged { declared: true })
 }
 
@@ -190,10 +230,83 @@ pub(super) async fn remove(
     let (_, client_id) = parse(&params.filter, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     let absent = || Problem::not_found(format!("the group {:?} is not declared", params.filter));
-    let view = session(broker, &client_id).ok_or_else(absent)?;
+    has_queues(broker).await?;
+    let is_declared = |it: &SessionView| it.stored.is_some_and(|it| it.subscriptions > 0);
+    let view = session(broker, &client_id)
+        .filter(is_declared)
+        .ok_or_else(absent)?;
     let purged = session_purge::purge(broker, &local, &view).await;
     purged.map_err(|error| Problem::unavailable(error.to_string()))?;
     ok(GroupChanged { declared: false })
+}
+
+/// Returns the dead-letter topic of a declaration, and its limit on deliveries.
+fn dead_letters(
+    body: &NewGroup,
+    group: &TopicFilter,
+    broker: &Broker,
+) -> Result<Option<(TopicName, NonZeroU32)>, Problem> {
+    let Some(text) = &body.dead_letter_topic else {
+        return body.max_deliveries.map_or(Ok(None), |_| {
+            Err(Problem::bad_request(
+                "max_deliveries requires dead_letter_topic",
+            ))
+        });
+    };
+    let topic = TopicName::try_from(text.as_str()).ok();
+    let Some(topic) =
+        topic.filter(|_| broker.config.mqtt.accepts_topic(text) && !text.starts_with('$'))
+    else {
+        return Err(Problem::bad_request(format!(
+            "invalid dead_letter_topic {text:?}: expected a topic without wildcards or a leading $, such as dead/jobs"
+        )));
+    };
+    if group
+        .as_str()
+        .splitn(3, '/')
+        .nth(2)
+        .is_some_and(|filter| router::covers(filter, text))
+    {
+        return Err(Problem::bad_request(format!(
+            "invalid dead_letter_topic {text:?}: choose one that the group's filter does not match"
+        )));
+    }
+    let max = NonZeroU32::new(body.max_deliveries.unwrap_or(DELIVERIES_MAX));
+    Ok(Some((
+        topic,
+        max.ok_or_else(|| Problem::bad_request("max_deliveries must be at least 1"))?,
+    )))
+}
+
+/// Returns a sentence about each of the first jobs that keep failing.
+pub(super) fn failing_jobs(broker: &Broker) -> Vec<String> {
+    let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
+        return Vec::new();
+    };
+    let failing = zero
+        .with_machine(|it| it.failing_jobs(ALERTS_MAX))
+        .into_iter();
+    let described = failing.filter_map(|(group, entry)| {
+        let (topic, failures) = (zero.message(entry.job.body.id)?.message.topic.clone(), entry.failures);
+        Some(format!(
+            "A message on {} has ended {failures} connections of {} unacknowledged. Correct the workers, or declare the group with a dead-letter topic",
+            topic.as_str(),
+            group.as_str(),
+        ))
+    });
+    described.collect()
+}
+
+/// Returns whether shard 0 has the declarations, after waiting for them if they are on their way.
+async fn has_queues(broker: &Broker) -> Result<bool, Problem> {
+    let routes = &broker.dispatch.routes;
+    if !routes.is_lending() {
+        return Ok(false);
+    }
+    let moved = timeout(MOVE_TIMEOUT, routes.until(|| start::is_complete(broker))).await;
+    moved.map(|()| true).map_err(|_elapsed| {
+        Problem::unavailable("the groups are being upgraded: retry the request")
+    })
 }
 
 fn reported_members(nodes: &Nodes) -> impl Iterator<Item = &GroupMember> {

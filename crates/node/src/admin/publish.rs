@@ -383,6 +383,7 @@ impl Sending<'_> {
             | Mail::SendPubrel { .. }
             | Mail::Live { .. }
             | Mail::LiveShared(_)
+            | Mail::Loan(_)
             | Mail::Close(_) => {}
         }
         self.awaited = self.awaited.saturating_sub(1);

@@ -39,6 +39,8 @@ pub(crate) enum AlertName {
     FollowerLags,
     FsyncSlow,
     HistoryConflict,
+    #[cfg_attr(test, schemars(skip))]
+    JobFailing,
     LinkBroken,
     LinkSlow,
     MemberStalled,
@@ -70,6 +72,7 @@ impl fmt::Display for AlertName {
             Self::FollowerLags => "follower_lags",
             Self::FsyncSlow => "fsync_slow",
             Self::HistoryConflict => "history_conflict",
+            Self::JobFailing => "job_failing",
             Self::LinkBroken => "link_broken",
             Self::LinkSlow => "link_slow",
             Self::MemberStalled => "member_stalled",

@@ -32,6 +32,14 @@ pub(crate) struct Group {
     /// Up to 100 members: stalled ones first, then those with the most messages.
     pub(crate) members: Vec<GroupMember>,
     pub(crate) members_connected: u64,
+    /// Where jobs go that no member takes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(skip))]
+    pub(crate) dead_letter_topic: Option<String>,
+    /// The failed deliveries after which a job goes there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(skip))]
+    pub(crate) max_deliveries: Option<u32>,
 }
 
 /// The limits of a declared group's queue, within those of every persistent session.
@@ -94,6 +102,14 @@ pub(crate) struct NewGroup {
     pub(crate) max_messages: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_bytes: Option<u64>,
+    /// Where jobs go that no member takes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(skip))]
+    pub(crate) dead_letter_topic: Option<String>,
+    /// The failed deliveries after which a job goes there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(skip))]
+    pub(crate) max_deliveries: Option<u32>,
 }
 
 /// The response to `POST /groups` and `DELETE /groups`.

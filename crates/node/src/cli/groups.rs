@@ -53,6 +53,17 @@ enum GroupsCommand {
         /// Maximum size of the queue; `limits.queue_max_bytes` also applies.
         #[arg(long, value_name = "SIZE", value_parser = size)]
         max_bytes: Option<u64>,
+        /// Topic for the jobs that keep failing, or that no member may receive.
+        #[arg(long, value_name = "TOPIC", hide = true)]
+        dead_letter_topic: Option<String>,
+        /// Failed deliveries after which a job goes to that topic. Default 20.
+        #[arg(
+            long,
+            value_name = "COUNT",
+            requires = "dead_letter_topic",
+            hide = true
+        )]
+        max_deliveries: Option<u32>,
     },
     /// Remove the declaration of a group.
     ///
@@ -128,11 +139,15 @@ pub(super) fn groups(arguments: &GroupsArguments, format: OutputFormat) -> Resul
             filter,
             max_messages,
             max_bytes,
+            dead_letter_topic,
+            max_deliveries,
         } => {
             let group = NewGroup {
                 filter: filter.clone(),
                 max_messages: *max_messages,
                 max_bytes: *max_bytes,
+                dead_letter_topic: dead_letter_topic.clone(),
+                max_deliveries: *max_deliveries,
             };
             let changed: Document<GroupChanged> = api.api()?.post(PATH, &group)?;
             print_result(format, &changed, &format!("declared {filter}"));
@@ -168,7 +183,17 @@ fn describe(group: &Group) -> String {
         &["MEMBER", "STATE", "NODE", "PERSISTENT", "MESSAGES"],
         &members,
     );
-    format!("{summary}{}\n\n{members}", limits.unwrap_or_default())
+    let dead_letters = group.dead_letter_topic.as_ref().map(|topic| {
+        format!(
+            "\ndead-letter topic: {topic}, max deliveries: {}",
+            cell(group.max_deliveries)
+        )
+    });
+    format!(
+        "{summary}{}{}\n\n{members}",
+        limits.unwrap_or_default(),
+        dead_letters.unwrap_or_default()
+    )
 }
 
 fn size(text: &str) -> Result<u64, &'static str> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raft_store::{
     Batch, Command, Feature, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses,
-    ShardId, Shards, WriteError, encode_command,
+    ShardId, Shards, WriteError, encode_command, is_group_queue,
 };
 
 use tokio::sync::watch;
@@ -216,6 +216,9 @@ impl Broker {
 
     /// Returns the shard that holds a client's session.
     pub(crate) fn shard_of(&self, client_id: &codec::ClientId) -> ShardId {
+        if is_group_queue(client_id) && self.dispatch.routes.is_lending() {
+            return ShardId::ZERO;
+        }
         ShardId::of_client(client_id.as_str(), self.shards.count())
     }
 

@@ -262,6 +262,7 @@ impl Dispatch {
             | Effect::SendPubrel { holder, .. }
             | Effect::Resync { holder, .. }
             | Effect::QueueEmptied { holder }
+            | Effect::Lend { holder, .. }
             | Effect::Close { holder, .. } => self.mail(local, &holder, effect, since),
             Effect::FencesOver { client_id, epoch } => {
                 self.fences.expired(ExpiredFence {
@@ -282,7 +283,7 @@ impl Dispatch {
                 }
             }
             // Already applied to the route table.
-            Effect::RouteAdded { .. } | Effect::RouteRemoved { .. } => {}
+            Effect::RouteAdded { .. } | Effect::RouteRemoved { .. } | Effect::LendingStarted => {}
             // The proposer has passed it on.
             Effect::FannedOut { .. } => {}
             Effect::Members(members) => self.set_members(members),

@@ -2,15 +2,22 @@
 //! 0069).
 
 pub(crate) mod backlog;
+mod courier;
+mod duties;
 pub(crate) mod mover;
 mod receivers;
 pub(crate) mod stalls;
+pub(crate) mod start;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raft_store::ShardId;
+use tokio::task::JoinSet;
 
 use crate::api::groups::GroupMember;
+use crate::cluster::broker::Broker;
 
 /// A member that owes an acknowledgement and has sent none for this long is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
@@ -27,4 +34,18 @@ impl Groups {
     pub(crate) fn local_members(&self) -> Vec<GroupMember> {
         self.members.lock().clone()
     }
+}
+
+/// Starts the tasks that serve the groups.
+pub(crate) fn spawn(broker: &Arc<Broker>, tasks: &mut JoinSet<()>) {
+    for shard in (0..broker.shards.count()).map(ShardId) {
+        tasks.spawn(mover::run(Arc::clone(broker), shard));
+        tasks.spawn(duties::run(Arc::clone(broker), shard));
+        if shard != ShardId::ZERO {
+            tasks.spawn(courier::pass_reports(Arc::clone(broker), shard));
+            tasks.spawn(courier::pass_loans(Arc::clone(broker), shard));
+        }
+    }
+    tasks.spawn(start::run(Arc::clone(broker)));
+    tasks.spawn(stalls::watch(Arc::clone(broker)));
 }

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use raft_store::{
-    Command, Connect, Ending, Holder, Response, SessionView, ShardId, model::command,
+    Command, Connect, Ending, GroupCommand, Holder, Response, SessionView, ShardId, group_of_queue,
+    model::command,
 };
 use session::SessionLimits;
 
@@ -26,13 +27,32 @@ pub(crate) enum PurgeError {
     Refused,
 }
 
-/// Ends the session of `view`, which discards its messages and takes over its connection.
+/// Ends the session of `view`, which discards its messages and takes over its connection. The queue
+/// of a group only loses its declaration.
 ///
 /// # Errors
 /// The shard does not respond, or the session now has another owner.
 pub(crate) async fn purge(
     broker: &Broker,
     local: &LocalIncarnation,
+    view: &SessionView,
+) -> Result<(), PurgeError> {
+    let shard = broker.shard_of(&view.client_id);
+    let Some(group) = group_of_queue(&view.client_id).filter(|_| local.routes.is_lending()) else {
+        return purge_in(broker, local, shard, view).await;
+    };
+    propose(local, shard, &GroupCommand::Declare(group, None).into()).await?;
+    Ok(())
+}
+
+/// Does the same in a given shard, which may not have the queues of groups.
+///
+/// # Errors
+/// As for [`purge`].
+pub(crate) async fn purge_in(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    shard: ShardId,
     view: &SessionView,
 ) -> Result<(), PurgeError> {
     // The mailbox is never read: anything that the shard sends to this short-lived connection is
@@ -43,7 +63,6 @@ pub(crate) async fn purge(
     };
     let mailbox = Arc::new(Mailbox::new(limits, &broker.pressure));
     let connection = local.registry.open(&mailbox);
-    let shard = broker.shard_of(&view.client_id);
     let ended = end_session(local, shard, view, local.holder(connection)).await;
     local.registry.close(connection);
     mailbox.abandon();

@@ -54,6 +54,7 @@ impl Connection {
             hosted.subscriptions = subscriptions.len();
         }
         self.resume_retained_reads(subscriptions, unread);
+        self.review_membership_for(subscriptions.iter().map(|(filter, _)| filter));
         // These were granted on another connection, possibly under different ACL rules.
         self.recheck(subscriptions);
         self.report_rights();
@@ -67,7 +68,7 @@ impl Connection {
         match acknowledgement {
             Acknowledgement::Puback(_) => self.tally.delivered(Qos::AtLeastOnce),
             Acknowledgement::Pubcomp(_) => self.tally.delivered(Qos::ExactlyOnce),
-            Acknowledgement::Pubrec(..) => {}
+            Acknowledgement::Pubrec(..) | Acknowledgement::Decline { .. } => {}
         }
         // Nothing is sent yet: later acknowledgements in the input may cancel a resend.
         self.feed(Input::Acknowledged(acknowledgement), None)
@@ -134,16 +135,8 @@ impl Connection {
             } => {
                 if self.send_publish(packet_id, &delivery, &message, transmission) {
                     since.inspect(|since| self.tally.timed(delivery.qos, *since));
-                } else if let Some(packet_id) = packet_id {
-                    let qos = delivery.qos;
-                    self.feed(
-                        Input::Unsendable {
-                            packet_id,
-                            qos,
-                            transmission,
-                        },
-                        None,
-                    )?;
+                } else {
+                    self.on_unsendable(packet_id, &delivery, &message, transmission)?;
                 }
             }
             Output::Pubrel {
@@ -157,7 +150,10 @@ impl Connection {
                 trace::taken(self.client.client_id.as_str(), acknowledgement);
                 match &mut self.session_store {
                     SessionStore::Hosted(hosted) => hosted.acknowledgements.push(acknowledgement),
-                    SessionStore::Transient(_) => self.apply_to_session(acknowledgement.into())?,
+                    SessionStore::Transient(_) => {
+                        self.return_declined(acknowledgement);
+                        self.apply_to_session(acknowledgement.into())?;
+                    }
                 }
             }
             Output::Propose { max_delay } => self.propose_acknowledgements(max_delay),
@@ -188,6 +184,35 @@ impl Connection {
                 packet_id,
                 expected,
             } => return Err(unexpected(received, packet_id, expected)),
+        }
+        Ok(())
+    }
+
+    /// Drops a message that is too large for the client, unless another member may take it.
+    fn on_unsendable(
+        &mut self,
+        packet_id: Option<PacketId>,
+        delivery: &Delivery,
+        stored: &StoredMessage,
+        transmission: Transmission,
+    ) -> Result<(), End> {
+        let is_declined = packet_id.is_some()
+            && transmission.may_decline(delivery)
+            && self.local.routes.is_lending();
+        if !is_declined {
+            self.client
+                .message_dropped(&stored.message.topic, LossCause::TooLarge);
+        }
+        if let Some(packet_id) = packet_id {
+            self.feed(
+                Input::Unsendable {
+                    packet_id,
+                    qos: delivery.qos,
+                    transmission,
+                    is_declined,
+                },
+                None,
+            )?;
         }
         Ok(())
     }
@@ -228,6 +253,7 @@ impl Connection {
     /// Executes the outputs of a transient session.
     pub(super) fn apply_outputs(&mut self, outputs: &mut Vec<session::Output>) -> Result<(), End> {
         use session::Output as Of;
+        self.follow_session(outputs);
         for output in outputs.drain(..) {
             match output {
                 Of::Send {
@@ -306,16 +332,12 @@ impl Connection {
             header.topic_form = TopicForm::Name;
             if is_too_large(&header) {
                 // Discard a packet that exceeds the client's Maximum Packet Size [MQTT-3.1.2-25].
-                self.client
-                    .message_dropped(&message.topic, LossCause::TooLarge);
                 return false;
             }
         }
         let (budget, client_id) = (&self.broker.pressure.budget, self.client.client_id.as_str());
         if let Err(error) = self.wire.output.publish(&header, message, version, budget) {
             tracing::error!(client_id, %error, "failed to encode PUBLISH");
-            self.client
-                .message_dropped(&message.topic, LossCause::TooLarge);
             return false;
         }
         self.aliases

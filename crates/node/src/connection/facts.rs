@@ -126,6 +126,10 @@ impl Facts for ConnectionFacts<'_> {
             && !filters().iter().any(TopicFilter::is_shared)
     }
 
+    fn is_lending(&self) -> bool {
+        self.local.routes.is_lending()
+    }
+
     fn may_receive(&self, topic: &TopicName) -> bool {
         self.client.may_receive(topic)
     }

@@ -260,6 +260,7 @@ impl Connection {
                 granted,
                 since,
             } => self.feed_and_send(live(delivery, granted, after), since),
+            Mail::Loan(lent) => self.on_loan(&lent.0, &lent.1),
             Mail::LiveShared(shared) => self.on_live_shared(*shared),
             Mail::Shared { tag, outcome } => self
                 .publishes
@@ -290,7 +291,10 @@ impl Connection {
                 }
                 Ok(())
             }
-            Response::Done => Ok(()),
+            Response::Done => {
+                self.on_reported(tag);
+                Ok(())
+            }
             Response::NodeUp { .. }
             | Response::Connected { .. }
             | Response::Published { .. }

@@ -56,6 +56,9 @@ impl Connection {
             }
         }
         self.send_final_acks(&end).await;
+        if end != End::IncarnationOver {
+            self.end_membership();
+        }
         self.wait_for_slot_to_close().await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());

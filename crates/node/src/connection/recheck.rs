@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use codec::TopicFilter;
 use session::Subscription;
+use session::group::suspended;
 use session::sender::Input;
 
 use crate::access::acl::Grant;
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::Evidence;
-use crate::access::suspended;
 use crate::access::will_author::WillAuthor;
 use crate::connection::Connection;
 use crate::connection::end::End;

@@ -8,11 +8,11 @@ use std::mem;
 use std::sync::Arc;
 
 use codec::{Packet, PacketId, Qos, ReasonCode, RetainHandling, Suback, Subscribe, TopicFilter};
-use raft_store::{Command, Response, model::command};
+use raft_store::{Command, Response, group_queue_id, model::command};
+use session::group::suspended;
 use session::{Input, Subscription};
 
 use crate::access::acl::Grant;
-use crate::access::suspended;
 use crate::api::activity::RefusedAction;
 use crate::base::clock;
 use crate::cluster::overload::{Request, SessionKind};
@@ -138,7 +138,7 @@ impl Connection {
                 });
                 self.command(self.client.shard, tag, &command);
             }
-            SessionStore::Transient(_) => self.subscribe_here(tag, accepted),
+            SessionStore::Transient(_) => self.subscribe_here(tag, &accepted),
         }
         Ok(())
     }
@@ -201,7 +201,10 @@ impl Connection {
         if filter.has_wildcards() && !config.wildcard_subscriptions {
             return self.reject_filter(filter, NO_WILDCARDS);
         }
-        if !config.accepts_topic(filter.as_str()) {
+        let lacks_queue = filter.is_shared()
+            && self.local.routes.is_lending()
+            && group_queue_id(filter).is_none();
+        if lacks_queue || !config.accepts_topic(filter.as_str()) {
             let cause = Row {
                 reason_code: ReasonCode::TopicFilterInvalid,
                 ..LossCause::Topic.row()
@@ -278,15 +281,15 @@ impl Connection {
     }
 
     /// Handles the SUBSCRIBE of a transient session.
-    fn subscribe_here(&mut self, tag: u64, accepted: Vec<(TopicFilter, Subscription)>) {
+    fn subscribe_here(&mut self, tag: u64, accepted: &[(TopicFilter, Subscription)]) {
         let (existed, newest) = self.add_here(accepted);
-        self.on_subscribed(tag, &existed);
-        self.await_visible(tag, Change::Announcement(self.local.id, newest));
+        let accepted = self.on_subscribed(tag, &existed);
+        self.await_all_visible(tag, Change::Announcement(self.local.id, newest), &accepted);
     }
 
     /// Adds a transient session's subscriptions on this node and announces them to the peers.
     /// Returns whether each existed, and the announcement that covers them all.
-    fn add_here(&mut self, accepted: Vec<(TopicFilter, Subscription)>) -> (Vec<bool>, u64) {
+    fn add_here(&mut self, accepted: &[(TopicFilter, Subscription)]) -> (Vec<bool>, u64) {
         let SessionStore::Transient(session) = &mut self.session_store else {
             return (Vec::new(), 0);
         };
@@ -294,7 +297,7 @@ impl Connection {
         let mut existed = Vec::with_capacity(accepted.len());
         // The announcement of an existing filter may not have reached the peers yet.
         let mut newest = self.local.newest_announcement();
-        for (filter, subscription) in accepted {
+        for (filter, subscription) in accepted.iter().cloned() {
             let replaced = self
                 .local
                 .registry
@@ -310,6 +313,7 @@ impl Connection {
             };
             session.apply(clock::timestamp(), input, &mut outputs);
         }
+        self.review_membership_for(accepted.iter().map(|(filter, _)| filter));
         (existed, newest)
     }
 
@@ -325,6 +329,7 @@ impl Connection {
             let added = existed.iter().filter(|existed| !**existed).count();
             hosted.subscriptions = hosted.subscriptions.saturating_add(added);
         }
+        self.review_membership_for(accepted.iter().map(|(filter, _)| filter));
         // The ACL rules may have changed since the filters were accepted.
         self.recheck(accepted);
     }
@@ -334,8 +339,8 @@ impl Connection {
         match (self.subscriptions.pending.get_mut(&tag), response) {
             (Some(Pending::Subscribe { .. }), Response::Subscribed { existed }) => {
                 let accepted = self.on_subscribed(tag, existed);
-                self.await_visible(tag, Change::Shard(self.client.shard, index));
                 self.added_in_shard(&accepted, existed);
+                self.await_all_visible(tag, Change::Shard(self.client.shard, index), &accepted);
             }
             (Some(Pending::Replacement { added }), Response::Subscribed { existed }) => {
                 let added = mem::take(added);
@@ -352,7 +357,20 @@ impl Connection {
         }
     }
 
-    fn await_visible(&self, tag: u64, change: Change) {
+    fn await_all_visible(
+        &mut self,
+        tag: u64,
+        change: Change,
+        accepted: &[(TopicFilter, Subscription)],
+    ) {
+        if accepted.iter().any(|(filter, _)| filter.is_shared()) {
+            self.await_member_visible(tag, change);
+        } else {
+            self.await_visible(tag, change);
+        }
+    }
+
+    pub(super) fn await_visible(&self, tag: u64, change: Change) {
         let waiter = (Arc::clone(&self.mailbox), tag);
         wait_until_seen(&self.broker, &self.local, change, waiter);
     }
@@ -408,7 +426,7 @@ impl Connection {
         ended: Vec<TopicFilter>,
     ) {
         match &self.session_store {
-            SessionStore::Transient(_) => drop(self.add_here(added)),
+            SessionStore::Transient(_) => drop(self.add_here(&added)),
             SessionStore::Hosted(_) => {
                 let tag = self.tag();
                 let command = Command::Subscribe(command::Subscribe {

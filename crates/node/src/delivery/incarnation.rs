@@ -146,7 +146,7 @@ impl LocalIncarnation {
         }
     }
 
-    pub(super) fn spawn_until_ended(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_until_ended(&self, task: impl Future<Output = ()> + Send + 'static) {
         let ended = self.ended.clone();
         self.tasks.spawn(async move {
             ended.run_until_cancelled(task).await;

@@ -2,7 +2,8 @@
 
 use codec::{PacketId, Qos, ReasonCode, TopicFilter};
 use raft_store::{CloseReason, Effect, Response, RetainedRest};
-use session::{Delivery, Resend, Subscription};
+use session::group::Loan;
+use session::{Body, Delivery, Resend, Subscription};
 use tokio::time::Instant;
 
 use crate::delivery::backlog::Backlog;
@@ -95,6 +96,8 @@ pub(crate) enum Mail {
     },
     /// A shared subscription message for this member. Its origin holds it until it is settled.
     LiveShared(Box<SharedDelivery>),
+    /// A job of a shared subscription, and its message in shard 0.
+    Loan(Box<(Loan, Body)>),
     /// The outcome of a message that the connection published to a shared subscription.
     Shared {
         /// Tag of the request.
@@ -143,10 +146,12 @@ impl Mail {
                 reason_code,
             }),
             Effect::Resync { in_flight, .. } => Some(Self::Resync { in_flight }),
+            Effect::Lend { loan, body, .. } => Some(Self::Loan(Box::new((loan, body)))),
             Effect::QueueEmptied { .. } => Some(Self::QueueEmptied),
             Effect::Close { reason, .. } => Some(Self::Close(reason)),
             Effect::FencesOver { .. }
             | Effect::LiveOutbox { .. }
+            | Effect::LendingStarted
             | Effect::RouteAdded { .. }
             | Effect::RouteRemoved { .. }
             | Effect::NodeUp { .. }
@@ -174,6 +179,7 @@ impl Mail {
             | Self::Resync { .. }
             | Self::Send { .. }
             | Self::SendPubrel { .. }
+            | Self::Loan(_)
             | Self::Live { .. }
             | Self::LiveShared(_)
             | Self::Close(_) => 0,
@@ -197,6 +203,7 @@ impl Mail {
             | Self::Resync { .. }
             | Self::Send { .. }
             | Self::SendPubrel { .. }
+            | Self::Loan(_)
             | Self::Live { .. }
             | Self::LiveShared(_) => false,
         }
@@ -223,6 +230,7 @@ impl Mail {
             | Self::Resync { .. }
             | Self::Send { .. }
             | Self::SendPubrel { .. }
+            | Self::Loan(_)
             | Self::Shared { .. }
             | Self::Close(_) => return Backlog::default(),
         };

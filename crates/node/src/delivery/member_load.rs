@@ -1,6 +1,6 @@
 //! What a connection shows of its work as a member of shared subscriptions.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// A member may be this many messages, or about this many bytes, behind another and keep its share.
@@ -24,6 +24,8 @@ pub(crate) struct MemberLoad {
     /// Whether the client owes an acknowledgement.
     owes: AtomicBool,
     is_stalled: AtomicBool,
+    /// Whether the connection has yet to report its subscriptions, as the node has asked.
+    must_review: AtomicBool,
     /// Whether the connection should return the messages that it has not sent.
     must_return: AtomicBool,
     /// Whether a stall justifies returning messages that only another node's memory would then hold.
@@ -69,6 +71,18 @@ impl MemberLoad {
 
     pub(crate) fn is_remote_return_due(&self) -> bool {
         self.is_remote_return_due.load(Relaxed)
+    }
+
+    pub(crate) fn request_review(&self) {
+        self.must_review.store(true, Release);
+    }
+
+    pub(crate) fn must_review(&self) -> bool {
+        self.must_review.load(Acquire)
+    }
+
+    pub(crate) fn clear_review(&self) {
+        self.must_review.store(false, Release);
     }
 
     pub(super) fn request_return(&self) {

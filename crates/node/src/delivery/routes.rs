@@ -151,6 +151,11 @@ impl RouteMap {
         routes
     }
 
+    /// Returns whether shared subscriptions lend their messages from queues in shard 0.
+    pub(crate) fn is_lending(&self) -> bool {
+        self.tables.read().shared.is_lending
+    }
+
     /// Picks a target that is not in `tried` for a shared subscription message.
     pub(crate) fn pick_group_target(
         &self,
@@ -179,6 +184,7 @@ impl RouteMap {
                 effect,
                 Effect::RouteAdded { .. }
                     | Effect::RouteRemoved { .. }
+                    | Effect::LendingStarted
                     | Effect::Members(_)
                     | Effect::Settings(_)
             )
@@ -191,6 +197,8 @@ impl RouteMap {
                     tables.add(filter, *target);
                 } else if let Effect::RouteRemoved { filter, target } = effect {
                     tables.remove(filter, *target);
+                } else if *effect == Effect::LendingStarted {
+                    tables.shared.is_lending = true;
                 }
             }
         }

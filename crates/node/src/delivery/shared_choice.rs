@@ -56,6 +56,8 @@ enum Choice {
 pub(crate) struct SharedRoutes {
     table: SharedTable<RouteTarget, u32>,
     rotation: AtomicU64,
+    /// Whether shard 0 queues the QoS 1 and 2 messages of all groups.
+    pub(super) is_lending: bool,
 }
 
 impl SharedRoutes {
@@ -90,7 +92,9 @@ impl SharedRoutes {
         self.table.for_each_group(topic, |filter, members| {
             routes.push(SharedRoute {
                 filter: Arc::clone(filter),
-                place: pick(&counted(members), qos, &[], self.choice(affinity(filter))),
+                place: self
+                    .queue(qos)
+                    .or_else(|| pick(&counted(members), qos, &[], self.choice(affinity(filter)))),
             });
         });
         routes
@@ -104,6 +108,9 @@ impl SharedRoutes {
         tried: &[GroupTarget],
         affinity: Option<Affinity>,
     ) -> Option<GroupTarget> {
+        if let Some(queue) = self.queue(qos) {
+            return (!tried.contains(&queue)).then_some(queue);
+        }
         let members = counted(self.table.members(filter));
         pick(&members, qos, tried, self.choice(affinity))
     }
@@ -121,6 +128,10 @@ impl SharedRoutes {
             }
         }
         members
+    }
+
+    fn queue(&self, qos: Qos) -> Option<GroupTarget> {
+        (self.is_lending && qos != Qos::AtMostOnce).then_some(GroupTarget::Shard(ShardId::ZERO))
     }
 
     fn choice(&self, affinity: Option<Affinity>) -> Choice {

@@ -62,12 +62,14 @@ impl Machine {
     /// - `Resync` for connections of hosted sessions that both states have;
     /// - `FencesOver` where it may have been missed;
     /// - `LiveOutbox` for every item waiting for a node. Nodes skip numbers that they already have;
+    /// - `Lend` for every open loan of a connection;
     /// - `FannedOut` for every finished fan-out.
     ///
     /// Skipped `Dropped` effects were counted by the replicas that applied them.
     pub fn catch_up(&mut self, mut old: Outline) -> Vec<Effect> {
         self.is_unannounced = false;
         let mut effects = self.catch_up_routes(std::mem::take(&mut old.routes));
+        effects.extend(self.lending_effect());
         effects.extend(self.members_effect());
         // Emitted even if equal: `old` may have been loaded without ever emitting its settings.
         if old.has_settings || !self.settings().is_empty() {
@@ -84,6 +86,7 @@ impl Machine {
             self.catch_up_session(client_id, record, &old, &mut effects);
         }
         self.catch_up_outbox(&mut effects);
+        self.repeat_loans(&mut effects);
         self.repeat_all_outcomes(&mut effects);
         effects
     }

@@ -147,6 +147,7 @@ impl Machine {
         for body in items.map(|item| item.body).chain(self.fan_outs.bodies()) {
             referenced.add(body.id, 1);
         }
+        self.job_bodies().for_each(|id| referenced.add(id, 1));
         let mut segments = 0_u64;
         for queue in self.paged_queues() {
             let (mut bytes, mut freed) = (0_u64, 0_u64);

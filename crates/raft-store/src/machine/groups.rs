@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use codec::{ClientId, Qos, ReasonCode, SubscriptionIdentifier, TopicFilter};
 use router::Affinity;
+use session::group::{Group, Outcome};
 use session::{Delivery, DropCause, Input, Resend};
 
 use super::Machine;
@@ -13,7 +14,7 @@ use crate::model::feature::Feature;
 use crate::model::paging::FREED_BODY;
 
 /// The client ID of a declared group's queue is this prefix, which clients cannot use, and its filter.
-const QUEUE_PREFIX: &str = "$admin/";
+pub(super) const QUEUE_PREFIX: &str = "$admin/";
 /// A move ends at about this size, because unplaced messages count toward the limit of the outbox.
 const MOVE_BYTES_MAX: u64 = 4 << 20;
 /// A move passes at most this many deliveries of other subscriptions.
@@ -71,14 +72,40 @@ pub fn is_group_queue(client_id: &ClientId) -> bool {
     filter.is_some_and(|filter| filter.starts_with("$share/"))
 }
 
+/// Returns the group for which a session queues.
+#[must_use]
+pub fn group_of_queue(client_id: &ClientId) -> Option<Group> {
+    let filter = TopicFilter::try_from(client_id.as_str().strip_prefix(QUEUE_PREFIX)?).ok()?;
+    filter.is_shared().then(|| Arc::new(filter))
+}
+
+/// Returns the key of the jobs with an affinity.
+pub(super) fn key_of(affinity: Affinity) -> u32 {
+    u32::from(affinity.short()).saturating_add(1)
+}
+
+/// Returns the publisher that stands for the key of a moved job, which is 0 if it has none.
+pub(super) fn keyed_publisher(key: u32) -> Option<ClientId> {
+    ClientId::new(&format!("{QUEUE_PREFIX}$share/{key}")).ok()
+}
+
+/// Returns the key that such a publisher stands for, or `None` if the message was not moved.
+pub(super) fn moved_key(publisher: &ClientId) -> Option<u32> {
+    publisher
+        .as_str()
+        .strip_prefix(QUEUE_PREFIX)?
+        .strip_prefix("$share/")?
+        .parse()
+        .ok()
+}
+
 /// Returns the Subscription Identifier in which the queue of a declared group keeps the affinity of a
 /// message. The queue never sends, and a delivery does not know its publisher.
 pub(super) fn stored_affinity(
     member: &ClientId,
     affinity: Affinity,
 ) -> Option<SubscriptionIdentifier> {
-    let number = u32::from(affinity.short()).saturating_add(1);
-    SubscriptionIdentifier::new(number).filter(|_| is_group_queue(member))
+    SubscriptionIdentifier::new(key_of(affinity)).filter(|_| is_group_queue(member))
 }
 
 /// Returns the publisher of a delivery that leaves a member. From the queue of a declared group, it is
@@ -88,8 +115,7 @@ pub(super) fn moved_publisher(member: &ClientId, delivery: &Delivery) -> ClientI
         .identifiers
         .first()
         .filter(|_| is_group_queue(member));
-    let publisher =
-        affinity.and_then(|it| ClientId::new(&format!("{QUEUE_PREFIX}$share/{}", it.get())).ok());
+    let publisher = affinity.and_then(|it| keyed_publisher(it.get()));
     publisher.unwrap_or_else(|| member.clone())
 }
 
@@ -166,9 +192,12 @@ impl Machine {
             return Response::Refused(Refusal::StaleEpoch);
         };
         let is_offline = record.connections().next().is_none();
+        if self.is_lender() && is_group_queue(&order.client_id) {
+            return Response::Refused(Refusal::Malformed);
+        }
         let max = u64::from(order.max).min(self.budget.allowance());
-        let mut moved = if is_offline {
-            self.take_sent(order, max, effects)
+        let mut moved = if is_offline && !self.is_lending() {
+            self.take_sent(&order.client_id, &order.filter, max, effects)
         } else {
             Vec::new()
         };
@@ -199,42 +228,47 @@ impl Machine {
         }
     }
 
-    /// Ends the unacknowledged QoS 1 deliveries of an offline member, and returns them. One at QoS 2
-    /// stays [MQTT-4.8.2-5], except in the queue of a declared group, which never sends.
-    fn take_sent(
+    /// Ends the unacknowledged QoS 1 deliveries of an offline member, and returns those that are not loans.
+    /// One at QoS 2 stays [MQTT-4.8.2-5], except in the queue of a declared group, which never sends.
+    pub(super) fn take_sent(
         &mut self,
-        order: &MoveShared,
+        member: &ClientId,
+        group: &TopicFilter,
         max: u64,
         effects: &mut Vec<Effect>,
     ) -> Vec<Delivery> {
-        let in_flight = self.session(&order.client_id).map(session::Session::resume);
+        let in_flight = self.session(member).map(session::Session::resume);
         let in_flight = in_flight.into_iter().flatten().filter_map(|resend| {
             let Resend::Publish {
                 packet_id,
                 delivery,
-                ..
+                position,
             } = resend
             else {
                 return None;
             };
             let input = match delivery.qos {
                 Qos::AtLeastOnce => Input::Puback { packet_id },
-                Qos::ExactlyOnce if is_group_queue(&order.client_id) => Input::Pubrec {
+                Qos::ExactlyOnce if is_group_queue(member) => Input::Pubrec {
                     packet_id,
                     reason_code: ReasonCode::UnspecifiedError,
                 },
                 Qos::AtMostOnce | Qos::ExactlyOnce => return None,
             };
-            order.selects(&delivery).then_some((input, delivery))
+            (delivery.share.as_deref() == Some(group)).then_some((input, (position, delivery)))
         });
         let max = usize::try_from(max).unwrap_or(usize::MAX);
-        let (inputs, taken): (Vec<Input>, Vec<Delivery>) = in_flight.take(max).unzip();
+        let (inputs, sent): (Vec<Input>, Vec<(u64, Delivery)>) = in_flight.take(max).unzip();
+        let others = sent
+            .into_iter()
+            .filter(|(position, _)| !self.return_loan(member, *position, Outcome::Failed));
+        let taken = Vec::from_iter(others.map(|(_, delivery)| delivery));
         for delivery in &taken {
             self.bodies.retain(delivery.body.id());
         }
         let mut outputs = Vec::new();
-        self.apply_inputs(&order.client_id, inputs, &mut outputs);
-        self.process_outputs(&order.client_id, &mut outputs, effects);
+        self.apply_inputs(member, inputs, &mut outputs);
+        self.process_outputs(member, &mut outputs, effects);
         taken
     }
 

@@ -14,14 +14,14 @@ use session::{Body, Delivery, DropCause, Input, Output};
 
 use super::Machine;
 use super::bodies::{NewBody, Referrers};
-use super::groups::moved_publisher;
+use super::groups::{moved_key, moved_publisher};
 use super::outbox::Item;
 use super::shared::SharedCopy;
 use crate::model::command::{
     Effect, OutboxItem, OutboxTarget, ReceiveExactlyOnce, Refusal, Response, TakeOutbox, Targets,
     WaitingItem,
 };
-use crate::model::ids::Epoch;
+use crate::model::ids::{Epoch, ShardId};
 use crate::model::state::{StateKey, StateRecord};
 
 /// How far this shard has taken another shard's outbox.
@@ -139,7 +139,7 @@ impl Machine {
             }
         }
         for (filter, target) in targets.shared {
-            self.forward_shared(publisher, &body, filter, target, effects);
+            self.forward_shared(publisher, &body, Arc::new(filter), target, effects);
         }
         self.finish_body(&body);
         deferred
@@ -147,15 +147,20 @@ impl Machine {
 
     /// Forwards a message to one member of a shared subscription, at the target that the publishing
     /// node chose.
-    fn forward_shared(
+    pub(super) fn forward_shared(
         &mut self,
         publisher: &ClientId,
         body: &NewBody,
-        filter: TopicFilter,
+        share: Arc<TopicFilter>,
         target: OutboxTarget,
         effects: &mut Vec<Effect>,
     ) {
-        let share = Arc::new(filter);
+        let is_job = self.is_lending() && body.stored.message.qos != Qos::AtMostOnce;
+        let target = if is_job {
+            OutboxTarget::Shard(ShardId::ZERO)
+        } else {
+            target
+        };
         let topic = &body.stored.message.topic;
         let copy = SharedCopy {
             share: &share,
@@ -198,7 +203,7 @@ impl Machine {
     }
 
     /// Adds an item to the outbox, which takes over its reference to the body.
-    fn put_item(&mut self, target: OutboxTarget, item: Item) -> u64 {
+    pub(super) fn put_item(&mut self, target: OutboxTarget, item: Item) -> u64 {
         let number = self.outbox.push(target, item);
         self.changes.insert(StateKey::Outbox(target));
         self.changes.insert(StateKey::OutboxItem(target, number));
@@ -206,7 +211,7 @@ impl Machine {
     }
 
     /// Removes an item from the outbox. The caller takes over its reference to the body.
-    fn take_item(&mut self, target: OutboxTarget, number: u64) -> Option<Item> {
+    pub(super) fn take_item(&mut self, target: OutboxTarget, number: u64) -> Option<Item> {
         let item = self.outbox.take(target, number)?;
         self.item_left(target, number, self.outbox.unsaved_from(target));
         Some(item)
@@ -224,7 +229,7 @@ impl Machine {
 
     /// Emits `LiveOutbox` if the target is a node. The node takes the item when its own replica
     /// applies the entry; the item remains until the node confirms it.
-    fn notify_node(&self, target: OutboxTarget, number: u64, effects: &mut Vec<Effect>) {
+    pub(super) fn notify_node(&self, target: OutboxTarget, number: u64, effects: &mut Vec<Effect>) {
         let OutboxTarget::Node(node, incarnation) = target else {
             return;
         };
@@ -293,7 +298,7 @@ impl Machine {
             return true;
         };
         let share = Arc::new(filter);
-        if !self.shared.has_members(&share) {
+        if !self.is_lender() && (self.is_lending() || !self.shared.has_members(&share)) {
             return false;
         }
         let body = self.begin_body(message, expires_at, version, Referrers::Any);
@@ -306,9 +311,17 @@ impl Machine {
                 .strategies
                 .affinity(&share, &item.publisher, &message.topic),
         };
-        let taken = self.deliver_shared_or_drop(&copy, effects);
+        let taken = match moved_key(&item.publisher).filter(|_| self.is_lender()) {
+            Some(key) => self.queue_moved(&share, body.reference, key, effects),
+            None => self.deliver_shared_or_drop(&copy, effects),
+        };
         self.finish_body(&body);
-        taken
+        // No other shard can take it.
+        let is_dropped = !taken && self.is_lender();
+        effects.extend(is_dropped.then_some(Effect::Dropped {
+            cause: DropCause::NoMember,
+        }));
+        taken || is_dropped
     }
 
     /// Records that a target has taken its items up to `upto`, except the refused shared ones.
@@ -353,71 +366,6 @@ impl Machine {
             self.bodies.release(item.body.id);
         }
         Response::Claimed { claimed }
-    }
-
-    /// Assigns a target to an unplaced item. The item stays unplaced if the target is unusable.
-    pub(super) fn place(
-        &mut self,
-        number: u64,
-        to: Option<OutboxTarget>,
-        effects: &mut Vec<Effect>,
-    ) -> Response {
-        let placed = self.try_place(number, to, effects);
-        Response::Claimed { claimed: placed }
-    }
-
-    fn try_place(
-        &mut self,
-        number: u64,
-        to: Option<OutboxTarget>,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let Some(item) = self.outbox.item(OutboxTarget::Unplaced, number).cloned() else {
-            return false;
-        };
-        let lane = match to {
-            None => {
-                let cause = DropCause::NoMember;
-                effects.push(Effect::Dropped { cause });
-                None
-            }
-            Some(OutboxTarget::Unplaced) => return false,
-            Some(OutboxTarget::Node(node, of)) if self.is_incarnation_over(node, of) => {
-                return false;
-            }
-            Some(OutboxTarget::Shard(shard)) if shard == self.shard => {
-                if !self.deliver_item(&item, effects) {
-                    return false;
-                }
-                None
-            }
-            Some(target @ (OutboxTarget::Shard(_) | OutboxTarget::Node(..))) => Some(target),
-        };
-        self.take_item(OutboxTarget::Unplaced, number);
-        match lane {
-            None => self.bodies.release(item.body.id),
-            Some(target) => {
-                let number = self.put_item(target, item);
-                self.notify_node(target, number, effects);
-            }
-        }
-        true
-    }
-
-    /// Delivers an item to a member in this shard, without needing the body's content.
-    fn deliver_item(&mut self, item: &Item, effects: &mut Vec<Effect>) -> bool {
-        let (Some(share), Some(body)) = (&item.share, self.bodies.load(item.body.id)) else {
-            return false;
-        };
-        let copy = SharedCopy {
-            share,
-            body: item.body,
-            qos: body.qos,
-            retain: body.retain,
-            // The topic may be in memory on some replicas and only on disk on others.
-            affinity: None,
-        };
-        self.deliver_shared_or_drop(&copy, effects)
     }
 
     /// Removes the outbox queue of an ended incarnation. Its sessions are gone, but its shared

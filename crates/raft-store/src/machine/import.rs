@@ -4,8 +4,8 @@
 use codec::{ClientId, Qos};
 use session::{Body, Delivery};
 
-use super::Machine;
 use super::bodies::Referrers;
+use super::{Machine, is_group_queue};
 use crate::model::command::{
     Connect, Disconnect, Effect, Ending, ImportSession, QueuedMessage, Refusal, Response, Subscribe,
 };
@@ -37,6 +37,9 @@ impl Machine {
             None => record.is_none(),
         };
         let subscribes = record.is_none() || !import.filters.is_empty();
+        if self.is_lending() && is_group_queue(&client_id) {
+            return Response::Refused(Refusal::Malformed);
+        }
         if !is_expected || (subscribes && record.is_some_and(|record| record.holder.is_some())) {
             return Response::Refused(Refusal::NotOwner);
         }

@@ -48,6 +48,13 @@ impl NodeRecord {
 }
 
 impl Machine {
+    /// Returns the newest known incarnation of each node, and whether it was declared down.
+    pub fn incarnations(&self) -> impl Iterator<Item = (NodeId, Incarnation, bool)> + '_ {
+        self.nodes
+            .iter()
+            .map(|(node, record)| (*node, record.incarnation, record.down))
+    }
+
     /// Starts the incarnation numbered with this entry's index. A process whose replica was
     /// replaced must not end the incarnation of its successor.
     pub(super) fn node_up(

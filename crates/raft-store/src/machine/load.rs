@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, PacketId};
+use session::group::{RowError, Rows};
 use session::{
     BodyRef, DeliveryParts, DeliveryRecord, Input, PartsError, Session, SessionMeta, SessionParts,
 };
@@ -38,6 +39,9 @@ pub enum StateError {
         /// How the parts of the session contradict each other.
         source: PartsError,
     },
+    /// The rows of the shared subscriptions contradict each other.
+    #[error(transparent)]
+    Group(#[from] RowError),
     /// A record refers to one that does not exist.
     #[error("{0} is missing")]
     Missing(&'static str),
@@ -60,6 +64,7 @@ struct Handshakes {
 struct Loading {
     tables: Arc<dyn Tables>,
     handshakes: BTreeMap<ClientId, Handshakes>,
+    lender: Rows,
 }
 
 impl Loading {
@@ -104,6 +109,7 @@ impl Machine {
         let mut loading = Loading {
             tables: Arc::clone(tables),
             handshakes: BTreeMap::new(),
+            lender: Rows::default(),
         };
         for range in KeyRange::LOADED {
             try_scan(&**tables, range, |key, value| {
@@ -116,6 +122,7 @@ impl Machine {
         for (client_id, handshakes) in loading.handshakes {
             machine.restore_handshakes(&client_id, handshakes, &bodies)?;
         }
+        machine.restore_lender(loading.lender)?;
         machine.restore_will_owners();
         machine.index_queues();
         machine.is_unannounced = true;
@@ -200,6 +207,9 @@ impl Machine {
             }
             (StateKey::EndedQueue(id), StateRecord::EndedQueue(ended)) => {
                 self.ended_queues.insert(id, ended);
+            }
+            (StateKey::Lending(key), StateRecord::Lending(record)) => {
+                self.restore_lending(key, record, &mut loading.lender)?;
             }
             (StateKey::Fence(client_id), StateRecord::Fence { epoch }) => {
                 self.fences.insert(client_id, epoch);

@@ -3,6 +3,7 @@
 use codec::Timestamp;
 use codec::{ClientId, Message, Qos, TopicName};
 use router::Match;
+use session::group::Outcome;
 use session::{Body, BodyRef, Delivery, DropCause, Input, Output, effective_qos};
 
 use super::Machine;
@@ -295,6 +296,7 @@ impl Machine {
         if self.current_session(client_id, epoch).is_none() {
             return Response::Refused(Refusal::StaleEpoch);
         }
+        self.return_declined(client_id, acknowledgements);
         let inputs = acknowledgements.iter().copied().map(Input::from);
         let mut outputs = std::mem::take(&mut self.outputs);
         self.apply_inputs(client_id, inputs, &mut outputs);
@@ -313,6 +315,7 @@ impl Machine {
         // A full queue that rejects or drops the new message is unchanged, and is not saved again.
         let is_changed = outputs.is_empty() || !outputs.iter().all(is_of_new_message);
         let (holder, unsaved_from) = self.session_changes(client_id, is_changed);
+        self.follow_outputs(client_id, outputs);
         for output in outputs.drain(..) {
             match output {
                 Output::Send {
@@ -358,7 +361,7 @@ impl Machine {
                 }
                 Output::Reassign { position, delivery } => {
                     self.delivery_changed(client_id, position, unsaved_from);
-                    self.reassign(client_id, delivery);
+                    self.give_back(client_id, position, delivery);
                 }
                 Output::Released { body } => self.bodies.release(body),
                 Output::Dropped { cause } => effects.push(Effect::Dropped { cause }),
@@ -380,6 +383,15 @@ impl Machine {
                 | Output::Unsubscribed { .. }
                 | Output::Ended => {}
             }
+        }
+    }
+
+    /// Returns an unacknowledged message of an ended session to its group.
+    fn give_back(&mut self, client_id: &ClientId, position: u64, delivery: Delivery) {
+        if self.return_loan(client_id, position, Outcome::Failed) {
+            self.bodies.release(delivery.body.id());
+        } else {
+            self.reassign(client_id, delivery);
         }
     }
 

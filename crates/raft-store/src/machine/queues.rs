@@ -224,6 +224,25 @@ impl Machine {
         true
     }
 
+    /// Appends a delivery to the queue of an offline session, regardless of its limits.
+    pub(super) fn push_beyond_limits(
+        &mut self,
+        client_id: &ClientId,
+        delivery: Delivery,
+        effects: &mut Vec<Effect>,
+    ) {
+        let position = self.next_position(client_id);
+        if let (Some(record), Some(paging), Some(position)) =
+            (self.sessions.get_mut(client_id), &mut self.paging, position)
+        {
+            let queue = record
+                .queue
+                .get_or_insert_with(|| new_queue(paging, position));
+            self.segments.push_back(queue, delivery);
+        }
+        self.process_outputs(client_id, &mut Vec::new(), effects);
+    }
+
     /// Drops the expired messages at the front of a queue, as far as the budget allows. Returns how
     /// many it dropped.
     pub(super) fn drop_expired(&mut self, client_id: &ClientId, outputs: &mut Vec<Output>) -> u64 {
@@ -276,6 +295,7 @@ impl Machine {
         self.budget.spend(count);
         self.process_outputs(client_id, &mut Vec::new(), effects);
         let count = count.saturating_add(self.purge_in_flight(client_id, before, effects));
+        let count = count.saturating_add(self.purge_waiting(client_id, before, effects));
         self.report_if_emptied(client_id, effects);
         Response::Published {
             matched: count.try_into().unwrap_or(u32::MAX),
@@ -346,12 +366,13 @@ impl Machine {
                 break;
             };
             self.budget.spend(1);
-            if delivery.share.is_some() {
+            if delivery.share.is_some() && !ended.has_no_member {
                 self.reassign(&ended.client_id, delivery);
             } else {
                 self.bodies.release(delivery.body.id());
                 let cause = match delivery.body.id() {
                     FREED_BODY => DropCause::Expired,
+                    _ if ended.has_no_member => DropCause::NoMember,
                     _ => DropCause::SessionEnded,
                 };
                 effects.push(Effect::Dropped { cause });
@@ -363,7 +384,9 @@ impl Machine {
         }
     }
 
-    fn is_deletion_paused(&self) -> bool {
+    /// Returns whether so much waits in the outbox that no more should be moved there.
+    #[must_use]
+    pub fn is_deletion_paused(&self) -> bool {
         let unplaced = self.outbox.target(OutboxTarget::Unplaced);
         unplaced.is_some_and(|unplaced| unplaced.items.len() >= UNPLACED_MAX)
             || self.outbox.bytes() >= OUTBOX_BYTES_MAX

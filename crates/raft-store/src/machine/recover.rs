@@ -26,6 +26,7 @@ impl Machine {
     pub(super) fn recover(&mut self, recover: Recover, effects: &mut Vec<Effect>) -> Response {
         // Recovery must leave no connection open, and no client is waiting.
         self.budget = WorkBudget::UNLIMITED;
+        self.forget_loans(&Vec::from_iter(recover.lanes.keys().copied()), effects);
         self.close_ended_connections(effects);
         let live = self.nodes.iter().filter(|(_, known)| !known.down);
         let live = live.map(|(node, known)| (*node, known.incarnation));

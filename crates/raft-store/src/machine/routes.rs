@@ -100,6 +100,7 @@ impl Machine {
             self.visit_routes(|filter, target| effects.push(Effect::RouteAdded { filter, target }));
             effects.extend(self.members_effect());
             effects.extend(self.settings_effect());
+            effects.extend(self.lending_effect());
         }
         effects
     }

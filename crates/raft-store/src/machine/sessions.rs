@@ -1,12 +1,13 @@
 //! PURE. Sessions of a shard: CONNECT with takeover, disconnect and expiry.
 
 use codec::ClientId;
+use session::group::Status;
 use session::will::SessionEnd;
 use session::{Input, Resend, Session};
 
 use super::presence::{NODE_DOWN, TAKEOVER};
 use super::routes::Change;
-use super::{Machine, SessionRecord};
+use super::{Machine, SessionRecord, is_group_queue};
 use crate::model::command::{CloseReason, Connect, Disconnect, Effect, Ending, Refusal, Response};
 use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder};
@@ -47,7 +48,9 @@ impl SessionRecord {
 impl Machine {
     /// Returns why a connection must not take over the client's session, if there is a reason.
     fn refusal_of(&self, connect: &Connect) -> Option<Refusal> {
-        if self.belongs_to_another(connect) {
+        if self.belongs_to_another(connect)
+            || (self.is_lender() && is_group_queue(&connect.client_id))
+        {
             return Some(Refusal::NotOwner);
         }
         let known = connect
@@ -114,6 +117,7 @@ impl Machine {
             is_changed: false,
         };
         self.sessions.insert(client_id.clone(), Box::new(record));
+        self.set_borrower_status(&client_id, Status::Connected);
         effects.push(resumed);
         let input = Input::Connect {
             receive_maximum: connect.receive_maximum,
@@ -340,6 +344,7 @@ impl Machine {
         if let Some(record) = self.sessions.get_mut(client_id) {
             (record.session, record.queue) = (Some(session), queue);
         }
+        self.set_borrower_status(client_id, Status::Offline);
         self.process_outputs(client_id, &mut outputs, effects);
     }
 
@@ -443,9 +448,17 @@ impl Machine {
         let mut outputs = Vec::new();
         session.apply(self.time, Input::End, &mut outputs);
         self.process_outputs(client_id, &mut outputs, effects);
+        self.end_borrower(client_id, effects);
         if let Some(queue) = queue {
             let (client_id, queue) = (client_id.clone(), *queue);
-            self.end_queue(EndedQueue { client_id, queue }, effects);
+            self.end_queue(
+                EndedQueue {
+                    client_id,
+                    queue,
+                    has_no_member: false,
+                },
+                effects,
+            );
         }
     }
 

@@ -12,13 +12,16 @@ use std::sync::Arc;
 
 use codec::{ClientId, Qos, TopicFilter};
 use router::Affinity;
+use session::group::Job;
 use session::{Body, BodyRef, Delivery, DropCause, Session, effective_qos};
 
 use super::Machine;
 use super::bodies::Referrers;
-use super::groups::stored_affinity;
+use super::groups::{key_of, stored_affinity};
+use super::lending::Bounded;
 use super::publish::Offered;
-use crate::model::command::{Effect, PublishShared, Refusal, Response};
+use crate::model::command::{Effect, OutboxTarget, PublishShared, Refusal, Response};
+use crate::model::ids::ShardId;
 
 /// Maximum number of members tried before a message counts as refused, to bound its work.
 const ATTEMPTS_MAX: usize = 32;
@@ -164,7 +167,9 @@ impl Machine {
             matched: 0,
             rejected: false,
         };
-        if message.qos == Qos::AtMostOnce || !self.shared.has_members(&filter) {
+        if message.qos == Qos::AtMostOnce
+            || !(self.is_lending() || self.shared.has_members(&filter))
+        {
             return none;
         }
         let expires_at = match expires_in_ms {
@@ -179,7 +184,19 @@ impl Machine {
             qos: message.qos,
             retain: message.retain,
         };
-        let reach = self.deliver_shared(&copy, effects);
+        let reach = if self.is_lending() && !self.is_lender() {
+            // The publisher's node does not know yet that shard 0 has the queue.
+            self.forward_shared(
+                client_id,
+                &body,
+                Arc::clone(copy.share),
+                OutboxTarget::Shard(ShardId::ZERO),
+                effects,
+            );
+            SharedReach::Delivered
+        } else {
+            self.deliver_shared(&copy, effects)
+        };
         self.finish_body(&body);
         match reach {
             SharedReach::NoMember => none,
@@ -214,6 +231,15 @@ impl Machine {
     }
 
     fn deliver_shared(&mut self, copy: &SharedCopy<'_>, effects: &mut Vec<Effect>) -> SharedReach {
+        if self.is_lender() {
+            let job = Job {
+                body: copy.body,
+                qos: copy.qos,
+                retain: copy.retain,
+                key: copy.affinity.map(key_of),
+            };
+            return self.queue_job(copy.share, job, Bounded::Yes, effects);
+        }
         let rotation = self.next_rotation;
         self.next_rotation = rotation.wrapping_add(1);
         let mut reach = SharedReach::NoMember;

@@ -67,6 +67,8 @@ enum Work {
     FanOut,
     DeleteQueues,
     MigrateQueues,
+    Requeue,
+    Lend,
 }
 
 impl Machine {
@@ -96,6 +98,8 @@ impl Machine {
                 || !self.unfilled.is_empty()
                 || !self.unpaged.is_empty()
                 || self.has_queues_to_delete()
+                || self.next_to_requeue().is_some()
+                || self.has_lending_work()
                 || self.ended_connections().next().is_some())
     }
 
@@ -159,6 +163,8 @@ impl Machine {
             (Work::FanOut, self.fan_outs.len() > 0),
             (Work::DeleteQueues, self.has_queues_to_delete()),
             (Work::MigrateQueues, self.next_unpaged().is_some()),
+            (Work::Requeue, self.next_to_requeue().is_some()),
+            (Work::Lend, self.has_lending_work()),
         ];
         let pending = || kinds.iter().filter(|(_, is_pending)| *is_pending);
         let shares = u64::try_from(pending().count()).unwrap_or(1).max(1);
@@ -171,6 +177,8 @@ impl Machine {
                 Work::FanOut => self.advance_fan_outs(effects),
                 Work::DeleteQueues => self.delete_queues(effects),
                 Work::MigrateQueues => self.migrate_queues(),
+                Work::Requeue => self.requeue_unplaced(effects),
+                Work::Lend => self.lend(effects),
             }
         }
         self.budget.left = 0;

@@ -65,10 +65,16 @@ impl Machine {
             }
         }
         self.retained.mark_saved(self.next_version);
+        let lending = Vec::from_iter(
+            self.take_lending_changes()
+                .into_iter()
+                .map(StateKey::Lending),
+        );
         let mut rows = changes
             .iter()
             .chain(&deliveries)
             .chain(&bodies)
+            .chain(&lending)
             .map(|key| {
                 (
                     encode_key(key),
@@ -84,6 +90,7 @@ impl Machine {
     #[must_use]
     pub fn unsaved_bytes(&self) -> u64 {
         let rows = self.changes.len().saturating_add(self.bodies.changed_len());
+        let rows = rows.saturating_add(self.lending_changes_len());
         let rows = u64::try_from(rows).unwrap_or(u64::MAX);
         rows.saturating_mul(ROW_BYTES)
             .saturating_add(self.segments.unsaved_bytes())
@@ -157,6 +164,7 @@ impl Machine {
                 .get(id)
                 .cloned()
                 .map(StateRecord::EndedQueue),
+            StateKey::Lending(key) => self.lending_record(key).map(StateRecord::Lending),
             StateKey::Segment(_) => None,
             StateKey::Node(node) => self.nodes.get(node).map(NodeRecord::record),
             StateKey::Taken(source) => self.taken.get(source).map(TakenFrom::record),
@@ -180,11 +188,8 @@ impl Machine {
                 .and_then(|session| session.delivery_record(*position))
                 .map(StateRecord::Delivery),
             StateKey::Outbox(target) => {
-                self.outbox
-                    .target(*target)
-                    .map(|queue| StateRecord::Outbox {
-                        next_number: queue.next_number,
-                    })
+                let next_number = self.outbox.target(*target)?.next_number;
+                Some(StateRecord::Outbox { next_number })
             }
             StateKey::OutboxItem(target, number) => {
                 let item = self.outbox.item(*target, *number)?;
@@ -210,6 +215,7 @@ impl Machine {
         keys.extend(self.nodes.keys().map(|node| StateKey::Node(*node)));
         keys.extend(self.taken.keys().map(|source| StateKey::Taken(*source)));
         keys.extend(self.fan_outs.keys());
+        keys.extend(self.lending_keys().into_iter().map(StateKey::Lending));
         keys.extend(self.ended_queues.keys().copied().map(StateKey::EndedQueue));
         keys.extend(self.wills.epochs().map(StateKey::Will));
         for (client_id, read) in &self.reads {

@@ -2,6 +2,7 @@
 //! shared subscription members, and the routes.
 
 use codec::{ClientId, Qos, RetainHandling, TopicFilter};
+use session::group::suspended;
 use session::{Input, Output, Session, Subscription};
 
 use super::Machine;
@@ -34,6 +35,9 @@ impl Machine {
         let client_id = &self.stored_client_id(client_id);
         let mut existed = Vec::with_capacity(filters.len());
         let mut unread = Vec::new();
+        let has_groups = filters
+            .iter()
+            .any(|(filter, _)| suspended::names_group(filter));
         for (filter, subscription) in filters {
             let filter = filter.detached();
             let qos = subscription.options.qos;
@@ -73,6 +77,9 @@ impl Machine {
             self.changes
                 .insert(StateKey::Subscription(client_id.clone(), filter));
         }
+        if has_groups {
+            self.on_grants_changed(client_id);
+        }
         if reads_retained {
             self.begin_retained_read(client_id, unread);
         }
@@ -102,6 +109,9 @@ impl Machine {
                 self.apply_to_session(client_id, Input::Unsubscribe { filter });
             }
             existed.push(removed.is_some());
+        }
+        if filters.iter().any(suspended::names_group) {
+            self.on_grants_changed(client_id);
         }
         Response::Unsubscribed { existed }
     }

@@ -64,7 +64,7 @@ impl Machine {
     /// Returns the number of registered sessions, both connected and offline.
     #[must_use]
     pub fn session_count(&self) -> usize {
-        self.sessions.len()
+        self.sessions.len().saturating_sub(self.hidden_count())
     }
 
     /// Returns the number of sessions with a connection that is not recorded as closed.

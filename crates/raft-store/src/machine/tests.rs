@@ -11,6 +11,7 @@ mod derived;
 mod expiry;
 mod fan_out;
 mod groups;
+mod lending;
 mod members;
 mod order;
 mod overtaken;
@@ -119,7 +120,7 @@ impl Tested {
     /// Saves, and continues with a machine that was loaded from the rows and verified.
     fn restart(&mut self) {
         self.save(0);
-        let loaded = Machine::load(SHARD, &tables(&self.rows)).unwrap();
+        let loaded = Machine::load(self.machine.shard, &tables(&self.rows)).unwrap();
         loaded.verify().unwrap();
         assert_eq!(loaded.digest().unwrap(), self.machine.digest().unwrap());
         self.machine = loaded;

@@ -62,7 +62,7 @@ impl Machine {
     /// Returns up to `max` clients after `after`, in client ID order. O(log sessions + max).
     #[must_use]
     pub fn sessions_after(&self, after: Option<&ClientId>, max: usize) -> Vec<SessionView> {
-        self.records_after(after)
+        self.listed_after(after)
             .take(max)
             .map(|(client_id, record)| self.view(client_id, record))
             .collect()
@@ -87,7 +87,7 @@ impl Machine {
     ) -> Vec<SubscriberView> {
         let mut page = Vec::new();
         let mut subscriptions = 0_usize;
-        for (client_id, record) in self.records_after(after).take(clients_max) {
+        for (client_id, record) in self.listed_after(after).take(clients_max) {
             let stored = self.subscriptions_of(client_id);
             let count = record.session.as_deref().map(Session::subscription_count);
             subscriptions = subscriptions.saturating_add(count.unwrap_or(0));
@@ -152,10 +152,18 @@ impl Machine {
         Some(page)
     }
 
-    pub(super) fn records_after(
+    fn listed_after(
         &self,
         after: Option<&ClientId>,
     ) -> impl Iterator<Item = (&ClientId, &SessionRecord)> {
+        self.records_after(after)
+            .filter(|(client_id, record)| !record.is_hidden(client_id))
+    }
+
+    pub(super) fn records_after(
+        &self,
+        after: Option<&ClientId>,
+    ) -> impl Iterator<Item = (&ClientId, &SessionRecord)> + use<'_> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.sessions
             .range::<ClientId, _>((start, Bound::Unbounded))

@@ -60,6 +60,7 @@ impl Machine {
         self.queued_positions(client_id)
             .is_some_and(|it| it.start < before)
             || self.purgeable_in_flight(client_id, before).next().is_some()
+            || self.group_with_waiting(client_id, before).is_some()
     }
 
     /// Purges messages in flight as far as the budget allows, and returns their number. The queue comes

@@ -8,6 +8,7 @@ use codec::{ClientId, PacketId, ReasonCode, Timestamp, TopicFilter, Utf8};
 use session::{Body, StoredMessage};
 
 use crate::model::ids::{Epoch, Incarnation, NodeId, ReplicaId, ShardId};
+use crate::model::lending::GroupCommand;
 use crate::model::member_table::Member;
 use crate::model::paging::{Layout, QueueLimits};
 
@@ -162,6 +163,8 @@ pub enum Command {
         /// The first position that is kept.
         before: u64,
     },
+    /// Changes the queues of shared subscriptions. Requires cluster version 8.
+    Group(Box<GroupCommand>),
     /// Refuses further commands from older connections of a client whose session is hosted
     /// elsewhere.
     Fence {
@@ -197,6 +200,12 @@ pub enum Command {
         /// The session's last connection when the timer was set.
         epoch: Epoch,
     },
+}
+
+impl From<GroupCommand> for Command {
+    fn from(command: GroupCommand) -> Self {
+        Self::Group(Box::new(command))
+    }
 }
 
 /// Limits on the retained messages of one shard.

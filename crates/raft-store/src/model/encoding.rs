@@ -17,6 +17,7 @@
 //! |---|---|
 //! | `batch`, `command`, `responses` | Raft log entries, and the responses to the proposer |
 //! | `import`, `members`, `outbox`, `paging`, `retained`, `settings` | parts of commands and records |
+//! | `group_command`, `group_record`, `loans` | the queues of shared subscriptions |
 //! | `key`, `record`, `segment` | the rows of the state tables |
 //! | `message`, `session_parts` | the types of `codec` and `session` |
 //! | `field` | validated numbers and names |
@@ -26,8 +27,11 @@ mod batch;
 mod command;
 mod connection;
 mod field;
+mod group_command;
+mod group_record;
 mod import;
 mod key;
+mod loans;
 mod members;
 mod message;
 mod outbox;

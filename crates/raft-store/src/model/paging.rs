@@ -182,6 +182,8 @@ pub struct EndedQueue {
     pub client_id: ClientId,
     /// What remains of the queue.
     pub queue: PagedQueue,
+    /// Whether it is the queue of a group that has ended.
+    pub has_no_member: bool,
 }
 
 /// A message that has not reached all matching sessions yet.

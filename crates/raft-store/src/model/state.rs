@@ -12,6 +12,7 @@ use session::{Delivery, DeliveryRecord, Lookahead, SessionMeta, Subscription};
 
 use crate::model::command::{OutboxTarget, Responses, RetainedRest};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
+use crate::model::lending::{LendingKey, LendingRecord};
 use crate::model::member_table::MemberTable;
 use crate::model::paging::{EndedQueue, FanOut, PagedQueue, Paging, Pass, SegmentId};
 use crate::model::settings::Setting;
@@ -63,6 +64,8 @@ pub enum StateKey {
     EndedQueue(u64),
     /// The will that a connection set.
     Will(Epoch),
+    /// A row of the queues of shared subscriptions.
+    Lending(LendingKey),
     /// The retained message of a topic.
     Retained(TopicName),
     /// Consecutive deliveries of a paged queue.
@@ -108,6 +111,8 @@ pub enum StateRecord {
     Pass(Pass),
     /// The paged queue of an ended session.
     EndedQueue(EndedQueue),
+    /// A row of the queues of shared subscriptions.
+    Lending(LendingRecord),
     /// Consecutive deliveries of a paged queue, oldest first.
     Segment(VecDeque<Delivery>),
     /// A node's newest incarnation.

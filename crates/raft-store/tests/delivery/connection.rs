@@ -88,6 +88,10 @@ impl Facts for Surroundings<'_> {
         self.replica.has(Feature::Windows)
     }
 
+    fn is_lending(&self) -> bool {
+        self.replica.is_lending()
+    }
+
     fn may_look_ahead(&self) -> bool {
         self.replica.has(Feature::Lookahead)
     }
@@ -251,6 +255,7 @@ impl Connection {
                 Acknowledgement::Puback(id) => (id, Some(&false)),
                 Acknowledgement::Pubcomp(id) => (id, Some(&true)),
                 Acknowledgement::Pubrec(id, _) => (id, None),
+                Acknowledgement::Decline { .. } => panic!("no client sends this"),
             };
             let (was_sent, recorded) = (self.unacknowledged.contains_key(&id), self.recorded.len());
             if self.unacknowledged.get(&id) == ends {

@@ -99,6 +99,7 @@ impl Choice {
             Acknowledgement::Puback(any) => Acknowledgement::Puback(id(any)),
             Acknowledgement::Pubrec(any, code) => Acknowledgement::Pubrec(id(any), code),
             Acknowledgement::Pubcomp(any) => Acknowledgement::Pubcomp(id(any)),
+            Acknowledgement::Decline { .. } => self.kind,
         }
     }
 }

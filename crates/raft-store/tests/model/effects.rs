@@ -26,13 +26,13 @@ pub(crate) fn by_listener(effects: &[Effect]) -> BTreeMap<Listener, Vec<Effect>>
             | Effect::Send { holder, .. }
             | Effect::SendPubrel { holder, .. }
             | Effect::Resync { holder, .. }
-| Effect::QueueEmptied { holder }
+| Effect::QueueEmptied { holder } | Effect::Lend { holder, .. }
             | Effect::Close { holder, .. } => Listener::Connection(*holder),
             Effect::FencesOver { client_id, .. } => Listener::Client(client_id.clone()),
             Effect::LiveOutbox {
                 node, incarnation, ..
             } => Listener::Node(*node, *incarnation),
-            Effect::NodeUp { .. } | Effect::NodeDown { .. } | Effect::Members(_) | Effect::Settings(_) => Listener::Cluster,
+            Effect::NodeUp { .. } | Effect::NodeDown { .. } | Effect::Members(_) | Effect::Settings(_) | Effect::LendingStarted => Listener::Cluster,
             Effect::Dropped { .. } | Effect::FannedOut { .. } => Listener::Metrics,
             Effect::RouteAdded { .. }
             | Effect::RouteRemoved { .. }
@@ -89,6 +89,8 @@ fn with_bodies(mut effect: Effect, change: &mut dyn FnMut(&Body) -> Body) -> Eff
         }
         Effect::SendPubrel { .. }
         | Effect::QueueEmptied { .. }
+        | Effect::Lend { .. }
+        | Effect::LendingStarted
         | Effect::Close { .. }
         | Effect::FencesOver { .. }
         | Effect::RouteAdded { .. }

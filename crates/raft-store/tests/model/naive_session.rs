@@ -329,7 +329,8 @@ impl NaiveSession {
         let mut said = Vec::new();
         let (Acknowledgement::Puback(packet_id)
         | Acknowledgement::Pubrec(packet_id, _)
-        | Acknowledgement::Pubcomp(packet_id)) = acknowledgement;
+        | Acknowledgement::Pubcomp(packet_id)
+        | Acknowledgement::Decline { packet_id, .. }) = acknowledgement;
         let found = self
             .pending
             .iter()

@@ -205,6 +205,7 @@ impl NaiveShard {
             | Command::SetQueueLimits(_)
             | Command::ExpireMessages { .. }
             | Command::MoveShared(_)
+            | Command::Group(_)
             | Command::PurgeQueue { .. }
             | Command::Compare => {}
             Command::Barrier => {

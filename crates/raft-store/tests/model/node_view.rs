@@ -103,7 +103,7 @@ impl NodeView {
                         .or_default()
                         .catch_up(in_flight);
                 }
-                Effect::QueueEmptied { .. } => {}
+                Effect::QueueEmptied { .. } | Effect::Lend { .. } | Effect::LendingStarted => {}
                 Effect::Close { holder, reason } => {
                     let transcript = self.connections.entry(*holder).or_default();
                     match reason {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use codec::{ClientId, PacketId};
+use codec::ClientId;
 
 use super::protocol::{Grant, Group, Loan, Outcome, Report, Status};
+use crate::Output;
 
 /// What a borrower consists of between two reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,8 +19,8 @@ pub struct BorrowerState {
     pub limit: u64,
     /// The member's status.
     pub status: Status,
-    /// The numbers of the loans in flight, by packet ID.
-    pub loans: BTreeMap<PacketId, u64>,
+    /// The numbers of the loans in flight, by their positions in the session.
+    pub loans: BTreeMap<u64, u64>,
 }
 
 /// The loans of one session. Call [`Self::report`] after each change to the session or its window.
@@ -78,9 +79,9 @@ impl Borrower {
         true
     }
 
-    /// Records the packet ID of the loan that was just accepted.
-    pub fn on_sent(&mut self, packet_id: PacketId) {
-        self.state.loans.insert(packet_id, self.state.seen);
+    /// Records the position of the loan that was just accepted.
+    pub fn on_sent(&mut self, position: u64) {
+        self.state.loans.insert(position, self.state.seen);
     }
 
     /// Records that the loan that was just accepted has ended without a packet ID.
@@ -88,10 +89,37 @@ impl Borrower {
         self.outcomes.push((self.state.seen, outcome));
     }
 
-    /// Records the end of a delivery, if it is a loan.
-    pub fn settle(&mut self, packet_id: PacketId, outcome: Outcome) {
-        let number = self.state.loans.remove(&packet_id);
+    /// Records the end of the delivery at a position. Returns whether it was a loan.
+    pub fn settle(&mut self, position: u64, outcome: Outcome) -> bool {
+        let number = self.state.loans.remove(&position);
         self.outcomes.extend(number.map(|number| (number, outcome)));
+        number.is_some()
+    }
+
+    /// Settles the loans that the session has finished with. It counts those that it drops itself.
+    pub fn follow(&mut self, outputs: &[Output]) {
+        for output in outputs {
+            if let Output::Completed { position }
+            | Output::SendPubrel {
+                position: Some(position),
+                ..
+            } = output
+            {
+                self.settle(*position, Outcome::Done);
+            }
+        }
+    }
+
+    /// Returns the number of outcomes that the next report has.
+    #[must_use]
+    pub fn unreported(&self) -> usize {
+        self.outcomes.len()
+    }
+
+    /// Returns whether the next report changes more than the window and the outcomes.
+    #[must_use]
+    pub fn is_changed(&self) -> bool {
+        self.is_changed
     }
 
     /// Records a new status. The lender fails the loans of an ended session that have no outcome.

@@ -58,6 +58,12 @@ impl Entries {
         self.all.keys().copied()
     }
 
+    pub(super) fn from(&self, position: u64) -> impl Iterator<Item = (u64, &Entry)> {
+        self.all
+            .range(position..)
+            .map(|(position, entry)| (*position, entry))
+    }
+
     pub(super) fn extent(&self) -> Extent {
         self.extent
     }

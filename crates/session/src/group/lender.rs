@@ -7,7 +7,7 @@ use codec::Timestamp;
 use super::entries::Entries;
 use super::members::{Account, Roster};
 use super::protocol::{Group, Job, Loan, MemberId, Report};
-use super::rows::{Death, Entry, GroupRow, Member, Phase, Policy, Row, RowError, Rows};
+use super::rows::{GroupRow, Phase, Policy, Row, RowError, Rows};
 
 /// The queued jobs of all groups, which the lender's owner stores.
 pub trait Queues {
@@ -24,6 +24,8 @@ pub trait Queues {
 pub enum Input {
     /// Creates a group, or changes its policy. The default policy ends a group without members or loans.
     SetPolicy(Group, Policy),
+    /// Sets whether all groups are kept, because members may exist that have not reported yet.
+    KeepAll(bool),
     /// The queue of a group has a new job.
     Queued(Group),
     /// A borrower's report.
@@ -69,6 +71,8 @@ pub enum Output {
     Released(u64),
     /// Count a job as dropped.
     Dropped(Loss),
+    /// The group is new. Create its queue.
+    Started(Group),
     /// The group has ended. Drop its queue.
     Ended(Group),
     /// Store the row again, or delete it.
@@ -78,11 +82,11 @@ pub enum Output {
 /// The jobs of a group that have left its queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// Those that wait for a member, which count toward the limits of the queue.
+    /// The jobs that wait for a member, which count toward the limits of the queue.
     pub waiting: u64,
     /// Their size.
     pub waiting_bytes: u64,
-    /// Those that are lent.
+    /// The jobs that are lent.
     pub lent: u64,
 }
 
@@ -104,6 +108,7 @@ pub(super) struct Step<'a> {
 /// Lends the jobs of all groups. Deterministic: equal lenders and inputs give equal outputs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lender {
+    keeps_all: bool,
     pub(super) groups: BTreeMap<Group, GroupState>,
     pub(super) accounts: BTreeMap<MemberId, Account>,
     /// The groups that may have a job to lend, by [`GroupRow::due`].
@@ -118,7 +123,10 @@ impl Lender {
     /// # Errors
     /// A row is missing.
     pub fn restore(rows: Rows) -> Result<Self, RowError> {
-        let mut lender = Self::default();
+        let mut lender = Self {
+            keeps_all: rows.keeps_all,
+            ..Self::default()
+        };
         for (group, row) in rows.groups {
             lender
                 .due
@@ -168,6 +176,12 @@ impl Lender {
         let step = &mut Step { now, queues, out };
         match input {
             Input::SetPolicy(group, policy) => self.set_policy(&group, policy, step),
+            Input::KeepAll(keeps_all) => {
+                self.keeps_all = keeps_all;
+                for group in Vec::from_iter(self.groups.keys().cloned()) {
+                    self.end_if_unused(&group, step);
+                }
+            }
             Input::Queued(group) => self.wake(&group, step),
             Input::Report(member, report) => self.on_report(member, report, step),
             Input::Lost(member) => self.end_member(member, step),
@@ -176,11 +190,7 @@ impl Lender {
                 before,
                 loss,
             } => {
-                let oldest = self
-                    .groups
-                    .get(&group)
-                    .and_then(|it| it.entries.oldest_waiting());
-                if let Some(position) = oldest.filter(|it| *it < before) {
+                if let Some(position) = self.oldest_waiting(&group).filter(|it| *it < before) {
                     self.finish(&group, position, Some(loss), step);
                     self.wake(&group, step);
                 }
@@ -197,11 +207,7 @@ impl Lender {
     }
 
     fn set_policy(&mut self, group: &Group, policy: Policy, step: &mut Step<'_>) {
-        self.groups
-            .entry(Group::clone(group))
-            .or_default()
-            .row
-            .policy = policy;
+        self.start(group, step).row.policy = policy;
         step.out
             .push(Output::Changed(Row::Group(Group::clone(group))));
         if policy.deliveries_max.is_none() {
@@ -214,10 +220,23 @@ impl Lender {
         self.end_if_unused(group, step);
     }
 
+    /// Returns a group, after creating it if necessary.
+    pub(super) fn start(&mut self, group: &Group, step: &mut Step<'_>) -> &mut GroupState {
+        self.groups.entry(Group::clone(group)).or_insert_with(|| {
+            step.out.push(Output::Started(Group::clone(group)));
+            step.out
+                .push(Output::Changed(Row::Group(Group::clone(group))));
+            GroupState::default()
+        })
+    }
+
     /// Ends a group that is not kept, and has neither a member nor a loan.
     pub(super) fn end_if_unused(&mut self, group: &Group, step: &mut Step<'_>) {
         let is_unused = |it: &&GroupState| {
-            !it.row.policy.is_kept && it.roster.is_empty() && it.entries.extent().lent == 0
+            !self.keeps_all
+                && !it.row.policy.is_kept
+                && it.roster.is_empty()
+                && it.entries.extent().lent == 0
         };
         let Some(state) = self.groups.get(group).filter(is_unused) else {
             return;
@@ -230,73 +249,5 @@ impl Lender {
         step.out
             .push(Output::Changed(Row::Group(Group::clone(group))));
         step.out.push(Output::Ended(Group::clone(group)));
-    }
-
-    /// Returns when [`Self::lend`] has work next; at or before `now` if it has some left.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Timestamp> {
-        let due = (!self.due.is_empty()).then_some(Timestamp::ZERO);
-        due.or_else(|| self.timers.first().map(|(at, ..)| *at))
-    }
-
-    /// Returns the row of a group, if it exists. Only such a group may be queued for.
-    #[must_use]
-    pub fn group(&self, group: &Group) -> Option<&GroupRow> {
-        self.groups.get(group).map(|it| &it.row)
-    }
-
-    /// Returns the row of a member.
-    #[must_use]
-    pub fn member(&self, id: MemberId) -> Option<&Member> {
-        self.accounts.get(&id).map(|it| &it.member)
-    }
-
-    /// Returns the row of an entry.
-    #[must_use]
-    pub fn entry(&self, group: &Group, position: u64) -> Option<&Entry> {
-        self.groups.get(group)?.entries.get(position)
-    }
-
-    /// Returns the jobs of a group that have left its queue.
-    #[must_use]
-    pub fn extent(&self, group: &Group) -> Extent {
-        self.groups
-            .get(group)
-            .map(|it| it.entries.extent())
-            .unwrap_or_default()
-    }
-
-    /// Returns the dead jobs of a group with their positions, oldest first.
-    pub fn dead(&self, group: &Group) -> impl Iterator<Item = (u64, Job, Death)> {
-        self.groups
-            .get(group)
-            .into_iter()
-            .flat_map(|it| it.entries.dead())
-    }
-
-    /// Returns a member's loans above a number, for a borrower that may have missed them.
-    pub fn loans_after(&self, id: MemberId, seen: u64) -> impl Iterator<Item = Loan> {
-        self.accounts.get(&id).into_iter().flat_map(move |account| {
-            let loans = account.loans.range(seen.saturating_add(1)..);
-            loans.filter_map(|(_, (group, position))| self.loan(group, *position))
-        })
-    }
-
-    pub(super) fn loan(&self, group: &Group, position: u64) -> Option<Loan> {
-        let entry = self.entry(group, position)?;
-        let Phase::Lent {
-            member,
-            number,
-            qos,
-        } = entry.phase
-        else {
-            return None;
-        };
-        Some(Loan {
-            generation: self.member(member)?.generation,
-            number,
-            group: Group::clone(group),
-            job: Job { qos, ..entry.job },
-        })
     }
 }

@@ -31,6 +31,12 @@ impl Entry {
         self.failures >= FAILURES_SUSPECT
     }
 
+    /// Returns whether it has failed even when it was lent alone.
+    #[must_use]
+    pub fn has_failed_alone(&self) -> bool {
+        self.failures > FAILURES_SUSPECT
+    }
+
     fn is_expired(&self, now: Timestamp) -> bool {
         self.job.body.expires_at.is_some_and(|at| at <= now)
     }
@@ -113,7 +119,7 @@ impl Lender {
             phase: Phase::Ready,
             failures: 0,
             decliners: BTreeSet::new(),
-            unwanted_since: None,
+            kept_until: None,
             review_at: None,
         };
         self.index_entry(group, position, entry);
@@ -269,38 +275,35 @@ impl Lender {
         self.change_entry(group, position, step, |entry| {
             entry.phase = Phase::Ready;
             entry.decliners.insert(id);
+            entry.kept_until = entry.kept_until.max(Some(now.plus(keep)));
             entry.review_at = entry
                 .review_at
                 .filter(|at| *at > now)
-                .or(Some(now.plus(DECLINE_TIMEOUT)));
+                .or_else(|| Some(now.plus(DECLINE_TIMEOUT)));
         });
         let found = self.groups.get(group).zip(self.entry(group, position));
-        let Some((state, entry)) = found.filter(|(state, entry)| state.roster.all_decline(entry))
-        else {
-            return;
-        };
-        let since = entry.unwanted_since.unwrap_or(now);
-        match (now >= since.plus(keep), state.row.policy.deliveries_max) {
-            (false, _) => {
-                self.change_entry(group, position, step, |it| it.unwanted_since = Some(since))
-            }
-            (true, Some(_)) => self.change_entry(group, position, step, |it| {
+        let unwanted = found.filter(|(state, entry)| {
+            state.roster.all_decline(entry) && entry.kept_until <= Some(now)
+        });
+        match unwanted.map(|(state, _)| state.row.policy.deliveries_max) {
+            None => {}
+            Some(Some(_)) => self.change_entry(group, position, step, |it| {
                 it.phase = Phase::Dead(Death::Declined)
             }),
-            (true, None) => self.finish(group, position, Some(Loss::Declined), step),
+            Some(None) => self.finish(group, position, Some(Loss::Declined), step),
         }
     }
 
     /// Handles the timer of a waiting entry.
     fn review(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
-        let found = self.groups.get(group).zip(self.entry(group, position));
-        let is_unwanted = found.is_some_and(|(state, entry)| state.roster.all_decline(entry));
-        if found.is_some_and(|(_, entry)| entry.is_expired(step.now)) {
+        if self
+            .entry(group, position)
+            .is_some_and(|it| it.is_expired(step.now))
+        {
             self.finish(group, position, Some(Loss::Expired), step);
         } else {
             self.change_entry(group, position, step, |entry| {
                 (entry.phase, entry.review_at) = (Phase::Ready, None);
-                entry.unwanted_since = entry.unwanted_since.filter(|_| is_unwanted);
                 entry.decliners.clear();
             });
         }

@@ -45,7 +45,7 @@ struct Active {
 pub(super) struct Roster {
     all: BTreeSet<MemberId>,
     active: BTreeMap<MemberId, Active>,
-    /// Those that may borrow now, the next one first.
+    /// The members that may borrow now, the next one first.
     hungry: BTreeSet<((usize, u64), MemberId)>,
 }
 
@@ -66,6 +66,10 @@ fn hash(client_id: &ClientId) -> u64 {
 impl Roster {
     pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = MemberId> {
+        self.all.iter().copied()
     }
 
     pub(super) fn hungry(&self) -> impl Iterator<Item = MemberId> {
@@ -238,11 +242,9 @@ impl Lender {
                 .member
                 .seats
                 .insert(Group::clone(group), Seat { grant, ..seat });
-            self.groups.entry(Group::clone(group)).or_insert_with(|| {
-                step.out
-                    .push(Output::Changed(Row::Group(Group::clone(group))));
-                Default::default()
-            });
+        }
+        for group in grants.keys() {
+            self.start(group, step);
         }
         self.refresh_groups(id, step);
         for group in left.into_keys() {

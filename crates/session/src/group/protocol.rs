@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use codec::{ClientId, Qos, TopicFilter};
 
-use crate::BodyRef;
+use super::suspended;
+use crate::{Body, BodyRef, Delivery, Subscription};
 
 /// A shared subscription: its whole filter, `$share/…`.
 pub type Group = Arc<TopicFilter>;
@@ -16,8 +17,23 @@ pub type Group = Arc<TopicFilter>;
 pub struct MemberId {
     /// The shard of the client.
     pub shard: u16,
+    /// Whether the borrower is in that shard. Otherwise it is a connection, which borrows for a clean
+    /// session, or for the QoS 0 subscriptions of a hosted one.
+    pub is_hosted: bool,
     /// The epoch of the connection that made the session a member.
     pub epoch: u64,
+}
+
+impl MemberId {
+    /// Returns the lowest ID of a shard.
+    #[must_use]
+    pub const fn first_of(shard: u16) -> Self {
+        Self {
+            shard,
+            is_hosted: false,
+            epoch: 0,
+        }
+    }
 }
 
 /// A message for one member of a group.
@@ -44,6 +60,45 @@ pub struct Loan {
     pub group: Group,
     /// The job, at the QoS at which it is to be sent.
     pub job: Job,
+}
+
+impl Loan {
+    /// Returns a member's copy of the job, with only its own identifier [MQTT-3.3.4-3].
+    #[must_use]
+    pub fn delivery(&self, subscription: &Subscription) -> Delivery {
+        Delivery {
+            body: Body::Stored(self.job.body),
+            qos: self.job.qos,
+            retain: subscription.options.retain_as_published && self.job.retain,
+            identifiers: subscription.identifier.into_iter().collect(),
+            share: Some(Arc::clone(&self.group)),
+        }
+    }
+}
+
+/// Returns the grants among the subscriptions of a session, each given with its QoS.
+pub fn grants<'a>(
+    subscriptions: impl Iterator<Item = (&'a TopicFilter, Qos)>,
+) -> BTreeMap<Group, Grant> {
+    let mut grants = BTreeMap::new();
+    for (filter, qos) in subscriptions {
+        // While the state of a subscription changes, the session has both forms.
+        if filter.is_shared() {
+            grants.insert(
+                Arc::new(filter.detached()),
+                Grant {
+                    qos,
+                    is_suspended: false,
+                },
+            );
+        } else if let Some(original) = suspended::original(filter) {
+            grants.entry(Arc::new(original)).or_insert(Grant {
+                qos,
+                is_suspended: true,
+            });
+        }
+    }
+    grants
 }
 
 /// A member's subscription, as far as lending depends on it.
@@ -85,7 +140,7 @@ pub enum Outcome {
     Failed,
     /// This member may not receive it, or cannot, and was not sent it at QoS 2.
     Declined {
-        /// How long it is kept if all members decline it.
+        /// How much longer it is kept if all members decline it.
         keep: Duration,
     },
 }

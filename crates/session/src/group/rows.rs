@@ -21,6 +21,8 @@ pub enum Row {
 /// All rows of a lender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rows {
+    /// See [`Input::KeepAll`](super::Input::KeepAll). Its owner stores it.
+    pub keeps_all: bool,
     /// The groups that are kept, or have a member or a loan.
     pub groups: BTreeMap<Group, GroupRow>,
     /// The sessions that have reported and not ended.
@@ -106,8 +108,8 @@ pub struct Entry {
     pub failures: u32,
     /// The members that are not offered it again before `review_at`.
     pub decliners: BTreeSet<MemberId>,
-    /// When all members were first found to decline it.
-    pub unwanted_since: Option<Timestamp>,
+    /// Until then it is kept even if all members decline it.
+    pub kept_until: Option<Timestamp>,
     /// When its rest ends, or its decliners are asked again.
     pub review_at: Option<Timestamp>,
 }

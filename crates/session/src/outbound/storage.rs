@@ -42,6 +42,11 @@ impl Outbound {
         resends
     }
 
+    pub(crate) fn unacknowledged(&self, packet_id: PacketId) -> Option<(u64, &Delivery)> {
+        let position = self.packet_ids.position(packet_id)?;
+        Some((position, self.in_flight.get(&position)?.owed.delivery()?))
+    }
+
     /// Returns a copy that holds every body by reference, as a restored session does.
     pub(crate) fn with_body_references(&self) -> Self {
         let mut named = self.clone();

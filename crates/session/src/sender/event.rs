@@ -18,12 +18,31 @@ pub enum Acknowledgement {
     Pubrec(PacketId, ReasonCode),
     /// PUBCOMP: the client has completed a QoS 2 delivery.
     Pubcomp(PacketId),
+    /// The connection does not send a message of a shared subscription, which another member may take.
+    Decline {
+        /// Packet Identifier of the delivery.
+        packet_id: PacketId,
+        /// Its QoS.
+        qos: Qos,
+        /// How much longer it is kept if all members decline it, in seconds.
+        keep_s: u32,
+    },
 }
 
 impl From<Acknowledgement> for event::Input {
     fn from(acknowledgement: Acknowledgement) -> Self {
         match acknowledgement {
-            Acknowledgement::Puback(packet_id) => Self::Puback { packet_id },
+            Acknowledgement::Decline {
+                packet_id,
+                qos: Qos::ExactlyOnce,
+                ..
+            } => Self::Pubrec {
+                packet_id,
+                reason_code: ReasonCode::UnspecifiedError,
+            },
+            Acknowledgement::Puback(packet_id) | Acknowledgement::Decline { packet_id, .. } => {
+                Self::Puback { packet_id }
+            }
             Acknowledgement::Pubrec(packet_id, reason_code) => Self::Pubrec {
                 packet_id,
                 reason_code,
@@ -40,6 +59,14 @@ pub enum Transmission {
     First,
     /// An earlier connection may have sent it, so it carries DUP.
     Repeated,
+}
+
+impl Transmission {
+    /// Returns whether a delivery that is not sent may go to another member [MQTT-4.8.2-5].
+    #[must_use]
+    pub fn may_decline(self, delivery: &Delivery) -> bool {
+        delivery.share.is_some() && (self == Self::First || delivery.qos == Qos::AtLeastOnce)
+    }
 }
 
 /// A message that did not come through the session.
@@ -102,6 +129,8 @@ pub enum Input {
         qos: Qos,
         /// Whether an earlier connection may have sent it.
         transmission: Transmission,
+        /// Whether it returns to its group, instead of being dropped.
+        is_declined: bool,
     },
     /// The client's rights have changed, or apply to its backlog for the first time.
     RightsChanged {

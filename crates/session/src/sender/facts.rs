@@ -29,6 +29,9 @@ pub trait Facts {
     /// Returns whether the session may have a lookahead.
     fn may_look_ahead(&self) -> bool;
 
+    /// Returns whether shared subscriptions lend their messages, and so take declined ones back.
+    fn is_lending(&self) -> bool;
+
     /// Returns whether the ACL rules allow the client to receive a topic.
     fn may_receive(&self, topic: &TopicName) -> bool;
 

@@ -76,6 +76,7 @@ impl InFlight {
             Acknowledgement::Puback(id) => (PacketType::Puback, id, false),
             Acknowledgement::Pubrec(id, code) => (PacketType::Pubrec, id, code.is_error()),
             Acknowledgement::Pubcomp(id) => (PacketType::Pubcomp, id, false),
+            Acknowledgement::Decline { .. } => return false,
         };
         let Some(Exchange { phase, .. }) = self.exchanges.get_mut(&packet_id) else {
             return false;
@@ -116,7 +117,8 @@ impl InFlight {
             }
             Acknowledgement::Puback(id)
             | Acknowledgement::Pubrec(id, _)
-            | Acknowledgement::Pubcomp(id) => {
+            | Acknowledgement::Pubcomp(id)
+            | Acknowledgement::Decline { packet_id: id, .. } => {
                 self.close(id);
             }
         }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use codec::{PacketId, TopicName};
 
 use super::order::key;
-use super::{Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of};
+use super::{
+    Acknowledgement, Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of,
+};
 use crate::delivery::{Body, StoredMessage};
 
 /// What shows that the shard has recorded a drop.
@@ -73,7 +75,11 @@ impl Sender {
         let standing = if is_expired {
             Standing::Dropped(Some(Loss::Expired))
         } else if !step.facts.may_receive(topic) {
-            self.deny(next, topic, step);
+            if transmission.may_decline(&next.delivery) && step.facts.is_lending() {
+                self.decline(&next, topic, step);
+            } else {
+                self.deny(next, topic, step);
+            }
             return None;
         } else if may_be_live {
             self.standing_of_assigned(&next, &message, step)
@@ -117,6 +123,18 @@ impl Sender {
             }
         }
         None
+    }
+
+    /// Returns a denied message to its group, which keeps it for as long as it would be withheld.
+    fn decline(&mut self, assigned: &Assigned, topic: &TopicName, step: &mut Step<'_>) {
+        let terms = step.facts.withholding(topic).filter(|it| !it.is_assumed);
+        let keep_s = terms.map_or(0, |it| it.until.since(step.now).as_secs());
+        let decline = Acknowledgement::Decline {
+            packet_id: assigned.packet_id,
+            qos: assigned.delivery.qos,
+            keep_s: keep_s.try_into().unwrap_or(u32::MAX),
+        };
+        self.in_flight.record(decline, step.out);
     }
 
     /// Drops the expired messages anywhere in the queue, so that one commit records them all.

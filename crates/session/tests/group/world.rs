@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{ClientId, PacketId, Qos, Timestamp, TopicFilter};
+use codec::{ClientId, Qos, Timestamp, TopicFilter};
 use session::BodyRef;
 use session::group::{
     Borrower, Death, Grant, Group, Input, Job, Lender, Loan, Loss, MemberId, Outcome, Output,
     Phase, Queues, Report, Row, Rows, Status,
 };
 
-/// How long a worker asks for a declined job to be kept.
+/// How long after a change of its rights a worker asks for declined jobs to be kept.
 pub(crate) const KEEP: Duration = Duration::from_secs(8);
 
 pub(crate) fn group(number: usize) -> Group {
@@ -68,7 +68,8 @@ pub(crate) struct Worker {
     window: u16,
     /// It declines the jobs whose ID is a multiple of this.
     denied: Option<u64>,
-    pub(crate) in_flight: BTreeMap<PacketId, Job>,
+    denied_at: Timestamp,
+    pub(crate) in_flight: BTreeMap<u64, Job>,
     /// Every job that it was sent.
     pub(crate) received: Vec<u64>,
     loans: VecDeque<(MemberId, Loan)>,
@@ -102,6 +103,7 @@ impl World {
             grants: BTreeMap::new(),
             window: 2,
             denied: None,
+            denied_at: Timestamp::ZERO,
             in_flight: BTreeMap::new(),
             received: Vec::new(),
             loans: VecDeque::new(),
@@ -203,6 +205,9 @@ impl World {
                     }
                 }
                 Output::Dropped(loss) => panic!("{loss:?} without a job"),
+                Output::Started(group) => {
+                    assert!(self.store.0.insert(group, VecDeque::new()).is_none())
+                }
                 Output::Ended(group) => {
                     for job in self.store.0.remove(&group).unwrap_or_default() {
                         self.finish(job.body.id, Fate::Dropped(Loss::NoMember));
@@ -286,7 +291,10 @@ impl World {
             let epoch = self.clients.len().try_into().unwrap();
             self.clients.push(number);
             (
-                MemberId { shard: 0, epoch },
+                MemberId {
+                    epoch,
+                    ..MemberId::first_of(0)
+                },
                 Borrower::new(Status::Connected),
             )
         });
@@ -309,6 +317,7 @@ impl World {
 
     pub(crate) fn deny(&mut self, number: usize, multiples_of: Option<u64>) {
         self.workers[number].denied = multiples_of;
+        self.workers[number].denied_at = self.now;
     }
 
     pub(crate) fn end(&mut self, number: usize) {
@@ -349,7 +358,7 @@ impl World {
             self.change(number, |it| {
                 given_up
                     .iter()
-                    .for_each(|(id, _)| it.settle(*id, Outcome::Failed))
+                    .for_each(|(id, _)| assert!(it.settle(*id, Outcome::Failed)));
             });
         }
     }
@@ -366,7 +375,7 @@ impl World {
         };
         self.acknowledged
             .extend(in_flight.remove(&id).map(|it| it.body.id));
-        self.change(number, |it| it.settle(id, Outcome::Done));
+        self.change(number, |it| assert!(it.settle(id, Outcome::Done)));
         true
     }
 
@@ -406,7 +415,8 @@ impl World {
         assert!(!grant.is_suspended && loan.job.qos <= grant.qos);
         let (_, borrower) = worker.session.as_mut().unwrap();
         if worker.denied.is_some_and(|it| job.is_multiple_of(it)) {
-            return borrower.on_finished(Outcome::Declined { keep: KEEP });
+            let keep = worker.denied_at.plus(KEEP).since(self.now);
+            return borrower.on_finished(Outcome::Declined { keep });
         }
         let entry = self.lender.entry(&loan.group, job).unwrap();
         assert!(matches!(entry.phase, Phase::Lent { number, .. } if number == loan.number));
@@ -431,8 +441,7 @@ impl World {
             self.acknowledged.insert(job);
             return borrower.on_finished(Outcome::Done);
         }
-        let id = (1..)
-            .filter_map(PacketId::new)
+        let id = (1..u64::MAX)
             .find(|it| !worker.in_flight.contains_key(it))
             .unwrap();
         worker.in_flight.insert(id, loan.job);
@@ -441,9 +450,8 @@ impl World {
 
     pub(crate) fn carry_reports(&mut self, number: usize, count: usize) {
         for _ in 0..count {
-            let (id, report) = match self.workers[number].reports.pop_front() {
-                None => return,
-                Some(next) => next,
+            let Some((id, report)) = self.workers[number].reports.pop_front() else {
+                return;
             };
             if report.is_none() {
                 // Any loan may have been sent, so it no longer counts as a first transmission.

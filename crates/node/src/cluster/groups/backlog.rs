@@ -3,17 +3,95 @@
 use std::collections::BTreeMap;
 
 use codec::TopicFilter;
-use raft_store::{MemberView, OutboxTarget, Shard, is_group_queue};
+use raft_store::{
+    LentGroup, LentMember, Machine, MemberView, OutboxTarget, Shard, ShardId, is_group_queue,
+};
+use session::SessionLimits;
+use session::group::Status;
 
 use crate::api::UnknownFields;
 use crate::api::groups::{Group, GroupLimits, GroupMember, MemberState};
 use crate::cluster::broker::Broker;
+use crate::cluster::groups::start;
 
 /// The most unplaced messages that are counted.
 const UNPLACED_MAX: usize = 16_384;
 
 /// Returns each group that has persistent members or waiting messages, by its filter.
 pub(crate) fn stored(broker: &Broker) -> BTreeMap<String, Group> {
+    let Some(zero) = broker
+        .shards
+        .shard(ShardId::ZERO)
+        .filter(|_| broker.dispatch.routes.is_lending())
+    else {
+        return assigned(broker);
+    };
+    let lent = zero
+        .with_machine(Machine::lent_groups)
+        .into_iter()
+        .map(|it| describe(broker, it));
+    let mut groups = BTreeMap::from_iter(lent.map(|it| (it.filter.clone(), it)));
+    if !start::is_complete(broker) {
+        // The two views overlap while backlogs move.
+        for (filter, earlier) in assigned(broker) {
+            let group = entry(&mut groups, &filter);
+            (group.messages, group.declared) = (
+                group.messages.max(earlier.messages),
+                group.declared.or(earlier.declared),
+            );
+        }
+    }
+    groups
+}
+
+fn describe(broker: &Broker, group: LentGroup) -> Group {
+    let member = |it: LentMember| {
+        let shard = broker.shards.shard(broker.shard_of(&it.client_id));
+        let view = shard
+            .and_then(|shard| shard.with_machine(|machine| machine.session_view(&it.client_id)));
+        GroupMember {
+            group: group.filter.as_str().to_owned(),
+            client_id: it.client_id.as_str().to_owned(),
+            state: match it.status {
+                Status::Connected => MemberState::Connected,
+                Status::Stalled => MemberState::Stalled,
+                Status::Offline | Status::Ended => MemberState::Offline,
+            },
+            node: it
+                .node
+                .or_else(|| Some(view.as_ref()?.holder?.node))
+                .map(|node| node.0),
+            is_persistent: view.is_some_and(|view| view.stored.is_some()),
+            messages: it.loans.try_into().unwrap_or(u64::MAX),
+            other: UnknownFields::new(),
+        }
+    };
+    Group {
+        filter: group.filter.as_str().to_owned(),
+        declared: group.declared.map(limits_of),
+        messages: group.messages,
+        oldest_age_s: group
+            .oldest_body
+            .map(|body| broker.ages.age_s(ShardId::ZERO, body)),
+        members: group.members.into_iter().map(member).collect(),
+        members_connected: 0,
+        dead_letter_topic: group
+            .dead_letters
+            .as_ref()
+            .map(|(topic, _)| topic.as_str().to_owned()),
+        max_deliveries: group.dead_letters.map(|(_, max)| max.get()),
+    }
+}
+
+fn limits_of(limits: SessionLimits) -> GroupLimits {
+    GroupLimits {
+        max_messages: Some(limits.queue_messages_max).filter(|max| *max < u32::MAX),
+        max_bytes: Some(limits.queue_bytes_max).filter(|max| *max < u64::MAX),
+    }
+}
+
+/// Returns the groups by what their members were assigned.
+fn assigned(broker: &Broker) -> BTreeMap<String, Group> {
     let mut groups = BTreeMap::new();
     for shard in broker.shards.iter() {
         let (views, unplaced) = shard.with_machine(|machine| {
@@ -57,10 +135,7 @@ fn add(
         .max(broker.ages.oldest_age_s(shard, client_id));
     if is_group_queue(client_id) {
         let limits = shard.with_machine(|machine| machine.group_queue_limits(client_id));
-        group.declared = limits.map(|limits| GroupLimits {
-            max_messages: Some(limits.queue_messages_max).filter(|max| *max < u32::MAX),
-            max_bytes: Some(limits.queue_bytes_max).filter(|max| *max < u64::MAX),
-        });
+        group.declared = limits.map(limits_of);
         return;
     }
     let holder = shard.with_machine(|machine| machine.session_view(client_id)?.holder);

@@ -77,7 +77,10 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
     loop {
         let began = Instant::now();
         // Look up under the lease, so that the table has every acknowledged subscription.
-        let Some(local) = broker.serving().filter(|_| replica.is_leader()) else {
+        let Some(local) = broker
+            .serving()
+            .filter(|_| replica.is_leader() && !replica.with_machine(Machine::is_lending))
+        else {
             mover = Mover::default();
             ticks::pause(IDLE_INTERVAL).await;
             continue;

@@ -94,7 +94,10 @@ fn check(
             "a member of a shared subscription has stopped acknowledging"
         );
     }
-    load.set_stalled(is_stalled);
+    if is_stalled != load.is_stalled() {
+        load.set_stalled(is_stalled);
+        member.mailbox.announce();
+    }
     let size = |group: &Arc<codec::TopicFilter>| {
         let members = local.routes.group_members(group);
         members.persistent.saturating_add(members.on_live_plane())

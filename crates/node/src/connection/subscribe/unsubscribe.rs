@@ -5,10 +5,10 @@ use std::mem;
 
 use codec::{Packet, PacketId, ReasonCode, TopicFilter, Unsuback, Unsubscribe};
 use raft_store::Command;
+use session::group::suspended;
 use session::{Input, sender};
 
 use super::pending::Pending;
-use crate::access::suspended;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
@@ -116,6 +116,7 @@ impl Connection {
             hosted.subscriptions = hosted.subscriptions.saturating_sub(removed);
         }
         *existed = Some(result);
+        self.review_membership_for(filters.iter());
         self.inform_sender(sender::Input::SubscriptionsChanged { gone: filters });
         self.acknowledge_unsubscribes();
     }

@@ -54,7 +54,7 @@ impl Derived {
                 | Effect::Send { .. }
                 | Effect::SendPubrel { .. }
                 | Effect::Resync { .. }
-| Effect::QueueEmptied { .. }
+| Effect::QueueEmptied { .. } | Effect::Lend { .. } | Effect::LendingStarted
                 | Effect::Close { .. }
                 | Effect::LiveOutbox { .. }
                 | Effect::FencesOver { .. }

@@ -106,11 +106,13 @@ fn filter_of(client: u8) -> &'static str {
 }
 
 /// Replaces contents with references, which do not depend on the cache.
-fn by_reference(mut effects: Vec<Effect>) -> Vec<Effect> {
+pub(super) fn by_reference(mut effects: Vec<Effect>) -> Vec<Effect> {
     let strip = |body: &mut Body| *body = Body::Stored(body.reference());
     for effect in &mut effects {
         match effect {
             Effect::Send { delivery, .. } => strip(&mut delivery.body),
+            Effect::Lend { body, .. } => strip(body),
+            Effect::QueueFull { topic, .. } => *topic = None,
             Effect::Resumed { resend, .. } => resend.iter_mut().for_each(|resend| {
                 if let Resend::Publish { delivery, .. } = resend {
                     strip(&mut delivery.body);

@@ -4,10 +4,12 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message;
+use session::group::Phase;
 
 use super::{BackupDamage, BackupError, FORMAT, MANIFEST, Manifest};
 use crate::model::encoding::{BATCH_FORMAT, decode_key, decode_record};
 use crate::model::ids::ShardId;
+use crate::model::lending::LendingRecord;
 use crate::model::state::{StateKey, StateRecord};
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
@@ -112,6 +114,10 @@ impl Contents {
                 .saturating_add(queue.map_or(0, |queue| queue.len));
         } else if matches!(key, StateKey::Delivery(..)) {
             self.deliveries += 1;
+        } else if let StateRecord::Lending(LendingRecord::Job(entry)) = record {
+            // A hosted member has a delivery for its loan.
+            let is_counted = matches!(entry.phase, Phase::Lent { member, .. } if member.is_hosted);
+            self.deliveries += u64::from(!is_counted);
         } else if matches!(key, StateKey::Retained(_)) {
             self.retained += 1;
         }

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use codec::{ClientId, PacketId, ReasonCode, TopicFilter, TopicName, Utf8};
-use session::{Delivery, DropCause, Resend, Subscription};
+use session::group::Loan;
+use session::{Body, Delivery, DropCause, Resend, Subscription};
 
 use super::{RetainedRest, WaitingItem};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
@@ -40,6 +41,17 @@ pub enum Effect {
         /// The delivery. Its body is only a reference if this replica does not have it in memory.
         delivery: Delivery,
     },
+    /// A job for a connection that borrows. May be repeated.
+    Lend {
+        /// The connection that may send it.
+        holder: Holder,
+        /// The loan.
+        loan: Loan,
+        /// The message, or a reference to it in shard 0.
+        body: Body,
+    },
+    /// From now on, the QoS 1 and 2 messages of shared subscriptions go to shard 0. May be repeated.
+    LendingStarted,
     /// Write a PUBREL: the PUBREC is committed.
     SendPubrel {
         /// The connection that must send the PUBREL.

@@ -17,13 +17,15 @@ pub const BATCH_FORMAT: u32 = 8;
 /// A batch uses the oldest format that can express it, so that older nodes can read it: 3 for a
 /// client with a username, 4 for raising the cluster version and for replacement replicas, 5 for
 /// membership changes and settings, 6 for windows, layouts and steps, 7 for queue limits and message
-/// expiry. From 6 on, the entry that raises the cluster version uses that version as its format.
+/// expiry, 8 for the queues of groups. From 6 on, the entry that raises the cluster version uses that
+/// version as its format.
 const FORMAT_WITH_OWNERS: u32 = 3;
 const FORMAT_WITHOUT_OWNERS: u32 = 2;
 const FORMAT_WITH_LATER_LOGS: u32 = 4;
 const FORMAT_WITH_SETTINGS: u32 = 5;
 const FORMAT_WITH_WINDOWS: u32 = 6;
 const FORMAT_WITH_QUEUE_LIMITS: u32 = 7;
+const FORMAT_WITH_GROUP_QUEUES: u32 = 8;
 /// First byte of an encoded `Command::Connect`: field 3, length-delimited.
 const CONNECT_TAG: u8 = 0x1A;
 /// The first bytes of an encoded `Command::RaiseVersion` and `Command::Admit`: fields 24 and 25,
@@ -44,6 +46,8 @@ const TAGS_OF_6: [[u8; 2]; 3] = [[0xFA, 0x01], [0x82, 0x02], STEP_TAG];
 const STEP_TAG: [u8; 2] = [0x8A, 0x02];
 /// The first bytes of the commands that version 7 adds: fields 34 to 37, length-delimited.
 const TAGS_OF_7: [[u8; 2]; 4] = [[0x92, 0x02], [0x9A, 0x02], [0xA2, 0x02], [0xAA, 0x02]];
+/// The first bytes of an encoded `Command::Group`: field 38, length-delimited.
+const GROUP_TAG: [u8; 2] = [0xB2, 0x02];
 
 /// Returns whether an encoded command is `Command::Step`.
 #[must_use]
@@ -86,7 +90,9 @@ fn format_of(commands: &[Bytes]) -> u32 {
     let is_of_6 = |command: &Bytes| TAGS_OF_6.iter().any(|tag| command.starts_with(tag));
     let raised_to = commands.iter().map(raised_to).max().unwrap_or(0);
     let is_of_7 = |command: &Bytes| TAGS_OF_7.iter().any(|tag| command.starts_with(tag));
-    if commands.iter().any(is_of_7) {
+    if commands.iter().any(|it| it.starts_with(&GROUP_TAG)) {
+        FORMAT_WITH_GROUP_QUEUES.max(raised_to)
+    } else if commands.iter().any(is_of_7) {
         FORMAT_WITH_QUEUE_LIMITS.max(raised_to)
     } else if raised_to > FORMAT_WITH_SETTINGS {
         raised_to

@@ -5,14 +5,16 @@ use codec::TopicFilter;
 use session::Subscription;
 
 use super::connection::{
-    connect_from_proto, connect_to_proto, disconnect_from_proto, disconnect_to_proto,
-    move_shared_from_proto, set_window_from_proto, set_window_to_proto,
+    acknowledgement_from_proto, acknowledgement_to_proto, connect_from_proto, connect_to_proto,
+    disconnect_from_proto, disconnect_to_proto, move_shared_from_proto, set_window_from_proto,
+    set_window_to_proto,
 };
 use super::field::{
     client_epoch_from_proto, client_epoch_to_proto, client_id_from_proto, client_id_to_proto,
     node_from_proto, node_incarnation_from_proto, node_incarnation_to_proto, packet_id_from_proto,
-    present, reason_code_from_proto,
+    present,
 };
+use super::group_command::{group_command_from_proto, group_command_to_proto};
 use super::import::{import_from_proto, import_to_proto};
 use super::members::{
     admit_from_proto, admit_to_proto, recover_from_proto, recover_to_proto, set_members_from_proto,
@@ -27,7 +29,7 @@ use super::outbox::{
 use super::paging::{
     layout_from_proto, layout_to_proto, queue_limits_from_proto, queue_limits_to_proto,
 };
-use super::proto::{acknowledgement, command::Kind};
+use super::proto::command::Kind;
 use super::retained::{
     deliver_retained_from_proto, filter_rest_to_proto, retained_copy_to_proto,
     set_retained_from_proto,
@@ -35,7 +37,7 @@ use super::retained::{
 use super::session_parts::{release_from_proto, subscription_from_proto, subscription_to_proto};
 use super::settings::{set_settings_from_proto, set_settings_to_proto};
 use super::{EncodingError, from_bytes, proto, to_bytes};
-use crate::model::command::{self, Acknowledgement, Command};
+use crate::model::command::{self, Command};
 use crate::model::ids::{Epoch, ReplicaId};
 
 /// Encodes `command` in one allocation of the exact size. Copies the payload once.
@@ -164,6 +166,7 @@ fn command_to_proto(command: &Command) -> Kind {
             last: *last,
             rests: rests.iter().map(filter_rest_to_proto).collect(),
         }),
+        Command::Group(command) => Kind::Group(group_command_to_proto(command)),
         Command::Barrier => Kind::Barrier(proto::Nothing {}),
         Command::Compare => Kind::Compare(proto::Nothing {}),
         Command::SetLayout(layout) => Kind::SetLayout(layout_to_proto(*layout)),
@@ -310,6 +313,7 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::Taken(taken) => taken_from_proto(taken)?,
         Kind::SetRetained(set) => set_retained_from_proto(set)?,
         Kind::DeliverRetained(deliver) => deliver_retained_from_proto(deliver)?,
+        Kind::Group(command) => group_command_from_proto(command)?.into(),
         Kind::Barrier(proto::Nothing {}) => Command::Barrier,
         Kind::Compare(proto::Nothing {}) => Command::Compare,
         Kind::SetLayout(layout) => Command::SetLayout(layout_from_proto(layout)?),
@@ -458,37 +462,4 @@ fn acknowledge_from_proto(acknowledge: proto::Acknowledge) -> Result<Command, En
             .map(acknowledgement_from_proto)
             .collect::<Result<_, _>>()?,
     })
-}
-
-fn acknowledgement_to_proto(acknowledgement: Acknowledgement) -> proto::Acknowledgement {
-    let kind = match acknowledgement {
-        Acknowledgement::Puback(packet_id) => acknowledgement::Kind::Puback(packet_id.get().into()),
-        Acknowledgement::Pubrec(packet_id, reason_code) => {
-            acknowledgement::Kind::Pubrec(proto::Pubrec {
-                packet_id: packet_id.get().into(),
-                reason_code: reason_code.as_u8().into(),
-            })
-        }
-        Acknowledgement::Pubcomp(packet_id) => {
-            acknowledgement::Kind::Pubcomp(packet_id.get().into())
-        }
-    };
-    proto::Acknowledgement { kind: Some(kind) }
-}
-
-fn acknowledgement_from_proto(
-    acknowledgement: proto::Acknowledgement,
-) -> Result<Acknowledgement, EncodingError> {
-    match present("Acknowledgement.kind", acknowledgement.kind)? {
-        acknowledgement::Kind::Puback(id) => {
-            packet_id_from_proto("Acknowledgement.puback", id).map(Acknowledgement::Puback)
-        }
-        acknowledgement::Kind::Pubrec(pubrec) => Ok(Acknowledgement::Pubrec(
-            packet_id_from_proto("Pubrec.packet_id", pubrec.packet_id)?,
-            reason_code_from_proto("Pubrec.reason_code", pubrec.reason_code)?,
-        )),
-        acknowledgement::Kind::Pubcomp(id) => {
-            packet_id_from_proto("Acknowledgement.pubcomp", id).map(Acknowledgement::Pubcomp)
-        }
-    }
 }

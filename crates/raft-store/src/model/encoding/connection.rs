@@ -4,12 +4,15 @@ use session::Lookahead;
 
 use super::field::{
     client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow,
-    owner_from_proto, present,
+    owner_from_proto, packet_id_from_proto, present, reason_code_from_proto,
 };
-use super::message::{filter_from_proto, will_from_proto, will_to_proto};
+use super::message::{filter_from_proto, qos_from_proto, will_from_proto, will_to_proto};
+use super::proto::acknowledgement;
 use super::session_parts::{limits_from_proto, limits_to_proto};
 use super::{EncodingError, proto};
-use crate::model::command::{Connect, Disconnect, Ending, MoveShared, Presence, SetWindow};
+use crate::model::command::{
+    Acknowledgement, Connect, Disconnect, Ending, MoveShared, Presence, SetWindow,
+};
 use crate::model::ids::Epoch;
 
 pub(super) fn connect_to_proto(connect: &Connect) -> proto::Connect {
@@ -122,4 +125,51 @@ pub(super) fn move_shared_from_proto(
         filter: filter_from_proto("MoveShared.filter", order.filter)?,
         max: order.max,
     })
+}
+
+pub(super) fn acknowledgement_to_proto(acknowledgement: Acknowledgement) -> proto::Acknowledgement {
+    let kind = match acknowledgement {
+        Acknowledgement::Puback(packet_id) => acknowledgement::Kind::Puback(packet_id.get().into()),
+        Acknowledgement::Pubrec(packet_id, reason_code) => {
+            acknowledgement::Kind::Pubrec(proto::Pubrec {
+                packet_id: packet_id.get().into(),
+                reason_code: reason_code.as_u8().into(),
+            })
+        }
+        Acknowledgement::Pubcomp(packet_id) => {
+            acknowledgement::Kind::Pubcomp(packet_id.get().into())
+        }
+        Acknowledgement::Decline {
+            packet_id,
+            qos,
+            keep_s,
+        } => acknowledgement::Kind::Decline(proto::Decline {
+            packet_id: packet_id.get().into(),
+            qos: qos.as_u8().into(),
+            keep_s,
+        }),
+    };
+    proto::Acknowledgement { kind: Some(kind) }
+}
+
+pub(super) fn acknowledgement_from_proto(
+    acknowledgement: proto::Acknowledgement,
+) -> Result<Acknowledgement, EncodingError> {
+    match present("Acknowledgement.kind", acknowledgement.kind)? {
+        acknowledgement::Kind::Puback(id) => {
+            packet_id_from_proto("Acknowledgement.puback", id).map(Acknowledgement::Puback)
+        }
+        acknowledgement::Kind::Pubrec(pubrec) => Ok(Acknowledgement::Pubrec(
+            packet_id_from_proto("Pubrec.packet_id", pubrec.packet_id)?,
+            reason_code_from_proto("Pubrec.reason_code", pubrec.reason_code)?,
+        )),
+        acknowledgement::Kind::Pubcomp(id) => {
+            packet_id_from_proto("Acknowledgement.pubcomp", id).map(Acknowledgement::Pubcomp)
+        }
+        acknowledgement::Kind::Decline(decline) => Ok(Acknowledgement::Decline {
+            packet_id: packet_id_from_proto("Decline.packet_id", decline.packet_id)?,
+            qos: qos_from_proto("Decline.qos", decline.qos)?,
+            keep_s: decline.keep_s,
+        }),
+    }
 }

@@ -27,6 +27,12 @@
 //! | `B8` | pass | client ID, `00` |
 //! | `BC` | ended queue | queue ID: 8 bytes |
 //! | `C0` | will | epoch: 8 bytes |
+//! | `C4` | lending | nothing |
+//! | `C5` | group | topic filter, `00` |
+//! | `C6` | group member | shard id: 2 bytes, hosted: 1 byte, epoch: 8 bytes |
+//! | `C7` | job | topic filter, `00`, position: 8 bytes |
+//! | `C8` | borrower | client ID, `00` |
+//! | `C9` | report | number: 8 bytes |
 //! | `D0` | retained | topic name to the end |
 //! | `E0` | segment | queue ID: 8 bytes, index: 8 bytes |
 //! | `F0` | body | body id: 8 bytes |
@@ -41,11 +47,13 @@
 
 use bytes::Bytes;
 use codec::{ClientId, TopicFilter, TopicName, Utf8};
+use session::group::{Group, MemberId};
 
 use super::EncodingError;
-use super::field::{client_id_from_proto, text_error};
+use super::field::{client_id_from_proto, invalid, text_error};
 use crate::model::command::OutboxTarget;
 use crate::model::ids::{Epoch, Incarnation, NodeId, ShardId};
+use crate::model::lending::LendingKey;
 use crate::model::paging::SegmentId;
 use crate::model::state::StateKey;
 
@@ -71,6 +79,12 @@ const FAN_OUT: u8 = 0xB4;
 const PASS: u8 = 0xB8;
 const ENDED_QUEUE: u8 = 0xBC;
 const WILL: u8 = 0xC0;
+const LENDING: u8 = 0xC4;
+const GROUP: u8 = 0xC5;
+const GROUP_MEMBER: u8 = 0xC6;
+const JOB: u8 = 0xC7;
+const BORROWER: u8 = 0xC8;
+const REPORT: u8 = 0xC9;
 const RETAINED: u8 = 0xD0;
 const SEGMENT: u8 = 0xE0;
 const BODY: u8 = 0xF0;
@@ -152,6 +166,7 @@ pub fn encode_key(key: &StateKey) -> Vec<u8> {
         }
         StateKey::Will(epoch) => join(WILL, &[&epoch.0.to_be_bytes()]),
         StateKey::Retained(topic) => retained_key(topic),
+        StateKey::Lending(key) => lending_key(key),
         StateKey::Paging => vec![PAGING],
         StateKey::FanOut(number) => join(FAN_OUT, &[&number.to_be_bytes()]),
         StateKey::Pass(publisher) => client_key(PASS, publisher, &[]),
@@ -160,6 +175,26 @@ pub fn encode_key(key: &StateKey) -> Vec<u8> {
             join(SEGMENT, &[&queue.to_be_bytes(), &index.to_be_bytes()])
         }
         StateKey::Body(id) => body_key(*id),
+    }
+}
+
+fn lending_key(key: &LendingKey) -> Vec<u8> {
+    match key {
+        LendingKey::Status => vec![LENDING],
+        LendingKey::Group(group) => join(GROUP, &[group.as_bytes(), &[END]]),
+        LendingKey::Member(id) => join(
+            GROUP_MEMBER,
+            &[
+                &id.shard.to_be_bytes(),
+                &[id.is_hosted.into()],
+                &id.epoch.to_be_bytes(),
+            ],
+        ),
+        LendingKey::Job(group, position) => {
+            join(JOB, &[group.as_bytes(), &[END], &position.to_be_bytes()])
+        }
+        LendingKey::Borrower(client_id) => client_key(BORROWER, client_id, &[]),
+        LendingKey::Report(number) => join(REPORT, &[&number.to_be_bytes()]),
     }
 }
 
@@ -220,6 +255,12 @@ pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
         RETAINED_REST => StateKey::RetainedRest(rest.client_id()?, rest.filter_to_end()?),
         WILL => StateKey::Will(Epoch(rest.u64("epoch")?)),
         RETAINED => StateKey::Retained(rest.topic_to_end()?),
+        LENDING => StateKey::Lending(LendingKey::Status),
+        GROUP => StateKey::Lending(LendingKey::Group(rest.group()?)),
+        GROUP_MEMBER => StateKey::Lending(LendingKey::Member(rest.member()?)),
+        JOB => StateKey::Lending(LendingKey::Job(rest.group()?, rest.u64("position")?)),
+        BORROWER => StateKey::Lending(LendingKey::Borrower(rest.client_id()?)),
+        REPORT => StateKey::Lending(LendingKey::Report(rest.u64("report number")?)),
         PAGING => StateKey::Paging,
         FAN_OUT => StateKey::FanOut(rest.u64("fan-out number")?),
         PASS => StateKey::Pass(rest.client_id()?),
@@ -260,14 +301,35 @@ impl Rest<'_> {
         self.take(field).map(u64::from_be_bytes)
     }
 
-    fn client_id(&mut self) -> Result<ClientId, EncodingError> {
-        let truncated = EncodingError::KeyTruncated { field: "client ID" };
+    fn terminated(&mut self, field: &'static str) -> Result<&[u8], EncodingError> {
         let mut parts = self.0.splitn(2, |byte| *byte == END);
-        let (Some(client_id), Some(rest)) = (parts.next(), parts.next()) else {
-            return Err(truncated);
+        let (Some(text), Some(rest)) = (parts.next(), parts.next()) else {
+            return Err(EncodingError::KeyTruncated { field });
         };
         self.0 = rest;
-        client_id_from_proto("client ID of the key", client_id)
+        Ok(text)
+    }
+
+    fn client_id(&mut self) -> Result<ClientId, EncodingError> {
+        client_id_from_proto("client ID of the key", self.terminated("client ID")?)
+    }
+
+    fn group(&mut self) -> Result<Group, EncodingError> {
+        Rest(self.terminated("group")?)
+            .filter_to_end()
+            .map(Group::new)
+    }
+
+    fn member(&mut self) -> Result<MemberId, EncodingError> {
+        Ok(MemberId {
+            shard: self.u16("shard id")?,
+            is_hosted: match self.u8("kind of member")? {
+                0 => false,
+                1 => true,
+                other => return Err(invalid("kind of member of the key", other)),
+            },
+            epoch: self.u64("epoch")?,
+        })
     }
 
     fn filter_to_end(&mut self) -> Result<TopicFilter, EncodingError> {

@@ -122,6 +122,7 @@ pub(super) fn ended_queue_to_proto(ended: &EndedQueue) -> proto::EndedQueueRecor
     proto::EndedQueueRecord {
         client_id: client_id_to_proto(&ended.client_id),
         queue: Some(queue_to_proto(&ended.queue)),
+        has_no_member: ended.has_no_member,
     }
 }
 
@@ -131,6 +132,7 @@ pub(super) fn ended_queue_from_proto(
     Ok(EndedQueue {
         client_id: client_id_from_proto("EndedQueueRecord.client_id", &ended.client_id)?,
         queue: queue_from_proto(present("EndedQueueRecord.queue", ended.queue)?)?,
+        has_no_member: ended.has_no_member,
     })
 }
 

@@ -10,6 +10,7 @@ use super::field::{
     client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, invalid, narrow,
     owner_from_proto, packet_id_from_proto, present,
 };
+use super::group_record::{decode_lending, encode_lending};
 use super::members::{members_from_proto, members_to_proto, replica_from_proto};
 use super::message::{
     filter_from_proto, message_from_proto, message_to_proto, qos_from_proto, topic_from_proto,
@@ -68,6 +69,7 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
         StateRecord::FanOut(fan_out) => fan_out_to_proto(fan_out).encode_to_vec(),
         StateRecord::Pass(pass) => pass_to_proto(pass).encode_to_vec(),
         StateRecord::EndedQueue(ended) => ended_queue_to_proto(ended).encode_to_vec(),
+        StateRecord::Lending(record) => encode_lending(record),
         StateRecord::Segment(deliveries) => encode_segment(deliveries),
         StateRecord::Node {
             incarnation,
@@ -260,6 +262,7 @@ pub fn decode_record(key: &StateKey, bytes: Bytes) -> Result<StateRecord, Encodi
         }
         StateKey::EndedQueue(_) => ended_queue_from_proto(&from_bytes("EndedQueueRecord", bytes)?)
             .map(StateRecord::EndedQueue),
+        StateKey::Lending(key) => decode_lending(key, bytes).map(StateRecord::Lending),
         StateKey::Segment(_) => decode_segment(bytes).map(StateRecord::Segment),
         StateKey::Body(_) => body_from_proto(from_bytes("BodyRecord", bytes)?),
     }

@@ -1,5 +1,7 @@
 //! Any value of each type that has an encoding.
 
+mod lending;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -296,6 +298,13 @@ fn acknowledgement() -> impl Strategy<Value = Acknowledgement> {
         packet_id().prop_map(Acknowledgement::Puback),
         (packet_id(), reason_code()).prop_map(|(id, code)| Acknowledgement::Pubrec(id, code)),
         packet_id().prop_map(Acknowledgement::Pubcomp),
+        (packet_id(), qos(), any::<u32>()).prop_map(|(packet_id, qos, keep_s)| {
+            Acknowledgement::Decline {
+                packet_id,
+                qos,
+                keep_s,
+            }
+        }),
     ]
 }
 
@@ -631,6 +640,7 @@ pub(super) fn command() -> BoxedStrategy<Command> {
         retained_command(),
         cluster_command(),
         placing_command(),
+        lending::command().prop_map(Command::from),
         (shard(), numbers, items).prop_map(|(source, (settled, first), items)| {
             Command::TakeOutbox(command::TakeOutbox {
                 source,
@@ -720,6 +730,7 @@ pub(super) fn key() -> BoxedStrategy<StateKey> {
     prop_oneof![
         Just(StateKey::Counters),
         paging_row().prop_map(|(key, _)| key),
+        lending::row().prop_map(|(key, _)| key),
         Just(StateKey::ClusterVersion),
         node().prop_map(StateKey::Replica),
         Just(StateKey::Members),
@@ -783,6 +794,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
     prop_oneof![
         (Just(StateKey::Counters), counters()),
         paging_row(),
+        lending::row(),
         (
             Just(StateKey::ClusterVersion),
             any::<u32>().prop_map(StateRecord::ClusterVersion)
@@ -1034,8 +1046,13 @@ fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
             },
         );
     let pass = (1..=u32::MAX, client_id()).prop_map(|(messages, after)| Pass { messages, after });
-    let ended =
-        (client_id(), paged_queue()).prop_map(|(client_id, queue)| EndedQueue { client_id, queue });
+    let ended = (client_id(), paged_queue(), any::<bool>()).prop_map(
+        |(client_id, queue, has_no_member)| EndedQueue {
+            client_id,
+            queue,
+            has_no_member,
+        },
+    );
     let id = (0..3_u64, any::<u64>()).prop_map(|(queue, index)| SegmentId { queue, index });
     prop_oneof![
         (Just(StateKey::Paging), paging.prop_map(StateRecord::Paging)),

@@ -9,14 +9,22 @@ use codec::TopicFilter;
 const PREFIX: &str = "$SYS/suspended/";
 
 /// Returns the filter that stands for `shared`, unless it would be too long.
-pub(crate) fn suspend(shared: &TopicFilter) -> Option<TopicFilter> {
+#[must_use]
+pub fn suspend(shared: &TopicFilter) -> Option<TopicFilter> {
     TopicFilter::try_from(format!("{PREFIX}{}", shared.as_str()).as_str()).ok()
 }
 
 /// Returns the shared subscription that `filter` stands for, if any.
-pub(crate) fn original(filter: &TopicFilter) -> Option<TopicFilter> {
+#[must_use]
+pub fn original(filter: &TopicFilter) -> Option<TopicFilter> {
     let shared = TopicFilter::try_from(filter.as_str().strip_prefix(PREFIX)?).ok()?;
     shared.is_shared().then_some(shared)
+}
+
+/// Returns whether a filter is a shared subscription, suspended or not.
+#[must_use]
+pub fn names_group(filter: &TopicFilter) -> bool {
+    filter.is_shared() || original(filter).is_some()
 }
 
 #[cfg(test)]

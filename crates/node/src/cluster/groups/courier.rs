@@ -1,0 +1,170 @@
+//! Passes loans from shard 0 to the sessions of another shard, and their reports back. The leader of that
+//! shard does both, from its own replicas, and may repeat either.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use codec::ClientId;
+use raft_store::{GroupCommand, Machine, Response, SentLoan, Shard, ShardId};
+use session::group::{Loan, MemberId};
+use tokio::time::{sleep, timeout_at};
+
+use crate::base::ticks;
+use crate::cluster::broker::Broker;
+use crate::cluster::leader_duties::propose_as_leader;
+
+/// The most loans or reports in a batch.
+const BATCH_MAX: usize = 512;
+/// The size of the loans in a batch, which one message may exceed.
+const BYTES_MAX: usize = 1 << 20;
+/// Delay before a failed batch is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Interval at which an idle task notices a change of the leader, and taken reports are deleted.
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until a counter of a replica differs from `known`, or for the idle interval.
+async fn changed(broker: &Broker, replica: &Shard, counter: fn(&Machine) -> u64, known: u64) {
+    let routes = &broker.dispatch.routes;
+    if routes.is_lending() {
+        timeout_at(
+            ticks::next(IDLE_INTERVAL),
+            routes.until(|| replica.with_machine(counter) != known),
+        )
+        .await
+        .ok();
+    } else {
+        ticks::pause(IDLE_INTERVAL).await;
+    }
+}
+
+/// Passes the reports of a shard to shard 0 until the node stops.
+pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
+    let Some((own, zero)) = broker
+        .shards
+        .shard(source)
+        .zip(broker.shards.shard(ShardId::ZERO))
+    else {
+        return;
+    };
+    let (mut taken, mut deleted_at) = (0, Instant::now());
+    loop {
+        if !own.is_leader() {
+            ticks::pause(IDLE_INTERVAL).await;
+            continue;
+        }
+        taken = zero.with_machine(|it| it.reports_taken(source)).max(taken);
+        let (last, has_taken, reports) = own.with_machine(|it| {
+            let reports = it
+                .reports_after(taken)
+                .take(BATCH_MAX)
+                .map(|(number, id, report)| (number, (id, report.clone())));
+            let has_taken = it
+                .reports_after(0)
+                .next()
+                .is_some_and(|(number, ..)| number <= taken);
+            (it.last_report(), has_taken, Vec::from_iter(reports))
+        });
+        if has_taken && deleted_at.elapsed() >= IDLE_INTERVAL {
+            deleted_at = Instant::now();
+            propose_as_leader(&broker, source, &[GroupCommand::ReportsTaken(taken).into()]).await;
+        }
+        let Some((&(first, _), &(newest, _))) = reports.first().zip(reports.last()) else {
+            changed(&broker, own, Machine::last_report, last).await;
+            continue;
+        };
+        let take = GroupCommand::TakeReports {
+            source,
+            first,
+            reports: reports.into_iter().map(|(_, it)| it).collect(),
+        };
+        match broker
+            .propose_idempotent(ShardId::ZERO, &[take.into()])
+            .await
+        {
+            Ok(responses) if responses.first() == Some(&Response::Done) => taken = newest,
+            Ok(_) | Err(_) => sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Passes the loans for a shard's sessions to it until the node stops.
+pub(crate) async fn pass_loans(broker: Arc<Broker>, target: ShardId) {
+    let Some((own, zero)) = broker
+        .shards
+        .shard(target)
+        .zip(broker.shards.shard(ShardId::ZERO))
+    else {
+        return;
+    };
+    let mut rotation = 0_usize;
+    loop {
+        if !own.is_leader() {
+            ticks::pause(IDLE_INTERVAL).await;
+            continue;
+        }
+        let known = zero.with_machine(Machine::loans_away);
+        rotation = rotation.wrapping_add(1);
+        let loans = unseen_loans(zero, own, rotation);
+        if loans.is_empty() {
+            changed(&broker, zero, Machine::loans_away, known).await;
+        } else if propose_as_leader(&broker, target, &[GroupCommand::Borrow(loans).into()])
+            .await
+            .first()
+            != Some(&Response::Done)
+        {
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns a batch of the loans that the sessions of `own` have not seen. The first member rotates.
+fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
+    let debtors = zero.with_machine(|it| it.debtors(own.id()));
+    let mut behind = own.with_machine(|it| {
+        let seen = |(client_id, member, last)| {
+            Some((it.seen_before(&client_id, member, last)?, client_id, member))
+        };
+        Vec::from_iter(debtors.into_iter().filter_map(seen))
+    });
+    let first = rotation.checked_rem(behind.len()).unwrap_or(0);
+    behind.rotate_left(first);
+    let (mut batch, mut bytes) = (Vec::new(), 0_usize);
+    for (seen, client_id, member) in behind {
+        let loans =
+            zero.with_machine(|it| Vec::from_iter(it.loans_after(member, seen).take(BATCH_MAX)));
+        // A loan without a message has ended since, and the borrower would ignore those behind it.
+        for sent in loans
+            .into_iter()
+            .map_while(|loan| with_message(zero, &client_id, member, loan))
+        {
+            bytes = bytes.saturating_add(sent.message.size());
+            batch.push(sent);
+            if batch.len() >= BATCH_MAX || bytes >= BYTES_MAX {
+                return batch;
+            }
+        }
+    }
+    batch
+}
+
+fn with_message(
+    zero: &Shard,
+    client_id: &ClientId,
+    member: MemberId,
+    loan: Loan,
+) -> Option<SentLoan> {
+    let stored = zero.message(loan.job.body.id)?;
+    Some(SentLoan {
+        client_id: client_id.clone(),
+        member,
+        generation: loan.generation,
+        number: loan.number,
+        group: loan.group,
+        qos: loan.job.qos,
+        message: stored.message.clone(),
+        expires_in_ms: stored.expires_at.map(|at| {
+            at.as_millis()
+                .saturating_sub(zero.leader_time().as_millis())
+        }),
+    })
+}

@@ -1,0 +1,159 @@
+//! What the leader of a shard does for the queues of groups by its own clock: it returns the jobs of members
+//! that stay offline, advances the timers of jobs, and publishes dead letters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use codec::{ClientId, Message, Utf8};
+use raft_store::model::command::Targets;
+use raft_store::{Command, DeadJob, Epoch, GroupCommand, Machine, Shard, ShardId, group_queue_id};
+use session::group::Death;
+
+use crate::base::ticks::{self, Rest};
+use crate::cluster::broker::Broker;
+use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::wills;
+use crate::delivery::incarnation::LocalIncarnation;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause that follows the reading of the replica.
+const REST: Rest = Rest {
+    factor: 10,
+    max: Duration::from_secs(1),
+};
+/// The most members that return jobs in one batch.
+const RETURNS_MAX: usize = 256;
+/// The most dead letters in one batch, and their size, which one may exceed.
+const LETTERS_MAX: usize = 256;
+const LETTER_BYTES_MAX: usize = 1 << 20;
+
+/// For each offline member with messages in flight: its last epoch, and when its grace ends, unless it has
+/// nothing to return.
+type Graces = BTreeMap<ClientId, (Epoch, Option<Instant>)>;
+
+/// Runs the duties while this node leads the shard, until the node stops.
+pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
+    let Some(replica) = broker.shards.shard(shard) else {
+        return;
+    };
+    let mut graces = Graces::new();
+    loop {
+        let began = Instant::now();
+        let Some(local) = broker
+            .serving()
+            .filter(|it| replica.is_leader() && it.routes.is_lending())
+        else {
+            graces.clear();
+            ticks::pause(POLL_INTERVAL).await;
+            continue;
+        };
+        let mut commands = returns(&broker, &local, replica, &mut graces);
+        commands.extend(burials(&local, replica));
+        if replica
+            .with_machine(Machine::lending_deadline)
+            .is_some_and(|at| at <= replica.leader_time())
+        {
+            commands.push(Command::Barrier);
+        }
+        let pause = REST.after(began.elapsed());
+        let responses = propose_as_leader(&broker, shard, &commands).await;
+        if responses
+            .iter()
+            .zip(&commands)
+            .all(|(_, it)| *it == Command::Barrier)
+        {
+            ticks::pause(pause.max(POLL_INTERVAL)).await;
+        }
+    }
+}
+
+/// Returns the commands for the members that have been offline for `mqtt.shared_grace` while another is
+/// connected. Without one, a member keeps its jobs, and gets them again under their packet IDs.
+fn returns(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    replica: &Shard,
+    graces: &mut Graces,
+) -> Vec<Command> {
+    let (mut known, now, mut commands) = (std::mem::take(graces), Instant::now(), Vec::new());
+    for (client_id, epoch) in replica.with_machine(Machine::offline_borrowers) {
+        let same = known.remove(&client_id).filter(|(of, _)| *of == epoch);
+        let mut ends_at =
+            same.map_or_else(|| Some(now + broker.config.mqtt.shared_grace), |(_, at)| at);
+        if ends_at.is_some_and(|at| at <= now) && commands.len() < RETURNS_MAX {
+            let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
+            ends_at = (!groups.is_empty()).then(|| now + POLL_INTERVAL);
+            for group in groups {
+                let members = local.routes.group_members(&group);
+                if members.persistent > 0 || members.on_live_plane() > 0 {
+                    commands.push(
+                        GroupCommand::Return {
+                            client_id: client_id.clone(),
+                            epoch,
+                            group,
+                        }
+                        .into(),
+                    );
+                }
+            }
+        }
+        graces.insert(client_id, (epoch, ends_at));
+    }
+    commands
+}
+
+fn burials(local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {
+    let (mut commands, mut bytes) = (Vec::new(), 0_usize);
+    for dead in replica.with_machine(|it| it.dead_jobs(LETTERS_MAX)) {
+        let Some((stored, publisher)) = replica.message(dead.body).zip(group_queue_id(&dead.group))
+        else {
+            continue;
+        };
+        let message = dead_letter(&stored.message, &dead);
+        let routes = local.routes.route(&publisher, &message);
+        let targets = Targets {
+            shards: routes.shards,
+            nodes: wills::incarnations(local, &routes.nodes),
+            shared: wills::shared_targets(local, routes.shared, message.qos),
+        };
+        bytes = bytes.saturating_add(message.size());
+        commands.push(
+            GroupCommand::Bury {
+                group: dead.group,
+                position: dead.position,
+                message,
+                targets,
+            }
+            .into(),
+        );
+        if bytes >= LETTER_BYTES_MAX {
+            break;
+        }
+    }
+    commands
+}
+
+/// Returns a job on its dead-letter topic, with its origin and the reason. It does not expire.
+fn dead_letter(job: &Message, dead: &DeadJob) -> Message {
+    let mut letter = Message {
+        topic: dead.topic.clone(),
+        retain: false,
+        ..job.clone()
+    };
+    let reason = match dead.death {
+        Death::Failures => "max_deliveries",
+        Death::Declined => "declined",
+    };
+    let added = [
+        ("holdfast-topic", job.topic.as_str()),
+        ("holdfast-group", dead.group.as_str()),
+        ("holdfast-reason", reason),
+    ];
+    let added = added
+        .into_iter()
+        .filter_map(|(name, value)| Utf8::try_from(name).ok().zip(Utf8::try_from(value).ok()));
+    letter.properties.user_properties.extend(added);
+    letter.properties.message_expiry_interval = None;
+    letter
+}

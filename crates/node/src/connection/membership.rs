@@ -1,0 +1,346 @@
+//! A connection as a borrower of shared subscriptions (decision 0072). It borrows for a clean session, and
+//! for the QoS 0 subscriptions of a hosted one, whose shard borrows for the others.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codec::{Qos, TopicFilter};
+use raft_store::{GroupCommand, Machine, ShardId};
+use session::group::{Borrower, Grant, Group, Loan, MemberId, Outcome, Status, grants, suspended};
+use session::sender::Acknowledgement;
+use session::{Body, Output, StoredMessage, Subscription};
+
+use crate::cluster::visibility::wait_until_seen;
+use crate::connection::Connection;
+use crate::connection::deliver::at_most_once;
+use crate::connection::end::End;
+use crate::connection::session_store::SessionStore;
+use crate::delivery::seen::Change;
+use crate::metrics::causes::LossCause;
+use crate::metrics::count;
+
+/// The window of a member whose loans are all at QoS 0, which Receive Maximum does not limit.
+const WINDOW_AT_MOST_ONCE: u16 = 100;
+
+/// The state of a connection that has had a shared subscription.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    /// `None` until the connection itself has had to borrow.
+    borrower: Option<Borrower>,
+    /// The subscriptions for which it does, including suspended ones.
+    subscriptions: BTreeMap<TopicFilter, Subscription>,
+    is_at_most_once: bool,
+    /// What was last reported of the client.
+    is_stalled: bool,
+    /// The tag of the newest report, until shard 0 has applied it.
+    unconfirmed: Option<u64>,
+    /// The tag of the newest report with subscriptions, until shard 0 has applied it.
+    unconfirmed_grants: Option<u64>,
+    /// The SUBSCRIBEs that wait for that one, by tag.
+    subscribes: Vec<(u64, Change)>,
+}
+
+fn grants_of(subscriptions: &BTreeMap<TopicFilter, Subscription>) -> BTreeMap<Group, Grant> {
+    grants(
+        subscriptions
+            .iter()
+            .map(|(filter, it)| (filter, it.options.qos)),
+    )
+}
+
+impl Connection {
+    fn borrower(&mut self) -> Option<&mut Borrower> {
+        self.membership.as_mut()?.borrower.as_mut()
+    }
+
+    /// Reports the shared subscriptions, if any of these filters is one.
+    pub(super) fn review_membership_for<'a>(
+        &mut self,
+        mut changed: impl Iterator<Item = &'a TopicFilter>,
+    ) {
+        if changed.any(suspended::names_group) {
+            self.review_membership();
+        }
+    }
+
+    fn review_membership(&mut self) {
+        if !self.local.routes.is_lending() {
+            return;
+        }
+        let is_hosted = matches!(self.session_store, SessionStore::Hosted(_));
+        let all = self
+            .local
+            .registry
+            .subscriptions(self.client.holder.connection);
+        let own = all.into_iter().filter(|(filter, it)| {
+            suspended::names_group(filter) && (!is_hosted || it.options.qos == Qos::AtMostOnce)
+        });
+        let own = BTreeMap::from_iter(own.map(|(filter, it)| {
+            (
+                filter,
+                Subscription {
+                    options: it.options,
+                    identifier: it.identifier,
+                },
+            )
+        }));
+        let membership = self.membership.get_or_insert_default();
+        if membership.subscriptions != own {
+            membership.is_at_most_once = own.values().all(|it| it.options.qos == Qos::AtMostOnce);
+            membership.subscriptions = own;
+            membership
+                .borrower
+                .get_or_insert_with(|| Borrower::new(Status::Connected))
+                .on_grants_changed();
+            self.report_loans();
+        }
+    }
+
+    /// Ends a pass: reports what it has changed, and what the node has observed of the member.
+    pub(super) fn settle_membership(&mut self) {
+        if self.mailbox.member.must_review() {
+            self.review_membership();
+            self.mailbox.member.clear_review();
+        }
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        let is_stalled = self.mailbox.member.is_stalled();
+        if mem::replace(&mut membership.is_stalled, is_stalled) != is_stalled {
+            if let Some(borrower) = &mut membership.borrower {
+                borrower.set_status(if is_stalled {
+                    Status::Stalled
+                } else {
+                    Status::Connected
+                });
+            }
+            if matches!(self.session_store, SessionStore::Hosted(_)) {
+                let (client_id, epoch, tag) =
+                    (self.client.client_id.clone(), self.client.epoch, self.tag());
+                self.command(
+                    self.client.shard,
+                    tag,
+                    &GroupCommand::SetStalled {
+                        client_id,
+                        epoch,
+                        is_stalled,
+                    }
+                    .into(),
+                );
+            }
+        }
+        self.report_loans();
+    }
+
+    /// Makes the last report, which returns the loans. No mail may be processed afterward.
+    pub(super) fn end_membership(&mut self) {
+        if let Some(borrower) = self.borrower() {
+            borrower.set_status(Status::Ended);
+            self.report_loans();
+        }
+    }
+
+    fn free_for_loans(&self) -> u16 {
+        match (&self.session_store, &self.membership) {
+            _ if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable => 0,
+            (SessionStore::Transient(session), Some(it)) if !it.is_at_most_once => {
+                session.free_window()
+            }
+            (SessionStore::Transient(_) | SessionStore::Hosted(_), _) => WINDOW_AT_MOST_ONCE,
+        }
+    }
+
+    fn report_loans(&mut self) {
+        let free = self.free_for_loans();
+        let Some(Membership {
+            borrower: Some(borrower),
+            subscriptions,
+            unconfirmed,
+            ..
+        }) = self.membership.as_deref_mut()
+        else {
+            return;
+        };
+        // While a report is in flight, outcomes gather until they are half of the window.
+        let owed = self.sender.unacknowledged();
+        let is_urgent =
+            borrower.is_changed() || borrower.unreported() * 2 > owed + usize::from(free);
+        if unconfirmed.is_some() && !is_urgent {
+            return;
+        }
+        let Some(report) = borrower.report(free, || {
+            (self.client.client_id.clone(), grants_of(subscriptions))
+        }) else {
+            return;
+        };
+        let tag = self.tag();
+        if let Some(membership) = &mut self.membership {
+            membership.unconfirmed = Some(tag);
+            membership.unconfirmed_grants = report
+                .grants
+                .as_ref()
+                .map_or(membership.unconfirmed_grants, |_| Some(tag));
+        }
+        let member = MemberId {
+            shard: self.client.shard.0,
+            is_hosted: false,
+            epoch: self.client.epoch.0,
+        };
+        self.command(
+            ShardId::ZERO,
+            tag,
+            &GroupCommand::Report(self.client.holder, member, report).into(),
+        );
+    }
+
+    /// Handles the response to a command that may be a report.
+    pub(super) fn on_reported(&mut self, tag: u64) {
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        membership.unconfirmed.take_if(|it| *it == tag);
+        if membership
+            .unconfirmed_grants
+            .take_if(|it| *it == tag)
+            .is_some()
+        {
+            for (tag, change) in mem::take(&mut membership.subscribes) {
+                self.await_member_visible(tag, change);
+            }
+        }
+    }
+
+    /// Starts the wait for a SUBSCRIBE with shared subscriptions to be visible, once shard 0 knows the
+    /// member. Until then, it would find no group for a message (G5).
+    pub(super) fn await_member_visible(&mut self, tag: u64, change: Change) {
+        if let Some(membership) = self
+            .membership
+            .as_mut()
+            .filter(|it| it.unconfirmed_grants.is_some())
+        {
+            return membership.subscribes.push((tag, change));
+        }
+        let own = self.session_store.shard(&self.broker, &self.client);
+        let Some(last @ 1..) = own.map(|it| it.with_machine(Machine::last_report)) else {
+            return self.await_visible(tag, change);
+        };
+        let (broker, local, source) = (
+            Arc::clone(&self.broker),
+            Arc::clone(&self.local),
+            self.client.shard,
+        );
+        let waiter = (Arc::clone(&self.mailbox), tag);
+        self.local.spawn_until_ended(async move {
+            let zero = broker.shards.shard(ShardId::ZERO);
+            let is_taken = || {
+                zero.is_some_and(|zero| zero.with_machine(|it| it.reports_taken(source) >= last))
+            };
+            local.routes.until(is_taken).await;
+            wait_until_seen(&broker, &local, change, waiter);
+        });
+    }
+
+    /// Sends a job, or refuses it.
+    pub(super) fn on_loan(&mut self, loan: &Loan, body: &Body) -> Result<(), End> {
+        let subscription = self
+            .membership
+            .as_ref()
+            .and_then(|it| it.subscriptions.get(&*loan.group));
+        let subscription = subscription.filter(|_| self.free_for_loans() > 0);
+        let copy = subscription.and_then(|it| Some((loan.delivery(it), self.lent_message(body)?)));
+        let is_accepted = self
+            .borrower()
+            .is_some_and(|it| it.accepts(loan, copy.is_some()));
+        let Some((mut delivery, message)) = copy.filter(|_| is_accepted) else {
+            return Ok(());
+        };
+        let (mut outputs, mut position) = (Vec::new(), None);
+        let mut outcome = Outcome::Done;
+        match &mut self.session_store {
+            SessionStore::Transient(session) if delivery.qos != Qos::AtMostOnce => {
+                // The session never resends, so it keeps only a reference.
+                delivery.body = Body::Stored(message.reference());
+                session.apply(self.now, session::Input::Deliver(delivery), &mut outputs);
+                if let Some(Output::Send {
+                    position: sent,
+                    delivery,
+                    ..
+                }) = outputs.first_mut()
+                {
+                    (position, delivery.body) = (*sent, Body::Here(message));
+                }
+            }
+            SessionStore::Transient(_) | SessionStore::Hosted(_)
+                if self.client.may_receive(&message.message.topic) =>
+            {
+                delivery.body = Body::Here(message);
+                self.inform_sender(at_most_once(delivery));
+            }
+            SessionStore::Transient(_) | SessionStore::Hosted(_) => {
+                outcome = Outcome::Declined {
+                    keep: Duration::ZERO,
+                }
+            }
+        }
+        match (self.borrower(), position) {
+            (Some(borrower), Some(position)) => borrower.on_sent(position),
+            (Some(borrower), None) => borrower.on_finished(outcome),
+            (None, _) => {}
+        }
+        self.apply_outputs(&mut outputs)?;
+        self.send_due(None)
+    }
+
+    /// Returns the message of a loan, with its expiry time on this node's clock.
+    fn lent_message(&self, body: &Body) -> Option<Arc<StoredMessage>> {
+        let zero = self.broker.shards.shard(ShardId::ZERO)?;
+        let stored = match body {
+            Body::Here(stored) => Arc::clone(stored),
+            Body::Stored(reference) => zero.message(reference.id)?,
+        };
+        Some(Arc::new(StoredMessage {
+            id: 0,
+            message: stored.message.clone(),
+            expires_at: stored
+                .expires_at
+                .map(|at| self.now.plus(at.since(zero.leader_time()))),
+            retained_version: None,
+        }))
+    }
+
+    /// Settles the loans that a transient session has finished with.
+    pub(super) fn follow_session(&mut self, outputs: &[Output]) {
+        if let Some(borrower) = self.borrower() {
+            borrower.follow(outputs);
+        }
+    }
+
+    /// Returns a delivery that the sender of a transient session declines. The session ends it next.
+    pub(super) fn return_declined(&mut self, acknowledgement: Acknowledgement) {
+        let (
+            Acknowledgement::Decline {
+                packet_id, keep_s, ..
+            },
+            SessionStore::Transient(session),
+        ) = (acknowledgement, &self.session_store)
+        else {
+            return;
+        };
+        let position = session
+            .unacknowledged(packet_id)
+            .map(|(position, _)| position);
+        let outcome = Outcome::Declined {
+            keep: Duration::from_secs(keep_s.into()),
+        };
+        if !self
+            .borrower()
+            .zip(position)
+            .is_some_and(|(it, position)| it.settle(position, outcome))
+        {
+            // It was assigned to this member before groups had queues.
+            count::dropped(LossCause::NoMember);
+        }
+    }
+}

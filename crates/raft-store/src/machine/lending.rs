@@ -1,0 +1,307 @@
+//! PURE. Shared subscriptions as queues that lend their messages (decision 0072).
+//!
+//! Shard 0 has the [`Lender`] and the queues of all groups. Each shard has the borrowers of its sessions.
+//! Within shard 0 the two call each other, and everywhere else they exchange commands.
+//!
+//! Invariant: between commands, every borrower has made the report that is due.
+//!
+//! | file | responsibility |
+//! |---|---|
+//! | `queues` | the queue of each group: declaring, filling and purging it |
+//! | `borrowers` | the borrowers of hosted sessions |
+//! | `reports` | reports from connections and from other shards |
+//! | `start` | the change from the earlier scheme, and recovery |
+//! | `rows`, `views` | the stored form; what nodes read |
+
+mod borrowers;
+mod queues;
+mod reports;
+mod rows;
+mod start;
+mod views;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use codec::{ClientId, Message, Timestamp, TopicName};
+use session::group::{
+    Group, Input, Lender, Loan, Loss, MemberId, Output, Phase, Queues, Report, Row,
+};
+use session::{Body, DropCause};
+
+use self::borrowers::Hosted;
+pub(super) use self::queues::Bounded;
+use self::queues::{Backlogs, GroupQueue};
+use self::reports::Connections;
+pub use self::views::{DeadJob, LentGroup, LentMember};
+use super::{Machine, group_queue_id};
+use crate::model::command::{Effect, Refusal, Response, Targets};
+use crate::model::ids::ShardId;
+use crate::model::lending::{GroupCommand, LendingKey, LendingStatus};
+
+/// A larger message is lent by reference, so that a slow connection does not keep it in memory.
+const CARRIED_BYTES_MAX: u32 = 16 << 10;
+
+/// The queues, members and borrowers of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Lending {
+    /// `None` until the shard has started.
+    status: Option<LendingStatus>,
+    lender: Lender,
+    queues: BTreeMap<Group, GroupQueue>,
+    /// The declared groups, with their dead-letter topics.
+    declared: BTreeMap<Group, Option<TopicName>>,
+    connections: Connections,
+    borrowers: BTreeMap<ClientId, Hosted>,
+    /// The borrowers that may have to report; empty between commands.
+    touched: Vec<ClientId>,
+    /// The reports that shard 0 may not have taken, by number.
+    reports: BTreeMap<u64, (MemberId, Report)>,
+    /// No later report is saved, so those that are taken before the next save are never written.
+    saved_report: u64,
+    /// The rows whose stored value is out of date, except for jobs that were never saved.
+    changed: BTreeSet<LendingKey>,
+    /// The number of loans to other shards since this replica was loaded.
+    loans_away: u64,
+}
+
+impl Machine {
+    /// Returns whether this shard has started to use the queues.
+    #[must_use]
+    pub fn is_lending(&self) -> bool {
+        self.lending.status.is_some()
+    }
+
+    /// Returns whether this shard has the queues.
+    pub(super) fn is_lender(&self) -> bool {
+        self.is_lending() && self.shard == ShardId::ZERO
+    }
+
+    pub(super) fn apply_group_command(
+        &mut self,
+        command: GroupCommand,
+        effects: &mut Vec<Effect>,
+    ) -> Response {
+        let is_valid = match &command {
+            GroupCommand::Start { .. } => self.may_start_lending(),
+            GroupCommand::Joined(_)
+            | GroupCommand::Declare(..)
+            | GroupCommand::Report(..)
+            | GroupCommand::TakeReports { .. }
+            | GroupCommand::Bury { .. } => self.is_lender(),
+            GroupCommand::Enroll(_)
+            | GroupCommand::ReportsTaken(_)
+            | GroupCommand::Borrow(_)
+            | GroupCommand::Return { .. } => self.is_lending(),
+            // A connection knows only whether shard 0 has started.
+            GroupCommand::SetStalled { .. } => true,
+        };
+        if !is_valid {
+            return Response::Refused(Refusal::Malformed);
+        }
+        match command {
+            GroupCommand::Start { shards } => self.start_lending(shards, effects),
+            GroupCommand::Joined(joiner) => self.stop_awaiting(|it| *it == joiner, effects),
+            GroupCommand::Enroll(clients) => {
+                clients.iter().for_each(|it| self.on_grants_changed(it))
+            }
+            GroupCommand::Declare(group, Some(declaration)) => {
+                self.declare(&group, declaration, effects)
+            }
+            GroupCommand::Declare(group, None) => self.remove_declaration(&group, effects),
+            GroupCommand::Report(holder, member, report) => {
+                self.on_connection_report(holder, member, report, effects)
+            }
+            GroupCommand::TakeReports {
+                source,
+                first,
+                reports,
+            } => return self.take_reports(source, first, reports, effects),
+            GroupCommand::ReportsTaken(upto) => self.forget_reports(upto),
+            GroupCommand::Borrow(loans) => loans
+                .into_iter()
+                .for_each(|it| self.borrow_sent(it, effects)),
+            GroupCommand::SetStalled {
+                client_id,
+                epoch,
+                is_stalled,
+            } => self.set_stalled(&client_id, epoch, is_stalled),
+            GroupCommand::Return {
+                client_id,
+                epoch,
+                group,
+            } => self.return_jobs(&client_id, epoch, &group, effects),
+            GroupCommand::Bury {
+                group,
+                position,
+                message,
+                targets,
+            } => self.bury((group, position), &message, targets, effects),
+        }
+        Response::Done
+    }
+
+    /// Passes on the reports that are due, and lends as far as the budget allows. Follows each command.
+    pub(super) fn lend(&mut self, effects: &mut Vec<Effect>) {
+        if !self.is_lending() {
+            return;
+        }
+        self.stop_awaiting_ended_nodes(effects);
+        let mut left = self.budget.allowance();
+        self.report_touched(effects);
+        while left > 0 {
+            // A lost member goes first, because each further loan to it may be dropped.
+            let spent = if let Some(member) = self.lost_member() {
+                self.end_lost_member(member, effects)
+            } else if self.is_lender_due() {
+                self.call_lender(effects, |lender, now, queues, out| {
+                    lender.lend(now, left, queues, out)
+                })
+            } else {
+                break;
+            };
+            left = left.saturating_sub(spent.max(1));
+            self.budget.spend(spent);
+            self.report_touched(effects);
+        }
+    }
+
+    fn is_lender_due(&self) -> bool {
+        self.lending_deadline().is_some_and(|at| at <= self.time)
+    }
+
+    /// Returns whether [`Self::lend`] has work left.
+    pub(super) fn has_lending_work(&self) -> bool {
+        self.is_lender_due() || self.lost_member().is_some()
+    }
+
+    /// Returns the shard time at which the leader must propose a step.
+    #[must_use]
+    pub fn lending_deadline(&self) -> Option<Timestamp> {
+        self.lending.lender.next_deadline()
+    }
+
+    fn tell_lender(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        self.call_lender(effects, |lender, now, queues, out| {
+            lender.apply(now, input, queues, out)
+        });
+    }
+
+    /// Calls the lender, and executes its outputs.
+    fn call_lender<R>(
+        &mut self,
+        effects: &mut Vec<Effect>,
+        call: impl FnOnce(&mut Lender, Timestamp, &mut dyn Queues, &mut Vec<Output>) -> R,
+    ) -> R {
+        let mut backlogs = Backlogs {
+            queues: &self.lending.queues,
+            sessions: &mut self.sessions,
+            segments: &mut self.segments,
+            changes: &mut self.changes,
+        };
+        let mut outputs = Vec::with_capacity(16);
+        let result = call(
+            &mut self.lending.lender,
+            self.time,
+            &mut backlogs,
+            &mut outputs,
+        );
+        for output in outputs {
+            match output {
+                Output::Lend(member, loan) => self.pass_loan(member, loan, effects),
+                Output::Released(body) => self.bodies.release(body),
+                Output::Dropped(loss) => {
+                    effects.extend(cause_of(loss).map(|cause| Effect::Dropped { cause }))
+                }
+                Output::Started(group) => self.open_queue(&group),
+                Output::Ended(group) => self.close_queue(&group, effects),
+                Output::Changed(row) => self.lending.mark_changed(row),
+            }
+        }
+        result
+    }
+
+    fn pass_loan(&mut self, member: MemberId, loan: Loan, effects: &mut Vec<Effect>) {
+        if !member.is_hosted {
+            self.bodies.prefetch(loan.job.body.id);
+            effects.extend(self.loan_effect(member, loan));
+        } else if member.shard != self.shard.0 {
+            self.lending.loans_away = self.lending.loans_away.wrapping_add(1);
+        } else if let Some(client_id) = self
+            .lending
+            .lender
+            .member(member)
+            .map(|it| it.client_id.clone())
+        {
+            self.borrow(&client_id, member, &loan, effects);
+        }
+    }
+
+    fn loan_effect(&self, member: MemberId, loan: Loan) -> Option<Effect> {
+        let mut body = Body::Stored(loan.job.body);
+        if loan.job.body.size_bytes <= CARRIED_BYTES_MAX {
+            self.bodies.resolve(&mut body);
+        }
+        let holder = self.lending.connections.holder(member)?;
+        Some(Effect::Lend { holder, loan, body })
+    }
+
+    /// Returns the effect that tells a node to use the queues, if it must.
+    pub(super) fn lending_effect(&self) -> Option<Effect> {
+        self.is_lender().then_some(Effect::LendingStarted)
+    }
+
+    /// Repeats the open loans of all connections, for a node that has skipped entries.
+    pub(super) fn repeat_loans(&self, effects: &mut Vec<Effect>) {
+        for member in self.lending.connections.members() {
+            let loans = self.lending.lender.loans_after(member, 0);
+            effects.extend(loans.filter_map(|loan| self.loan_effect(member, loan)));
+        }
+    }
+
+    /// Forwards a dead letter, unless its job is no longer dead.
+    fn bury(
+        &mut self,
+        (group, position): (Group, u64),
+        message: &Message,
+        targets: Targets,
+        effects: &mut Vec<Effect>,
+    ) {
+        let entry = self.lending.lender.entry(&group, position);
+        if entry.is_some_and(|it| matches!(it.phase, Phase::Dead(_)))
+            && let Some(publisher) = group_queue_id(&group)
+        {
+            self.tell_lender(Input::Buried(group, position), effects);
+            self.forward(&publisher, message, None, targets, effects);
+        }
+    }
+}
+
+impl Lending {
+    fn mark_changed(&mut self, row: Row) {
+        let key = match row {
+            Row::Group(group) => LendingKey::Group(group),
+            Row::Member(member) => LendingKey::Member(member),
+            Row::Entry(group, position)
+                if self
+                    .queues
+                    .get(&group)
+                    .is_some_and(|it| position >= it.unsaved_from) =>
+            {
+                return;
+            }
+            Row::Entry(group, position) => LendingKey::Job(group, position),
+        };
+        self.changed.insert(key);
+    }
+}
+
+/// Returns how a loss is counted. The node that has requested a purge counts that itself.
+fn cause_of(loss: Loss) -> Option<DropCause> {
+    match loss {
+        Loss::Expired => Some(DropCause::Expired),
+        Loss::SessionEnded => Some(DropCause::SessionEnded),
+        Loss::NoMember | Loss::Declined => Some(DropCause::NoMember),
+        Loss::Overflow => Some(DropCause::QueueFullOldest),
+        Loss::Purged => None,
+    }
+}

@@ -1,0 +1,284 @@
+//! PURE. The borrowers of hosted sessions. An accepted loan is an ordinary delivery in flight, so it is
+//! resumed like any other (G2, G3).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use codec::{ClientId, Qos};
+use session::group::{Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grants};
+use session::{Output, Session};
+
+use crate::machine::bodies::Referrers;
+use crate::machine::publish::Offered;
+use crate::machine::{Machine, SessionRecord, is_group_queue};
+use crate::model::command::{Acknowledgement, Effect};
+use crate::model::ids::Epoch;
+use crate::model::lending::{LendingKey, SentLoan};
+
+/// The borrower of a session. It lasts as long as the session, so that no late loan can match a later one.
+#[derive(Debug)]
+pub(super) struct Hosted {
+    pub(super) id: MemberId,
+    pub(super) borrower: Borrower,
+    /// Whether it is in `Lending::touched`.
+    pub(super) is_touched: bool,
+}
+
+/// Returns the subscriptions for which a session borrows. Its connection does so for those at QoS 0.
+fn grants_of(session: &Session) -> BTreeMap<Group, Grant> {
+    let all = session
+        .subscriptions()
+        .map(|(filter, it)| (filter, it.options.qos));
+    grants(all.filter(|(_, qos)| *qos != Qos::AtMostOnce))
+}
+
+impl SessionRecord {
+    /// Returns the number of loans that fit. The session's own queue goes first.
+    fn free_for_loans(&self) -> u16 {
+        let session = self.session.as_deref().filter(|_| self.queue_len() == 0);
+        session.map_or(0, Session::free_window)
+    }
+}
+
+impl Machine {
+    /// Returns the borrower of a session that is changing, if it has one.
+    fn touch(&mut self, client_id: &ClientId) -> Option<&mut Borrower> {
+        let hosted = self.lending.borrowers.get_mut(client_id)?;
+        if !std::mem::replace(&mut hosted.is_touched, true) {
+            self.lending.touched.push(client_id.clone());
+        }
+        Some(&mut hosted.borrower)
+    }
+
+    /// Records a change of a session's shared subscriptions, and creates its borrower if it needs one.
+    pub(in crate::machine) fn on_grants_changed(&mut self, client_id: &ClientId) {
+        if let Some(borrower) = self.touch(client_id) {
+            return borrower.on_grants_changed();
+        }
+        let record = self
+            .sessions
+            .get(client_id)
+            .filter(|_| self.is_lending() && !is_group_queue(client_id));
+        let has_grants = |it: &Session| !grants_of(it).is_empty();
+        let Some(record) = record.filter(|it| it.session.as_deref().is_some_and(has_grants)) else {
+            return;
+        };
+        let hosted = Hosted {
+            id: MemberId {
+                shard: self.shard.0,
+                is_hosted: true,
+                epoch: record.epoch.0,
+            },
+            borrower: Borrower::new(record.holder.map_or(Status::Offline, |_| Status::Connected)),
+            is_touched: false,
+        };
+        self.lending
+            .borrowers
+            .insert(self.stored_client_id(client_id), hosted);
+        self.touch(client_id);
+    }
+
+    /// Records that a session has gained or lost its connection.
+    pub(in crate::machine) fn set_borrower_status(&mut self, client_id: &ClientId, status: Status) {
+        match self.touch(client_id) {
+            Some(borrower) => borrower.set_status(status),
+            // It may have been a member since before the start.
+            None => self.on_grants_changed(client_id),
+        }
+    }
+
+    pub(super) fn set_stalled(&mut self, client_id: &ClientId, epoch: Epoch, is_stalled: bool) {
+        if self.current_holder(client_id, epoch).is_some() {
+            self.set_borrower_status(
+                client_id,
+                if is_stalled {
+                    Status::Stalled
+                } else {
+                    Status::Connected
+                },
+            );
+        }
+    }
+
+    /// Makes the last report of a session that has ended, after its outputs were processed.
+    pub(in crate::machine) fn end_borrower(
+        &mut self,
+        client_id: &ClientId,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(Hosted {
+            id, mut borrower, ..
+        }) = self.lending.borrowers.remove(client_id)
+        else {
+            return;
+        };
+        self.lending
+            .changed
+            .insert(LendingKey::Borrower(client_id.clone()));
+        borrower.set_status(Status::Ended);
+        if let Some(report) = borrower.report(0, || (client_id.clone(), BTreeMap::new())) {
+            self.pass_report(id, report, effects);
+        }
+    }
+
+    /// Settles the loans that a session's outputs have finished.
+    pub(in crate::machine) fn follow_outputs(&mut self, client_id: &ClientId, outputs: &[Output]) {
+        if let Some(borrower) = self.touch(client_id) {
+            borrower.follow(outputs);
+        }
+    }
+
+    /// Gives the delivery at a position back to its group, if it is a loan. Returns whether it is.
+    pub(in crate::machine) fn return_loan(
+        &mut self,
+        client_id: &ClientId,
+        position: u64,
+        outcome: Outcome,
+    ) -> bool {
+        self.touch(client_id)
+            .is_some_and(|it| it.settle(position, outcome))
+    }
+
+    /// Gives the deliveries that a connection declines back to their groups. The session ends them next.
+    pub(in crate::machine) fn return_declined(
+        &mut self,
+        client_id: &ClientId,
+        acknowledgements: &[Acknowledgement],
+    ) {
+        for acknowledgement in acknowledgements {
+            let &Acknowledgement::Decline {
+                packet_id,
+                qos,
+                keep_s,
+            } = acknowledgement
+            else {
+                continue;
+            };
+            let found = self
+                .session(client_id)
+                .and_then(|it| it.unacknowledged(packet_id));
+            let Some((position, delivery)) =
+                found.filter(|(_, it)| it.qos == qos && it.share.is_some())
+            else {
+                continue;
+            };
+            let (delivery, keep) = (delivery.clone(), Duration::from_secs(keep_s.into()));
+            if !self.return_loan(client_id, position, Outcome::Declined { keep }) {
+                self.bodies.retain(delivery.body.id());
+                self.reassign(client_id, delivery);
+            }
+        }
+    }
+
+    pub(super) fn return_jobs(
+        &mut self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        group: &Group,
+        effects: &mut Vec<Effect>,
+    ) {
+        let record = self.sessions.get(client_id);
+        if record.is_some_and(|it| it.epoch == epoch && it.connections().next().is_none()) {
+            for delivery in self.take_sent(client_id, group, self.budget.allowance(), effects) {
+                self.reassign(client_id, delivery);
+            }
+        }
+    }
+
+    /// Makes the reports that are due.
+    pub(super) fn report_touched(&mut self, effects: &mut Vec<Effect>) {
+        // A report can cause a loan, which touches its borrower again.
+        while let Some(client_id) = self.lending.touched.pop() {
+            let (hosted, record) = (
+                self.lending.borrowers.get_mut(&client_id),
+                self.sessions.get(&client_id),
+            );
+            let Some((hosted, record)) = hosted.zip(record) else {
+                continue;
+            };
+            hosted.is_touched = false;
+            let grants = || {
+                (
+                    client_id.clone(),
+                    record.session.as_deref().map(grants_of).unwrap_or_default(),
+                )
+            };
+            let (id, report) = (
+                hosted.id,
+                hosted.borrower.report(record.free_for_loans(), grants),
+            );
+            self.lending.changed.insert(LendingKey::Borrower(client_id));
+            if let Some(report) = report {
+                self.pass_report(id, report, effects);
+            }
+        }
+    }
+
+    /// Offers a loan to a session of this shard. Its body must be in this shard.
+    pub(super) fn borrow(
+        &mut self,
+        client_id: &ClientId,
+        member: MemberId,
+        loan: &Loan,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self
+            .lending
+            .borrowers
+            .get(client_id)
+            .is_none_or(|it| it.id != member)
+        {
+            return;
+        }
+        let record = self
+            .sessions
+            .get(client_id)
+            .filter(|it| it.free_for_loans() > 0);
+        let copy = record.and_then(|it| {
+            let session = it.session.as_deref()?;
+            Some((
+                session.meta().next_position,
+                loan.delivery(session.subscription(&loan.group)?),
+            ))
+        });
+        let is_accepted = self
+            .touch(client_id)
+            .is_some_and(|it| it.accepts(loan, copy.is_some()));
+        let Some((position, delivery)) = copy.filter(|_| is_accepted) else {
+            return;
+        };
+        let is_sent = matches!(
+            self.offer(client_id, delivery, true, effects),
+            Offered::Taken
+        );
+        match self.touch(client_id) {
+            Some(borrower) if is_sent => borrower.on_sent(position),
+            // It has expired, which the session has counted.
+            Some(borrower) => borrower.on_finished(Outcome::Done),
+            None => {}
+        }
+    }
+
+    /// Offers a loan from shard 0 to its session.
+    pub(super) fn borrow_sent(&mut self, sent: SentLoan, effects: &mut Vec<Effect>) {
+        let body = self.begin_body(
+            &sent.message,
+            self.expiry_in(sent.expires_in_ms),
+            None,
+            Referrers::Any,
+        );
+        let loan = Loan {
+            generation: sent.generation,
+            number: sent.number,
+            group: sent.group,
+            job: Job {
+                body: body.reference,
+                qos: sent.qos.max(Qos::AtLeastOnce),
+                retain: sent.message.retain,
+                key: None,
+            },
+        };
+        self.borrow(&sent.client_id, sent.member, &loan, effects);
+        self.finish_body(&body);
+    }
+}

@@ -1,0 +1,382 @@
+//! PURE. The queue of each group: a session that never connects, so that paging, limits, expiry and the
+//! disk share apply as to any other. It has a subscription only while its group is declared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use codec::{ClientId, Qos, SubscriptionIdentifier, SubscriptionOptions, TopicFilter};
+use session::group::{Group, Input, Job, Loss, Policy, Queues};
+use session::{Body, Delivery, QueueOverflow, SessionLimits, Subscription};
+
+use crate::machine::groups::group_of_queue;
+use crate::machine::publish::Offered;
+use crate::machine::routes::Change;
+use crate::machine::segments::Segments;
+use crate::machine::shared::SharedReach;
+use crate::machine::{Machine, SessionRecord, group_queue_id, is_group_queue};
+use crate::model::command::Effect;
+use crate::model::ids::Epoch;
+use crate::model::lending::Declaration;
+use crate::model::paging::EndedQueue;
+use crate::model::state::{StateKey, Widening};
+
+/// The session that queues for a group.
+#[derive(Debug)]
+pub(super) struct GroupQueue {
+    pub(super) client_id: ClientId,
+    /// Jobs from this position on are unsaved, so those that finish before the next save are never written.
+    pub(super) unsaved_from: u64,
+}
+
+/// Whether the limits of a queue apply to a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::machine) enum Bounded {
+    Yes,
+    /// It was accepted into another queue before.
+    No,
+}
+
+/// The queues during one call of the lender.
+pub(super) struct Backlogs<'a> {
+    pub(super) queues: &'a BTreeMap<Group, GroupQueue>,
+    pub(super) sessions: &'a mut BTreeMap<ClientId, Box<SessionRecord>>,
+    pub(super) segments: &'a mut Segments,
+    pub(super) changes: &'a mut BTreeSet<StateKey>,
+}
+
+impl Queues for Backlogs<'_> {
+    fn is_empty(&self, group: &Group) -> bool {
+        let record = self
+            .queues
+            .get(group)
+            .and_then(|it| self.sessions.get(&it.client_id));
+        record.is_none_or(|it| it.queue.is_none())
+    }
+
+    fn pop(&mut self, group: &Group) -> Option<(u64, Job)> {
+        let client_id = &self.queues.get(group)?.client_id;
+        let record = self.sessions.get_mut(client_id)?;
+        let (session, queue) = (record.session.as_mut()?, record.queue.as_mut()?);
+        let (position, delivery) = (queue.first, self.segments.pop_front(queue)?);
+        session.skip_backlog(1);
+        record.queue.take_if(|queue| queue.len == 0);
+        if !std::mem::replace(&mut record.is_changed, true) {
+            self.changes.insert(StateKey::Session(client_id.clone()));
+        }
+        let job = Job {
+            body: delivery.body.reference(),
+            qos: delivery.qos,
+            retain: delivery.retain,
+            key: delivery.identifiers.first().map(|it| it.get()),
+        };
+        Some((position, job))
+    }
+}
+
+impl SessionRecord {
+    /// Returns whether it is the queue of a group that is not declared, which operators do not see.
+    pub(in crate::machine) fn is_hidden(&self, client_id: &ClientId) -> bool {
+        self.session
+            .as_ref()
+            .is_some_and(|it| it.subscription_count() == 0)
+            && is_group_queue(client_id)
+    }
+}
+
+impl Machine {
+    /// Creates the queue of a new group, unless an earlier declaration has. A filter of nearly 64 KiB can
+    /// have none, and is refused at SUBSCRIBE.
+    pub(super) fn open_queue(&mut self, group: &Group) {
+        let Some(client_id) = group_queue_id(group) else {
+            return;
+        };
+        if !self.sessions.contains_key(&client_id) {
+            let record = SessionRecord {
+                epoch: Epoch(0),
+                holder: None,
+                formers: Vec::new(),
+                newest_transient_former: None,
+                owner: None,
+                session: Some(Box::default()),
+                queue: None,
+                widening: Widening::default(),
+                unsaved_from: u64::MAX,
+                is_restored: false,
+                is_changed: false,
+            };
+            self.sessions.insert(client_id.clone(), Box::new(record));
+            self.set_own_limits(&client_id, u32::MAX, u64::MAX);
+        }
+        let queue = GroupQueue {
+            client_id,
+            unsaved_from: 0,
+        };
+        self.lending
+            .queues
+            .entry(Arc::clone(group))
+            .or_insert(queue);
+    }
+
+    pub(super) fn close_queue(&mut self, group: &Group, effects: &mut Vec<Effect>) {
+        let Some(GroupQueue { client_id, .. }) = self.lending.queues.remove(group) else {
+            return;
+        };
+        self.changes.insert(StateKey::Session(client_id.clone()));
+        if let Some(queue) = self.sessions.remove(&client_id).and_then(|it| it.queue) {
+            self.end_queue(
+                EndedQueue {
+                    client_id,
+                    queue: *queue,
+                    has_no_member: true,
+                },
+                effects,
+            );
+        }
+    }
+
+    fn set_own_limits(
+        &mut self,
+        client_id: &ClientId,
+        queue_messages_max: u32,
+        queue_bytes_max: u64,
+    ) {
+        let connect = session::Input::Connect {
+            receive_maximum: 1,
+            session_expiry_interval_s: u32::MAX,
+            limits: SessionLimits {
+                queue_messages_max,
+                queue_bytes_max,
+                ..SessionLimits::default()
+            },
+        };
+        // Without its backlog, the session puts nothing in flight.
+        self.apply_to_session(client_id, connect);
+        self.apply_to_session(
+            client_id,
+            session::Input::Disconnect {
+                session_expiry_interval_s: None,
+            },
+        );
+        self.changes.insert(StateKey::Session(client_id.clone()));
+    }
+
+    pub(super) fn declare(
+        &mut self,
+        group: &Group,
+        declaration: Declaration,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(client_id) = group_queue_id(group).filter(|_| group.is_shared()) else {
+            return;
+        };
+        let (topic, deliveries_max) = declaration.dead_letters.unzip();
+        self.tell_lender(
+            Input::SetPolicy(
+                Arc::clone(group),
+                Policy {
+                    is_kept: true,
+                    deliveries_max,
+                },
+            ),
+            effects,
+        );
+        self.set_own_limits(&client_id, declaration.messages_max, declaration.bytes_max);
+        self.lending.declared.insert(Arc::clone(group), topic);
+        if self.granted(&client_id, group).is_some() {
+            return;
+        }
+        let options = SubscriptionOptions {
+            retain_as_published: true,
+            ..SubscriptionOptions::new(Qos::ExactlyOnce)
+        };
+        let (filter, subscription) = (
+            TopicFilter::clone(group),
+            Subscription {
+                options,
+                identifier: None,
+            },
+        );
+        self.index_subscription(&client_id, group, &subscription, false);
+        self.route_subscription(Change::Added, &client_id, group, options.qos, None, effects);
+        self.changes
+            .insert(StateKey::Subscription(client_id.clone(), filter.clone()));
+        self.apply_to_session(
+            &client_id,
+            session::Input::Subscribe {
+                filter,
+                subscription,
+            },
+        );
+    }
+
+    /// Makes a group end with its last member, or now if it has none.
+    pub(super) fn remove_declaration(&mut self, group: &Group, effects: &mut Vec<Effect>) {
+        let Some(client_id) = self
+            .lending
+            .declared
+            .remove(group)
+            .and_then(|_| group_queue_id(group))
+        else {
+            return;
+        };
+        self.forget_subscription(&client_id, group, Qos::ExactlyOnce, None, effects);
+        self.apply_to_session(
+            &client_id,
+            session::Input::Unsubscribe {
+                filter: TopicFilter::clone(group),
+            },
+        );
+        self.set_own_limits(&client_id, u32::MAX, u64::MAX);
+        self.tell_lender(
+            Input::SetPolicy(Arc::clone(group), Policy::default()),
+            effects,
+        );
+    }
+
+    /// Appends a job to the queue of a group, which takes a reference to its body.
+    pub(in crate::machine) fn queue_job(
+        &mut self,
+        group: &Group,
+        job: Job,
+        bounded: Bounded,
+        effects: &mut Vec<Effect>,
+    ) -> SharedReach {
+        if self.awaits_members() && self.lending.lender.group(group).is_none() {
+            self.tell_lender(
+                Input::SetPolicy(Arc::clone(group), Policy::default()),
+                effects,
+            );
+        }
+        let Some(client_id) = self
+            .lending
+            .queues
+            .get(group)
+            .map(|it| it.client_id.clone())
+        else {
+            return SharedReach::NoMember;
+        };
+        let delivery = Delivery {
+            body: Body::Stored(job.body),
+            qos: job.qos,
+            retain: job.retain,
+            identifiers: job
+                .key
+                .and_then(SubscriptionIdentifier::new)
+                .into_iter()
+                .collect(),
+            share: None,
+        };
+        // As in a session, limits do not apply to a message that a free window takes at once.
+        let lender = &self.lending.lender;
+        let is_direct = self.queue_len(&client_id) == 0
+            && lender.extent(group).waiting == 0
+            && lender.has_capacity(group);
+        if is_direct || bounded == Bounded::No {
+            self.bodies.retain(job.body.id);
+            self.push_beyond_limits(&client_id, delivery, effects);
+        } else if !self.fits_beside_waiting(group, &client_id, job, effects)
+            || matches!(
+                self.offer(&client_id, delivery, true, effects),
+                Offered::Full
+            )
+        {
+            effects.push(self.queue_full(&client_id, self.bodies.topic(job.body.id)));
+            return SharedReach::Full;
+        }
+        self.tell_lender(Input::Queued(Arc::clone(group)), effects);
+        SharedReach::Delivered
+    }
+
+    /// Applies the limits to the queue together with the jobs that have left it and wait for a member. Those
+    /// are the oldest, so `drop_oldest` drops them first.
+    fn fits_beside_waiting(
+        &mut self,
+        group: &Group,
+        client_id: &ClientId,
+        job: Job,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let size = u64::from(job.body.size_bytes);
+        for _ in 0..self.budget.allowance() {
+            let extent = self.lending.lender.extent(group);
+            let record = self.sessions.get(client_id).filter(|_| extent.waiting > 0);
+            let (Some(record), Some(own), Some(logged)) = (
+                record,
+                self.group_queue_limits(client_id),
+                self.queue_limits(),
+            ) else {
+                break;
+            };
+            let bytes_max = own.queue_bytes_max.min(logged.bytes_max);
+            let messages = record.counted_len().saturating_add(extent.waiting);
+            let bytes = record.queue_bytes().saturating_add(extent.waiting_bytes);
+            if messages < own.queue_messages_max.min(logged.messages_max).into()
+                && bytes.saturating_add(size) <= bytes_max
+            {
+                break;
+            }
+            if logged.overflow != QueueOverflow::DropOldest || size > bytes_max {
+                return false;
+            }
+            self.drop_oldest_waiting(group, u64::MAX, Loss::Overflow, effects);
+        }
+        true
+    }
+
+    fn drop_oldest_waiting(
+        &mut self,
+        group: &Group,
+        before: u64,
+        loss: Loss,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.budget.spend(1);
+        self.tell_lender(
+            Input::DropOldest {
+                group: Arc::clone(group),
+                before,
+                loss,
+            },
+            effects,
+        );
+    }
+
+    /// Returns the group of a queue, if one of its jobs below a position has left it and waits for a member.
+    pub(in crate::machine) fn group_with_waiting(
+        &self,
+        client_id: &ClientId,
+        before: u64,
+    ) -> Option<Group> {
+        group_of_queue(client_id).filter(|group| {
+            self.lending
+                .lender
+                .oldest_waiting(group)
+                .is_some_and(|it| it < before)
+        })
+    }
+
+    /// Drops such jobs as far as the budget allows, and returns their number.
+    pub(in crate::machine) fn purge_waiting(
+        &mut self,
+        client_id: &ClientId,
+        before: u64,
+        effects: &mut Vec<Effect>,
+    ) -> u64 {
+        let (mut count, max) = (0_u64, self.budget.allowance());
+        while count < max
+            && let Some(group) = self.group_with_waiting(client_id, before)
+        {
+            self.drop_oldest_waiting(&group, before, Loss::Purged, effects);
+            count = count.saturating_add(1);
+        }
+        count
+    }
+
+    /// Returns the number of sessions that [`SessionRecord::is_hidden`].
+    pub(in crate::machine) fn hidden_count(&self) -> usize {
+        self.lending
+            .queues
+            .len()
+            .saturating_sub(self.lending.declared.len())
+    }
+}

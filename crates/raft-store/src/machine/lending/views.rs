@@ -1,0 +1,249 @@
+//! PURE. What nodes read: the work of the leaders, and the state of each group for operators.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use codec::{ClientId, Qos, TopicName};
+use session::group::{Death, Entry, Group, Loan, MemberId, Report, Status};
+use session::{Resend, SessionLimits};
+
+use crate::machine::Machine;
+use crate::model::ids::{Epoch, NodeId, ShardId};
+use crate::model::paging::FREED_BODY;
+
+/// A group and its backlog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LentGroup {
+    /// The whole filter, `$share/…`.
+    pub filter: Group,
+    /// The limits of its queue, if it is declared.
+    pub declared: Option<SessionLimits>,
+    /// Its dead-letter topic, and the failed deliveries after which a job goes there.
+    pub dead_letters: Option<(TopicName, NonZeroU32)>,
+    /// The jobs that no member has acknowledged.
+    pub messages: u64,
+    /// The body ID of the oldest one.
+    pub oldest_body: Option<u64>,
+    /// Its members that are not suspended.
+    pub members: Vec<LentMember>,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LentMember {
+    /// Its client.
+    pub client_id: ClientId,
+    /// From its last report.
+    pub status: Status,
+    /// The node of its connection, unless it borrows in a shard.
+    pub node: Option<NodeId>,
+    /// The number of its loans in this group.
+    pub loans: usize,
+}
+
+/// A job that waits to be published to a dead-letter topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadJob {
+    /// Its group.
+    pub group: Group,
+    /// Its position there.
+    pub position: u64,
+    /// The ID of its body.
+    pub body: u64,
+    /// Why it is dead.
+    pub death: Death,
+    /// The dead-letter topic.
+    pub topic: TopicName,
+}
+
+impl Machine {
+    /// Returns all groups. O(members). May read a segment of each from disk.
+    #[must_use]
+    pub fn lent_groups(&self) -> Vec<LentGroup> {
+        let (lending, lender) = (&self.lending, &self.lending.lender);
+        let groups = lending.queues.iter().map(|(group, queue)| {
+            let (extent, record) = (lender.extent(group), self.sessions.get(&queue.client_id));
+            let members = lender.members_of(group).filter(|(_, it, _)| {
+                it.seats
+                    .get(group)
+                    .is_some_and(|seat| !seat.grant.is_suspended)
+            });
+            let members = members.map(|(id, member, loans)| LentMember {
+                client_id: member.client_id.clone(),
+                status: member.status,
+                node: lending.connections.holder(id).map(|it| it.node),
+                loans,
+            });
+            let taken = lender
+                .entries_from(group, 0)
+                .next()
+                .map(|(_, it)| it.job.body.id);
+            let queued = || Some(self.deliveries_from(&queue.client_id, 0, 1)?.pop()?.1.body);
+            LentGroup {
+                filter: Arc::clone(group),
+                declared: self
+                    .group_queue_limits(&queue.client_id)
+                    .filter(|_| lending.declared.contains_key(group)),
+                dead_letters: lending
+                    .declared
+                    .get(group)
+                    .cloned()
+                    .flatten()
+                    .zip(lender.group(group).and_then(|it| it.policy.deliveries_max)),
+                messages: record
+                    .map_or(0, |it| it.counted_len())
+                    .saturating_add(extent.waiting)
+                    .saturating_add(extent.lent),
+                oldest_body: taken.or_else(queued).filter(|id| *id != FREED_BODY),
+                members: members.collect(),
+            }
+        });
+        groups.collect()
+    }
+
+    /// Returns up to `max` dead jobs. O(declared groups).
+    #[must_use]
+    pub fn dead_jobs(&self, max: usize) -> Vec<DeadJob> {
+        let topics = self
+            .lending
+            .declared
+            .iter()
+            .filter_map(|(group, topic)| Some((group, topic.as_ref()?)));
+        let dead = topics.flat_map(|(group, topic)| {
+            self.lending
+                .lender
+                .dead(group)
+                .map(move |(position, job, death)| DeadJob {
+                    group: Arc::clone(group),
+                    position,
+                    body: job.body.id,
+                    death,
+                    topic: topic.clone(),
+                })
+        });
+        dead.take(max).collect()
+    }
+
+    /// Returns up to `max` jobs that keep failing in groups without a dead-letter topic, each with its group.
+    /// O(jobs outside the queues).
+    #[must_use]
+    pub fn failing_jobs(&self, max: usize) -> Vec<(Group, Entry)> {
+        let lender = &self.lending.lender;
+        let groups = lender.groups().filter(|it| {
+            lender
+                .group(it)
+                .is_some_and(|row| row.policy.deliveries_max.is_none())
+        });
+        let entries = groups.flat_map(|group| {
+            lender
+                .entries_from(group, 0)
+                .map(move |(_, entry)| (group, entry))
+        });
+        let failing = entries
+            .filter(|(_, entry)| entry.has_failed_alone())
+            .take(max);
+        failing
+            .map(|(group, entry)| (Arc::clone(group), entry.clone()))
+            .collect()
+    }
+
+    /// Returns the offline members that have messages in flight, with their last epochs. O(members).
+    #[must_use]
+    pub fn offline_borrowers(&self) -> Vec<(ClientId, Epoch)> {
+        let offline = self
+            .lending
+            .borrowers
+            .iter()
+            .filter(|(_, it)| it.borrower.state().status == Status::Offline);
+        let holding = offline.filter_map(|(client_id, _)| {
+            let record = self.sessions.get(client_id)?;
+            (record.session.as_ref()?.inflight_len() > 0).then(|| (client_id.clone(), record.epoch))
+        });
+        holding.collect()
+    }
+
+    /// Returns the groups of which a session has QoS 1 messages in flight. O(in flight).
+    #[must_use]
+    pub fn returnable_groups(&self, client_id: &ClientId) -> BTreeSet<Group> {
+        let in_flight = self
+            .session(client_id)
+            .into_iter()
+            .flat_map(session::Session::resume);
+        let groups = in_flight.filter_map(|resend| match resend {
+            Resend::Publish { delivery, .. } if delivery.qos == Qos::AtLeastOnce => delivery.share,
+            Resend::Publish { .. } | Resend::Pubrel { .. } => None,
+        });
+        groups.collect()
+    }
+
+    /// Returns the number of this shard's newest report for shard 0.
+    #[must_use]
+    pub fn last_report(&self) -> u64 {
+        self.lending.status.as_ref().map_or(0, |it| it.last_report)
+    }
+
+    /// Returns this shard's reports after a number, as far as they are kept.
+    pub fn reports_after(&self, after: u64) -> impl Iterator<Item = (u64, MemberId, &Report)> {
+        let reports = self.lending.reports.range(after.saturating_add(1)..);
+        reports.map(|(number, (member, report))| (*number, *member, report))
+    }
+
+    /// Returns the number of the last report that shard 0 has taken from a shard.
+    #[must_use]
+    pub fn reports_taken(&self, source: ShardId) -> u64 {
+        self.lending
+            .status
+            .as_ref()
+            .and_then(|it| it.taken.get(&source).copied())
+            .unwrap_or(0)
+    }
+
+    /// Returns a counter that changes whenever a job is lent to a session of another shard.
+    #[must_use]
+    pub fn loans_away(&self) -> u64 {
+        self.lending.loans_away
+    }
+
+    /// Returns the sessions of a shard that have loans, each with the generation and number of its last.
+    #[must_use]
+    pub fn debtors(&self, shard: ShardId) -> Vec<(ClientId, MemberId, (u64, u64))> {
+        let first = MemberId {
+            is_hosted: true,
+            ..MemberId::first_of(shard.0)
+        };
+        let members = self
+            .lending
+            .lender
+            .members_from(first)
+            .take_while(|(id, ..)| id.shard == shard.0);
+        let debtors = members.filter(|(.., loans)| *loans > 0);
+        debtors
+            .map(|(id, it, _)| (it.client_id.clone(), id, (it.generation, it.last)))
+            .collect()
+    }
+
+    /// Returns the last loan that a session has seen, if it has yet to see the one with this generation and
+    /// number.
+    #[must_use]
+    pub fn seen_before(
+        &self,
+        client_id: &ClientId,
+        member: MemberId,
+        (generation, number): (u64, u64),
+    ) -> Option<u64> {
+        let state = self
+            .lending
+            .borrowers
+            .get(client_id)
+            .filter(|it| it.id == member)?
+            .borrower
+            .state();
+        (state.generation == generation && state.seen < number).then_some(state.seen)
+    }
+
+    /// Returns a member's loans above a number.
+    pub fn loans_after(&self, member: MemberId, seen: u64) -> impl Iterator<Item = Loan> {
+        self.lending.lender.loans_after(member, seen)
+    }
+}

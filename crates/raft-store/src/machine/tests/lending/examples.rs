@@ -1,0 +1,239 @@
+//! Limits, purges, dead letters, and the beginning and end of a group.
+
+use session::{DropCause, QueueOverflow};
+
+use super::world::{LIMITS, World, group};
+use crate::machine::group_queue_id;
+use crate::machine::tests::*;
+use crate::model::command::Refusal;
+use crate::model::lending::{GroupCommand, Joiner};
+use crate::model::paging::QueueLimits;
+
+/// One worker of each kind.
+const KINDS: [usize; 3] = [0, 2, 4];
+
+fn started() -> World {
+    let mut world = World::new(1_000);
+    world.run_leaders();
+    world
+}
+
+fn join(world: &mut World, worker: usize, window: u16) {
+    world.connect(worker, true, window);
+    world.run_leaders();
+}
+
+/// Returns how many of `count` jobs are accepted.
+fn publish(world: &mut World, count: usize) -> usize {
+    let accepted = (0..count)
+        .filter(|_| world.try_publish(Qos::AtLeastOnce, false, 0))
+        .count();
+    world.run_leaders();
+    accepted
+}
+
+fn leave(world: &mut World, worker: usize) {
+    world.disconnect(worker);
+    world.outlast_grace();
+    world.run_leaders();
+}
+
+#[test]
+fn returned_jobs_count_toward_the_limit_but_are_never_refused() {
+    for worker in KINDS {
+        let mut world = started();
+        world.declare(10, 0);
+        join(&mut world, worker, 5);
+        assert_eq!((publish(&mut world, 20), world.backlog()), (15, 15));
+        leave(&mut world, worker);
+        assert_eq!((publish(&mut world, 1), world.backlog()), (0, 15));
+        world.drain();
+        assert_eq!((world.finished.len(), world.dropped.len()), (15, 0));
+    }
+}
+
+#[test]
+fn drop_oldest_drops_the_returned_jobs_first() {
+    let mut world = started();
+    world.apply(
+        0,
+        &Command::SetQueueLimits(QueueLimits {
+            overflow: QueueOverflow::DropOldest,
+            ..LIMITS
+        }),
+    );
+    world.declare(6, 0);
+    join(&mut world, 4, 3);
+    publish(&mut world, 6);
+    leave(&mut world, 4);
+    assert_eq!(publish(&mut world, 4), 4);
+    world.drain();
+    assert_eq!(Vec::from_iter(world.finished), Vec::from_iter(4..10));
+    assert_eq!(world.dropped, [DropCause::QueueFullOldest; 4]);
+}
+
+#[test]
+fn a_free_window_takes_jobs_even_if_no_queue_is_allowed() {
+    let mut world = started();
+    world.apply(
+        0,
+        &Command::SetQueueLimits(QueueLimits {
+            messages_max: 0,
+            ..LIMITS
+        }),
+    );
+    join(&mut world, 0, 3);
+    assert_eq!(publish(&mut world, 5), 3);
+}
+
+#[test]
+fn a_purge_leaves_only_what_members_have() {
+    let mut world = started();
+    world.declare(100, 0);
+    join(&mut world, 0, 2);
+    join(&mut world, 4, 3);
+    publish(&mut world, 20);
+    leave(&mut world, 4);
+    let client_id = group_queue_id(&group()).unwrap();
+    let before = world.machine(0).next_position(&client_id).unwrap();
+    let purged = world.apply(
+        0,
+        &Command::PurgeQueue {
+            client_id: client_id.clone(),
+            before,
+        },
+    );
+    assert_eq!(
+        purged,
+        Response::Published {
+            matched: 18,
+            rejected: false
+        }
+    );
+    assert!(!world.machine(0).has_purgeable(&client_id, before));
+    world.drain();
+    assert_eq!((world.finished.len(), world.dropped.len()), (2, 0));
+}
+
+#[test]
+fn an_undeclared_group_is_not_listed_as_a_session_and_ends_with_its_last_member() {
+    let mut world = started();
+    assert_eq!(publish(&mut world, 1), 0);
+    join(&mut world, 4, 2);
+    assert_eq!(publish(&mut world, 30), 30);
+    assert_eq!(
+        (
+            world.machine(0).session_count(),
+            world.machine(0).sessions_after(None, 9).len()
+        ),
+        (0, 0)
+    );
+    world.declare(100, 0);
+    assert_eq!(
+        (
+            world.machine(0).session_count(),
+            world.machine(0).sessions_after(None, 9).len()
+        ),
+        (1, 1)
+    );
+    world.order(0, GroupCommand::Declare(group(), None));
+    world.shards[0].1.restart();
+    assert_eq!(world.backlog(), 30);
+    leave(&mut world, 4);
+    assert_eq!(world.dropped, [DropCause::NoMember; 30]);
+    world.shards[0].1.restart();
+    assert_eq!(
+        (world.machine(0).lent_groups(), publish(&mut world, 1)),
+        (Vec::new(), 0)
+    );
+}
+
+#[test]
+fn no_group_ends_before_every_node_has_joined_or_ended() {
+    for has_failed in [false, true] {
+        let mut world = World::new(1_000);
+        let node = NodeId(2);
+        let Response::NodeUp { incarnation } = world.apply(
+            0,
+            &Command::NodeUp {
+                node,
+                replica: None,
+            },
+        ) else {
+            panic!()
+        };
+        world.run_leaders();
+        assert_eq!(publish(&mut world, 3), 3);
+        world.shards[0].1.restart();
+        if has_failed {
+            world.apply(0, &Command::NodeDown { node, incarnation });
+        } else {
+            join(&mut world, 4, 1);
+            world.order(0, GroupCommand::Joined(Joiner::Node(node, incarnation)));
+        }
+        assert_eq!(
+            (world.machine(0).awaited().count(), world.backlog()),
+            (0, if has_failed { 0 } else { 3 })
+        );
+    }
+}
+
+#[test]
+fn a_group_that_was_declared_twice_keeps_its_message_in_flight() {
+    for shard in 0..2 {
+        let mut world = World::new(1_000);
+        world.declare_as_before(shard);
+        (0..3).for_each(|_| world.publish(Qos::AtLeastOnce, false));
+        world.declare_as_before(shard);
+        world.run_leaders();
+        assert_eq!(world.backlog(), 3);
+        world.drain();
+        world.check_fates();
+    }
+}
+
+#[test]
+fn a_job_that_crashes_every_worker_is_forwarded_once_as_a_dead_letter() {
+    let mut world = started();
+    world.declare(100, 5);
+    let reader = client("reader");
+    let (steady, paging) = &mut world.shards[0];
+    for replica in [steady, paging] {
+        let epoch = replica.connect("reader");
+        replica.subscribe("reader", epoch, "dead", Qos::AtLeastOnce);
+        replica.disconnect("reader", epoch, Ending::Normal);
+    }
+    publish(&mut world, 1);
+    let mut crashes = 0;
+    for _ in 0..10 {
+        world.wait_s(1);
+        join(&mut world, 4, 1);
+        crashes += world.workers[4].unacknowledged.len();
+        leave(&mut world, 4);
+        world.bury();
+    }
+    assert_eq!(
+        (
+            crashes,
+            world.machine(0).queue_len(&reader),
+            world.backlog()
+        ),
+        (5, 1, 0)
+    );
+}
+
+#[test]
+fn the_queues_are_not_used_below_their_version() {
+    let mut tested = Tested::paged(4, 100);
+    tested.answer(&Command::RaiseVersion { version: 7 });
+    tested.answer(&Command::SetQueueLimits(LIMITS));
+    for command in [
+        GroupCommand::Start { shards: 1 },
+        GroupCommand::Declare(group(), None),
+    ] {
+        assert_eq!(
+            tested.answer(&command.into()),
+            Response::Refused(Refusal::Malformed)
+        );
+    }
+}

@@ -1,0 +1,84 @@
+//! The behavior that each cluster version enables.
+
+/// Behavior that a cluster uses only once every member supports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// A session keeps the position of an unfinished read of retained messages.
+    RetainedRests,
+    /// An anonymous client's session passes to the first user that connects with its client ID.
+    AnonymousAdoption,
+    /// A node can rejoin with an empty disk.
+    LaterLogs,
+    /// Settings (users, rules, traces, strategies), membership changes, session import and the comparison
+    /// of replicas.
+    Settings,
+    /// The cluster has an ID.
+    ClusterId,
+    /// `NodeUp` is refused for a replica that was replaced.
+    ReplicaChecks,
+    /// A will is stored with its author.
+    WillAuthors,
+    /// A node may propose `SetWindow`.
+    Windows,
+    /// A leader may propose `SetLayout`, which puts the queues of hosted sessions on disk.
+    Layout,
+    /// Every node can verify a generated secret.
+    GeneratedSecrets,
+    /// A stream may have several batches in flight.
+    Pipelining,
+    /// A read of retained messages evicts tracked topics instead of refusing live messages.
+    TrackedTopicEviction,
+    /// `SetQueueLimits`, `ExpireMessages`, `MoveShared` and `PurgeQueue`, and declared groups.
+    QueueMaintenance,
+    /// `ImportSession` can continue an earlier one.
+    ContinuedImports,
+    /// `Connect` can carry presence events.
+    Presence,
+    /// `Connect` is refused if another connection has overtaken it.
+    OvertakenConnects,
+    /// Every node enforces the bans.
+    Bans,
+    /// Every node that may run a bridge reads its record.
+    BridgeRecords,
+    /// A queue records what its limits depend on: the size that it keeps above the disk share, and its
+    /// freed messages.
+    ExactLimits,
+    /// The shard enforces the conditions of a lookahead, and a purge reaches it.
+    Lookahead,
+    /// Every node recognizes the mark of a bridge that has hashes.
+    BridgeMarkHashes,
+    /// A leader may start the queues of shared subscriptions.
+    GroupQueues,
+}
+
+impl Feature {
+    /// Returns the cluster version that enables it.
+    #[must_use]
+    pub const fn version(self) -> u32 {
+        match self {
+            Self::RetainedRests | Self::AnonymousAdoption | Self::LaterLogs => 4,
+            Self::Settings => 5,
+            Self::ClusterId
+            | Self::ReplicaChecks
+            | Self::WillAuthors
+            | Self::Windows
+            | Self::Layout
+            | Self::GeneratedSecrets => 6,
+            Self::Pipelining
+            | Self::TrackedTopicEviction
+            | Self::QueueMaintenance
+            | Self::ContinuedImports
+            | Self::Presence
+            | Self::OvertakenConnects
+            | Self::Bans
+            | Self::BridgeRecords => 7,
+            Self::ExactLimits | Self::Lookahead | Self::BridgeMarkHashes | Self::GroupQueues => 8,
+        }
+    }
+
+    /// Returns whether a cluster version includes it.
+    #[must_use]
+    pub const fn is_in(self, cluster_version: u32) -> bool {
+        cluster_version >= self.version()
+    }
+}
