@@ -117,7 +117,11 @@ fn the_rate_limit_spreads_messages_evenly() {
 
 #[test]
 fn an_outage_drops_nothing_and_is_probed_rarely() {
-    for code in [ReasonCode::QuotaExceeded, ReasonCode::UnspecifiedError] {
+    // After an unclear code, one message after another is passed and retried on its own timer.
+    for (code, attempts_max) in [
+        (ReasonCode::QuotaExceeded, 400),
+        (ReasonCode::UnspecifiedError, 800),
+    ] {
         let outcome = run(queue(), &[("t", false); 100], 70_000, |step, _| {
             (step < 60_000).then_some(code)
         });
@@ -126,7 +130,7 @@ fn an_outage_drops_nothing_and_is_probed_rarely() {
             (100, 0),
             "{code:?}"
         );
-        assert!(outcome.attempts < 400, "{}", outcome.attempts);
+        assert!(outcome.attempts < attempts_max, "{}", outcome.attempts);
         assert!(code != ReasonCode::QuotaExceeded || outcome.order().is_sorted());
     }
 }
