@@ -52,7 +52,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         };
         let (is_lending, awaited) =
             zero.with_machine(|it| (it.is_lending(), Vec::from_iter(it.awaited())));
-        if is_lending == awaited.is_empty() && (is_lending || !is_enabled()) {
+        if awaited.is_empty() && (is_lending || !is_enabled()) {
             return;
         }
         let own = Joiner::Node(local.id.node, local.id.incarnation);
