@@ -9,14 +9,16 @@
 //!
 //! Invariants:
 //! - The unacknowledged messages at the target never exceed its window.
-//! - A repeated message never replaces a newer retained value.
+//! - A repeated message never replaces a newer retained value: the source also repeats the newest one. At
+//!   QoS 1 its acknowledgement waits for the older values. At QoS 2 the target would ignore the repetition,
+//!   so the message itself waits.
 //! - A refused message delays the acknowledgement of at most one accepted message.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use codec::{Packet, PacketId, Publish, ReasonCode, TopicName};
+use codec::{Packet, PacketId, Publish, Qos, ReasonCode, TopicName};
 
 use super::poison::{Sent, Suspicion};
 use super::retry::{self, Prospect};
@@ -90,6 +92,13 @@ impl Entry {
 
     fn stops_topic(&self) -> bool {
         self.refusals >= REFUSALS_ASIDE && !self.publish.retain && !self.is_passed
+    }
+
+    /// Returns whether `newer` replaces its retained value.
+    fn is_replaced_by(&self, newer: &Self) -> bool {
+        self.number < newer.number
+            && self.is_superseded
+            && self.publish.topic == newer.publish.topic
     }
 
     /// Makes a refused message an ordinary one if its retained value is obsolete.
@@ -249,14 +258,29 @@ impl Queue {
         }
         let stopping = self.unanswered.iter().filter(|it| it.stops_topic());
         let mut stopped = BTreeSet::from_iter(stopping.map(|it| &it.publish.topic));
-        self.waiting.iter().position(|entry| {
-            let is_due =
-                entry.due.is_none_or(|due| due <= now) && !stopped.contains(&entry.publish.topic);
+        for (index, entry) in self.waiting.iter().enumerate() {
+            if entry.due.is_none_or(|due| due <= now) && !stopped.contains(&entry.publish.topic) {
+                match self.refusals_of_awaited(entry) {
+                    None => return Some(index),
+                    // The wait is short, so the other messages keep their order.
+                    Some(refusals) if refusals < REFUSALS_ASIDE => return None,
+                    Some(_) => {}
+                }
+            }
             if entry.stops_topic() {
                 stopped.insert(&entry.publish.topic);
             }
-            is_due
-        })
+        }
+        None
+    }
+
+    /// Returns the most refusals of an older value that a message must wait for, if there is one.
+    fn refusals_of_awaited(&self, entry: &Entry) -> Option<u32> {
+        if !entry.publish.retain || entry.is_superseded || entry.publish.qos != Qos::ExactlyOnce {
+            return None;
+        }
+        let older = self.entries().filter(|it| it.is_replaced_by(entry));
+        older.map(|it| it.refusals).max()
     }
 
     /// Returns the message that tests the target ahead of one that may have closed the connection.
@@ -320,21 +344,28 @@ impl Queue {
         self.settle(entry, Some(ack))
     }
 
-    fn settle(&mut self, entry: Entry, ack: Option<Packet>) -> Vec<Packet> {
+    fn settle(&mut self, mut entry: Entry, ack: Option<Packet>) -> Vec<Packet> {
         let is_value = entry.publish.retain || entry.is_superseded;
-        let is_older = |it: &&mut Entry| {
-            it.number < entry.number && it.is_superseded && it.publish.topic == entry.publish.topic
-        };
         let unsettled = self.unanswered.iter_mut().chain(&mut self.waiting);
-        let older = is_value.then(|| unsettled.filter(is_older).max_by_key(|it| it.number));
+        let older = is_value.then(|| {
+            let replaced = unsettled.filter(|it| it.is_replaced_by(&entry));
+            replaced.max_by_key(|it| it.number)
+        });
+        let Some(older) = older.flatten() else {
+            let withheld = entry.withheld.map(|(_, ack)| ack);
+            return ack.into_iter().chain(withheld).collect();
+        };
+        // A withheld PUBREC would occupy the window that the older value needs.
+        let (pubrec, ack) = match entry.publish.qos {
+            Qos::ExactlyOnce => (ack, None),
+            Qos::AtMostOnce | Qos::AtLeastOnce => (None, ack),
+        };
         let mut acks = Vec::from_iter(ack.map(|ack| (entry.number, ack)));
-        acks.extend(entry.withheld);
-        if let Some(older) = older.flatten() {
-            acks.extend(older.withheld.take());
-            acks.sort_by_key(|(number, _)| *number);
-            older.withheld = acks.pop();
-        }
-        acks.into_iter().map(|(_, ack)| ack).collect()
+        acks.extend(entry.withheld.take());
+        acks.extend(older.withheld.take());
+        acks.sort_by_key(|(number, _)| *number);
+        older.withheld = acks.pop();
+        acks.into_iter().map(|(_, ack)| ack).chain(pubrec).collect()
     }
 
     /// Records that the target has refused a message. Returns `None` if it was not sent.

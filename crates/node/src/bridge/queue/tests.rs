@@ -294,3 +294,41 @@ proptest! {
         }
     }
 }
+
+proptest! {
+    /// The target refuses at random, and then recovers. A handshake occupies its window until the source
+    /// has the PUBREC.
+    #[test]
+    fn qos_2_values_drain_and_end_on_the_newest_even_if_the_source_repeats_them(
+        window in 1..6_usize,
+        topics in prop::collection::vec(prop::sample::select(vec!["a", "b", "c"]), 1..20),
+        refusals in prop::collection::vec(prop::bool::weighted(0.8), 0..80),
+    ) {
+        let (start, mut queue) = (Instant::now(), Queue::new(window, None));
+        for (id, topic) in (1..).zip(&topics) {
+            let value = Publish { retain: true, ..publish(topic, Some(id), Qos::ExactlyOnce) };
+            assert_eq!(queue.push(value, start), None);
+        }
+        let (mut refusals, mut stored) = (refusals.into_iter(), BTreeMap::new());
+        for second in 0..3_000 {
+            let now = start + Duration::from_secs(second);
+            for message in Vec::from_iter(std::iter::from_fn(|| queue.pop(now))) {
+                let id = message.packet_id.unwrap();
+                if refusals.next() == Some(true) {
+                    queue.on_refused(id, ReasonCode::UnspecifiedError, now).unwrap();
+                    continue;
+                }
+                let pubrec = Packet::Pubrec(Ack::success(id));
+                assert_eq!(queue.on_accepted(id, pubrec.clone(), now), [pubrec]);
+                queue.on_completed(id);
+                let (index, topic) = (usize::from(id.get()) - 1, message.topic.unwrap());
+                if !topics[index + 1..].contains(&topics[index]) {
+                    assert!(queue.topics().all(|it| *it != topic));
+                }
+                stored.extend(message.retain.then_some((topics[index], index)));
+            }
+        }
+        assert!(queue.is_empty());
+        assert_eq!(stored, BTreeMap::from_iter(topics.iter().copied().zip(0..)));
+    }
+}
