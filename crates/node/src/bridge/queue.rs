@@ -149,9 +149,12 @@ impl Queue {
                 .is_none_or(|it| it.publish.packet_id.is_none())
     }
 
-    /// Returns the number of waiting messages that are set aside, and that of the others.
+    /// Returns the number of waiting messages that are set aside or await such a value, and that of the
+    /// others.
     pub(super) fn waiting(&self) -> (usize, usize) {
-        let aside = self.waiting.iter().filter(|it| it.due.is_some()).count();
+        let is_aside =
+            |it: &&Entry| it.due.is_some() || self.refusals_of_awaited(it) >= Some(REFUSALS_ASIDE);
+        let aside = self.waiting.iter().filter(is_aside).count();
         (aside, self.waiting.len() - aside)
     }
 
@@ -262,8 +265,10 @@ impl Queue {
             if entry.due.is_none_or(|due| due <= now) && !stopped.contains(&entry.publish.topic) {
                 match self.refusals_of_awaited(entry) {
                     None => return Some(index),
-                    // The wait is short, so the other messages keep their order.
-                    Some(refusals) if refusals < REFUSALS_ASIDE => return None,
+                    // The wait is short, so the topic keeps its order.
+                    Some(refusals) if refusals < REFUSALS_ASIDE => {
+                        stopped.insert(&entry.publish.topic);
+                    }
                     Some(_) => {}
                 }
             }
@@ -288,9 +293,20 @@ impl Queue {
         if !self.in_flight.is_empty() {
             return None;
         }
+        // The newest value of a topic must follow the older ones.
+        let may_pass = |entry: &Entry| {
+            !entry.publish.retain
+                || entry.is_superseded
+                || !self.waiting.iter().any(|it| it.is_replaced_by(entry))
+        };
+        let candidates = self
+            .waiting
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| may_pass(it));
         let index = self
             .suspicion
-            .choose_control(self.waiting.iter().map(|it| &it.publish))?;
+            .choose_control(candidates.map(|(index, it)| (index, &it.publish)))?;
         let entry = self.remove(index)?;
         Some(self.send(entry, now))
     }

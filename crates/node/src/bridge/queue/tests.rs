@@ -332,3 +332,26 @@ proptest! {
         assert_eq!(stored, BTreeMap::from_iter(topics.iter().copied().zip(0..)));
     }
 }
+
+#[test]
+fn a_qos_2_value_that_awaits_an_older_one_delays_no_other_topic() {
+    let (mut now, mut queue) = (Instant::now(), queue());
+    for (id, topic) in (1..).zip(["a", "a", "b"]) {
+        let value = Publish {
+            retain: true,
+            ..publish(topic, Some(id), Qos::ExactlyOnce)
+        };
+        assert_eq!(queue.push(value, now), None);
+    }
+    let sent = Vec::from_iter(std::iter::from_fn(|| queue.pop(now)?.packet_id));
+    assert_eq!(Vec::from_iter(sent.iter().map(|it| it.get())), [1, 3]);
+    queue.on_accepted(sent[1], Packet::Pubrec(Ack::success(sent[1])), now);
+    for _ in 0..REFUSALS_PASSED {
+        queue
+            .on_refused(sent[0], ReasonCode::UnspecifiedError, now)
+            .unwrap();
+        now += Duration::from_secs(60);
+        assert_eq!(queue.pop(now).unwrap().packet_id, Some(sent[0]));
+    }
+    assert_eq!((queue.pop(now), queue.waiting()), (None, (1, 0)));
+}
