@@ -83,13 +83,13 @@ impl Suspicion {
     /// is least likely to reject, and a different one in each attempt.
     pub(super) fn choose_control<'a>(
         &mut self,
-        waiting: impl Iterator<Item = (usize, &'a Publish)>,
+        waiting: impl Iterator<Item = &'a Publish>,
     ) -> Option<usize> {
         if self.phase != Phase::Choosing {
             return None;
         }
         self.phase = Phase::InOrder;
-        let candidates = waiting.filter(|(_, publish)| {
+        let candidates = waiting.enumerate().filter(|(_, publish)| {
             publish.packet_id.is_some() && Sent::of(publish) != self.suspect
         });
         let mut candidates: Vec<_> = candidates.collect();

@@ -293,20 +293,9 @@ impl Queue {
         if !self.in_flight.is_empty() {
             return None;
         }
-        // The newest value of a topic must follow the older ones.
-        let may_pass = |entry: &Entry| {
-            !entry.publish.retain
-                || entry.is_superseded
-                || !self.waiting.iter().any(|it| it.is_replaced_by(entry))
-        };
-        let candidates = self
-            .waiting
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| may_pass(it));
         let index = self
             .suspicion
-            .choose_control(candidates.map(|(index, it)| (index, &it.publish)))?;
+            .choose_control(self.waiting.iter().map(|it| &it.publish))?;
         let entry = self.remove(index)?;
         Some(self.send(entry, now))
     }
@@ -357,6 +346,16 @@ impl Queue {
             return vec![ack];
         };
         self.lacks_room &= !(entry.publish.retain && entry.refusals > 0);
+        if entry.publish.retain {
+            // It may have been sent ahead, as a control.
+            for older in self
+                .waiting
+                .iter_mut()
+                .filter(|it| it.is_replaced_by(&entry))
+            {
+                older.publish.retain = false;
+            }
+        }
         self.settle(entry, Some(ack))
     }
 

@@ -355,3 +355,19 @@ fn a_qos_2_value_that_awaits_an_older_one_delays_no_other_topic() {
     }
     assert_eq!((queue.pop(now), queue.waiting()), (None, (1, 0)));
 }
+
+#[test]
+fn a_value_that_is_accepted_ahead_of_an_older_one_is_not_replaced_by_it() {
+    let (now, mut queue) = (Instant::now(), queue());
+    for id in [1, 2] {
+        let value = Publish {
+            retain: true,
+            ..publish("a", Some(id), Qos::ExactlyOnce)
+        };
+        assert_eq!(queue.push(value, now), None);
+    }
+    let control = queue.remove(1).unwrap();
+    let id = queue.send(control, now).packet_id.unwrap();
+    queue.on_accepted(id, Packet::Pubrec(Ack::success(id)), now);
+    assert!(!queue.pop(now).unwrap().retain);
+}
