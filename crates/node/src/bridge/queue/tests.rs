@@ -60,12 +60,12 @@ fn run(
                 queue.on_completed(id);
                 queue.on_accepted(id, Packet::Puback(Ack::success(id)), now)
             };
-            outcome
-                .acknowledged
-                .extend(acks.iter().map(|ack| match ack {
-                    Packet::Puback(ack) => ack.packet_id.get(),
-                    _ => panic!("{ack:?}"),
-                }));
+            for ack in acks {
+                let Packet::Puback(ack) = ack else {
+                    panic!("{ack:?}")
+                };
+                outcome.acknowledged.push(ack.packet_id.get());
+            }
             // After a reconnect, the source repeats an unsettled value, and must end on the newest one.
             let value = |id: u16| Some(messages[usize::from(id) - 1]).filter(|it| it.1);
             let unsettled = queue.entries().filter_map(|it| it.publish.packet_id);
