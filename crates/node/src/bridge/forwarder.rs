@@ -415,4 +415,6 @@ pub(super) fn unexpected(side: Side, packet: &Packet) -> BridgeError {
 }
 
 #[cfg(test)]
+mod model;
+#[cfg(test)]
 pub(super) mod tests;

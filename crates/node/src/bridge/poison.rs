@@ -64,7 +64,7 @@ impl Suspicion {
 
     /// Returns the limit on messages in flight, if one applies.
     pub(super) fn window(&self) -> Option<usize> {
-        (self.alone > 0).then_some(usize::from(self.phase != Phase::Choosing))
+        (self.alone > 0).then_some(usize::from(!self.is_choosing()))
     }
 
     /// Starts a connection.
@@ -79,20 +79,19 @@ impl Suspicion {
         }
     }
 
-    /// Returns the index of the control among the waiting messages, if one is due: the one that a broker
-    /// is least likely to reject, and a different one in each attempt.
-    pub(super) fn choose_control<'a>(
+    /// Returns whether a control must be chosen before anything else is sent.
+    pub(super) fn is_choosing(&self) -> bool {
+        self.phase == Phase::Choosing
+    }
+
+    /// Returns the index of the control, given the messages that may be sent with theirs: the one that a
+    /// broker is least likely to reject, and a different one in each attempt.
+    pub(super) fn choose_control(
         &mut self,
-        waiting: impl Iterator<Item = &'a Publish>,
+        mut candidates: Vec<(usize, &Publish)>,
     ) -> Option<usize> {
-        if self.phase != Phase::Choosing {
-            return None;
-        }
         self.phase = Phase::InOrder;
-        let candidates = waiting.enumerate().filter(|(_, publish)| {
-            publish.packet_id.is_some() && Sent::of(publish) != self.suspect
-        });
-        let mut candidates: Vec<_> = candidates.collect();
+        candidates.retain(|(_, it)| it.packet_id.is_some() && Sent::of(it) != self.suspect);
         candidates
             .sort_by_key(|(_, publish)| (publish.retain, publish.payload.len().checked_ilog2()));
         let attempt = usize::try_from(self.failures.saturating_sub(FAILURES_CONTROL) / 2).ok()?;

@@ -290,12 +290,13 @@ impl Queue {
 
     /// Returns the message that tests the target ahead of one that may have closed the connection.
     pub(super) fn pop_control(&mut self, now: Instant) -> Option<Publish> {
-        if !self.in_flight.is_empty() {
+        if !self.in_flight.is_empty() || !self.suspicion.is_choosing() {
             return None;
         }
-        let index = self
-            .suspicion
-            .choose_control(self.waiting.iter().map(|it| &it.publish))?;
+        let free = self.waiting.iter().enumerate();
+        let free = free.filter(|(_, it)| self.refusals_of_awaited(it).is_none());
+        let candidates = Vec::from_iter(free.map(|(index, it)| (index, &it.publish)));
+        let index = self.suspicion.choose_control(candidates)?;
         let entry = self.remove(index)?;
         Some(self.send(entry, now))
     }

@@ -25,7 +25,7 @@ pub(in crate::bridge) fn publish(topic: &str, packet_id: Option<u16>, qos: Qos) 
     }
 }
 
-fn forwarder(window: usize) -> Forwarder {
+pub(super) fn forwarder(window: usize) -> Forwarder {
     let mapping = Mapping {
         filter: "local/a/#".to_owned(),
         source_prefix: "local/".to_owned(),
