@@ -704,6 +704,29 @@ tests:
       - eval_time: 20m
         alertname: HoldfastMemberStalled
         exp_alerts: []
+  - name: HoldfastJobFailing (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_shared_jobs_failing{job="holdfast",instance="n1:8080"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastJobFailing
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "severity": "warning"}
+            exp_annotations:
+              summary: 'A message of a shared subscription keeps failing'
+              description: 'Each member that receives it disconnects without acknowledging it.'
+              runbook: docs/operations/alerts.md#holdfastjobfailing
+  - name: HoldfastJobFailing (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_shared_jobs_failing{job="holdfast",instance="n1:8080"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastJobFailing
+        exp_alerts: []
   - name: HoldfastBridgeDown (warning) fires
     interval: 1m
     input_series:

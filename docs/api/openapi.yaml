@@ -2107,7 +2107,7 @@ paths:
     post:
       operationId: declareGroup
       tags: [sessions]
-      summary: Declare a group, or change the limits of its queue
+      summary: Declare a group, or replace its declaration
       description: Requires the `admin` role.
       requestBody:
         required: true
@@ -2128,7 +2128,18 @@ paths:
                   type: [integer, 'null']
                   minimum: 1
                   maximum: 9007199254740991
+                dead_letter_topic:
+                  type: [string, 'null']
+                  description: The topic for messages that keep failing, or that no member may receive. The group's filter must not match it. Requires cluster version 8.
+                  pattern: ^dead-[a-z]{1,8}$
+                max_deliveries:
+                  type: [integer, 'null']
+                  description: The failed deliveries after which a message goes to that topic; 20 by default.
+                  minimum: 1
+                  maximum: 4294967295
               required: [filter]
+              dependentRequired:
+                max_deliveries: [dead_letter_topic]
               additionalProperties: false
       responses:
         '200':
@@ -2161,7 +2172,7 @@ paths:
       operationId: removeGroup
       tags: [sessions]
       summary: Remove the declaration of a group
-      description: Its queued messages go to the members, or are dropped if there are none. Requires the `admin` role.
+      description: The group then ends with its last member, and its remaining messages are dropped. Requires the `admin` role.
       parameters:
         - name: filter
           in: query
@@ -3906,6 +3917,12 @@ components:
             $ref: '#/components/schemas/GroupMember'
         members_connected:
           type: integer
+        dead_letter_topic:
+          type: string
+          description: Absent unless the group is declared with one.
+        max_deliveries:
+          type: integer
+          description: The failed deliveries after which a message goes to that topic.
       required: [filter, declared, messages, oldest_age_s, members, members_connected]
     GroupMember:
       type: object
@@ -3923,7 +3940,7 @@ components:
           type: boolean
         messages:
           type: integer
-          description: Its unacknowledged messages, including those of its other subscriptions.
+          description: The messages of the group that it has not acknowledged. Below cluster version 8, it includes those of its other subscriptions.
       required: [group, client_id, state, node, is_persistent, messages]
     Bridge:
       type: object
@@ -3970,6 +3987,7 @@ components:
             - follower_lags
             - fsync_slow
             - history_conflict
+            - job_failing
             - link_broken
             - link_slow
             - member_stalled

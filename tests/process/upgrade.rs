@@ -2,4 +2,5 @@
 
 mod earlier_releases;
 mod finalize;
+mod rolling_groups;
 pub(crate) mod rolling_upgrade;

@@ -10,7 +10,6 @@ use testkit::link::Link;
 use testkit::{Cluster, ConnectOptions, NodeId, let_pass};
 use tokio::time::Instant;
 
-use crate::expected;
 use crate::messages::{marker_topic, publish};
 use crate::operator::{backlog, counters};
 use crate::stage::Stage;
@@ -19,8 +18,6 @@ use crate::verdict::{Rule, Violation, violations};
 /// How long nothing may move before what is missing counts as lost or stuck. It exceeds the time after
 /// which a member counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same, if known faults explain everything.
-const EXPECTED_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits a drain that moves without ever ending.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,23 +40,16 @@ pub(crate) async fn settle(
             && self::elections(cluster).await == *elections;
         stage.ledger.borrow_mut().dropped = is_complete.then_some(dropped);
         found.extend(violations(&stage.workload, &stage.ledger.borrow()));
-        let is_expected = |violation: &Violation| {
-            expected::explain(&stage.workload, &stage.ledger.borrow(), violation).is_some()
-        };
         // Not earlier, because a new message could end a stall.
-        if found.iter().all(is_expected) {
+        if found.is_empty() {
             found.extend(send_markers(stage).await);
         }
         let now = stage.ledger.borrow().acknowledged() + stage.ledger.borrow().received();
         if std::mem::replace(&mut progress, now) != now {
             moved = Instant::now();
         }
-        let timeout = if found.iter().all(is_expected) {
-            EXPECTED_STALL_TIMEOUT
-        } else {
-            STALL_TIMEOUT
-        };
-        if found.is_empty() || moved.elapsed() > timeout || started.elapsed() > DRAIN_TIMEOUT {
+        if found.is_empty() || moved.elapsed() > STALL_TIMEOUT || started.elapsed() > DRAIN_TIMEOUT
+        {
             return found;
         }
     }

@@ -1,7 +1,7 @@
 //! Many short rounds, each with a small workload of its own and up to two faults (docs/TESTING.md).
 //!
 //! `draw` derives a workload from a seed, and `round` runs it. `balance` and `drain` hold the two rules
-//! that end a round, and `expected` the known faults. A seed reproduces the choices, but not their timing.
+//! that end a round. A seed reproduces the choices, but not their timing.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -15,7 +15,6 @@ mod balance;
 mod consumer;
 mod drain;
 mod draw;
-mod expected;
 mod faults;
 mod judged;
 mod ledger;
@@ -27,7 +26,7 @@ mod stage;
 mod verdict;
 mod workload;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -126,30 +125,20 @@ fn summary(seed: u64, took: Duration, outcome: &Outcome) -> String {
     let Outcome {
         acknowledged,
         received,
-        expected,
         failure,
         ..
     } = outcome;
     let verdict = match failure {
         Some(failure) => format!("FAILED\n{failure}"),
-        None if expected.is_empty() => "ok".to_owned(),
-        None => format!("expected failures {expected:?}"),
+        None => "ok".to_owned(),
     };
     format!("seed {seed}: {took:.0?}, {acknowledged} acknowledged, {received} received: {verdict}")
 }
 
 fn judge(outcomes: &[(u64, Outcome)]) {
-    let (mut expected, mut reached) = (BTreeMap::new(), BTreeSet::new());
-    for (_, outcome) in outcomes {
-        reached.extend(&outcome.reached);
-        for name in &outcome.expected {
-            *expected.entry(name).or_insert(0) += 1;
-        }
-    }
+    let reached = BTreeSet::from_iter(outcomes.iter().flat_map(|(_, it)| &it.reached));
     let rounds = outcomes.len();
-    report(&format!(
-        "{rounds} rounds; expected failures: {expected:?}; thresholds reached: {reached:?}"
-    ));
+    report(&format!("{rounds} rounds; thresholds reached: {reached:?}"));
     let failed = Vec::from_iter(
         outcomes
             .iter()

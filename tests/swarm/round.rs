@@ -13,7 +13,7 @@ use crate::balance::PACKET_BYTES_MAX;
 use crate::stage::{Phase, Stage};
 use crate::verdict::Violation;
 use crate::workload::{FaultKind, Limit, Workload};
-use crate::{consumer, drain, expected, faults, operator, publisher};
+use crate::{consumer, drain, faults, operator, publisher};
 
 /// Limits each phase before the drain.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -27,11 +27,9 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(12);
 pub(crate) struct Outcome {
     pub(crate) acknowledged: usize,
     pub(crate) received: usize,
-    /// The known faults that occurred.
-    pub(crate) expected: BTreeSet<&'static str>,
     /// The thresholds that the nodes reported as reached since their last start.
     pub(crate) reached: BTreeSet<String>,
-    /// The other violations, and where the evidence is.
+    /// The violations, and where the evidence is.
     pub(crate) failure: Option<String>,
 }
 
@@ -88,15 +86,8 @@ async fn round(workload: Workload) -> Outcome {
         reached: reached.into_keys().collect(),
         ..Outcome::default()
     };
-    let mut unexpected = Vec::new();
-    for violation in violations {
-        match expected::explain(&stage.workload, &ledger, &violation) {
-            Some(names) => outcome.expected.extend(names),
-            None => unexpected.push(violation),
-        }
-    }
-    if !unexpected.is_empty() {
-        outcome.failure = Some(keep_evidence(&stage, &cluster, &unexpected).await);
+    if !violations.is_empty() {
+        outcome.failure = Some(keep_evidence(&stage, &cluster, &violations).await);
     }
     outcome
 }

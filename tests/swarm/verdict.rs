@@ -86,7 +86,7 @@ pub(crate) fn violations(workload: &Workload, ledger: &Ledger) -> Vec<Violation>
         recipients: Vec::new(),
         text,
     }));
-    violations.extend(uncounted(workload, ledger, |_, _, _| true));
+    violations.extend(uncounted(workload, ledger));
     violations
 }
 
@@ -190,22 +190,15 @@ fn may_refuse(workload: &Workload, ledger: &Ledger, node: NodeId) -> bool {
 }
 
 /// Finds the smallest set of causes whose counts do not cover the messages that only they explain.
-/// Considers the dropped messages that `needs_count` selects by their numbers and causes.
-pub(crate) fn uncounted(
-    workload: &Workload,
-    ledger: &Ledger,
-    mut needs_count: impl FnMut(&Books<'_>, usize, &BTreeSet<Cause>) -> bool,
-) -> Option<Violation> {
+fn uncounted(workload: &Workload, ledger: &Ledger) -> Option<Violation> {
     let counted = ledger.dropped.as_ref()?;
     let mut masks = Vec::from_iter(1_u32..1 << Cause::ALL.len());
     masks.sort_by_key(|mask| mask.count_ones());
     let mut kinds = BTreeMap::new();
     for index in 0..workload.recipients.len() {
         let books = Books::of(workload, ledger, index);
-        for (number, causes) in books.balance().dropped {
-            if needs_count(&books, number, &causes) {
-                *kinds.entry((index, causes)).or_insert(0) += 1;
-            }
+        for (_, causes) in books.balance().dropped {
+            *kinds.entry((index, causes)).or_insert(0) += 1;
         }
     }
     masks.into_iter().find_map(|mask| {

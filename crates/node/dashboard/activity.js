@@ -1,5 +1,6 @@
 // The Activity view: who is flooding, and who is slow.
 
+import { Groups } from "./groups.js";
 import {
   bytes,
   ClientLink,
@@ -58,24 +59,7 @@ function TopicRates({ topics }) {
   return html`<${Section} label="Topics" head=${head} rows=${rows} empty="No topic is active." />`;
 }
 
-function Groups() {
-  const groups = usePolled("groups").data?.groups ?? [];
-  const head = ["Group", "Messages", "Oldest", "Connected", "Stalled"];
-  const stalled = ({ client_id: id, state }) =>
-    state === "stalled" && html`<${ClientLink} id=${id} />${" "}`;
-  const rows = groups.map((group) => [
-    html`<code>${group.filter}</code>`,
-    count(group.messages),
-    duration(group.oldest_age_s),
-    group.members_connected,
-    group.members.map(stalled),
-  ]);
-  return (
-    rows.length > 0 && html`<${Section} label="Shared subscriptions" head=${head} rows=${rows} />`
-  );
-}
-
-export function Activity() {
+export function Activity({ role }) {
   const [order, setOrder] = useParameter("sort", "messages");
   const polled = usePolled(`top?sort=${encodeURIComponent(order)}`);
   const top = polled.data ?? polled.previous;
@@ -96,5 +80,5 @@ export function Activity() {
     </div>
     <${ErrorMessage} error=${polled.error} />
     ${tables}
-    <${Groups} />`;
+    <${Groups} role=${role} />`;
 }

@@ -107,7 +107,7 @@ function View({ view, name, state, role }) {
         ? html`<${Clients} isCurrent=${isCurrent} />`
         : html`<${Client} key=${name} name=${name} role=${role} isCurrent=${isCurrent} />`;
     case "activity":
-      return html`<${Activity} />`;
+      return html`<${Activity} role=${role} />`;
     case "refusals":
       return html`<${Refusals} role=${role} />`;
     case "topics":

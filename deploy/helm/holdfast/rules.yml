@@ -226,6 +226,15 @@ groups:
           summary: 'A member of a shared subscription on {{ $labels.instance }} has stopped acknowledging'
           description: 'The messages that it has received wait until it responds or is disconnected.'
           runbook: docs/operations/alerts.md#holdfastmemberstalled
+      - alert: HoldfastJobFailing
+        expr: 'max by (job, cluster) (holdfast_shared_jobs_failing{job="holdfast"}) > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A message of a shared subscription keeps failing'
+          description: 'Each member that receives it disconnects without acknowledging it.'
+          runbook: docs/operations/alerts.md#holdfastjobfailing
       - alert: HoldfastBridgeDown
         expr: 'max by (job, cluster, bridge, direction) (holdfast_bridge_up{job="holdfast"}) == 0'
         for: 1m

@@ -308,6 +308,26 @@ async function concurrentRuleChange(page) {
   await sees(page, "No ACL rules.");
 }
 
+async function groups(page) {
+  await follow(page, "Activity");
+  await page.getByLabel("Group filter").fill("$share/workers/jobs/#");
+  await page.getByLabel("Max messages").fill("500");
+  await page.getByLabel("Dead-letter topic").fill("jobs/dead");
+  await click(page, "Declare group");
+  await sees(page.getByRole("alert"), "invalid dead_letter_topic");
+  await page.getByLabel("Dead-letter topic").fill("dead/jobs");
+  await click(page, "Declare group");
+  const declared = (text) => row(page, "Shared subscriptions", text);
+  await declared("up to 500 messages; to dead/jobs after 20 failures").waitFor();
+  await click(page, "Change");
+  await page.getByRole("dialog").getByLabel("Max deliveries").fill("5");
+  await confirm(page, "Change");
+  await declared("up to 500 messages; to dead/jobs after 5 failures").waitFor();
+  await click(page, "Remove");
+  await confirm(page, "Remove");
+  await declared("workers").waitFor({ state: "detached" });
+}
+
 async function trace(page) {
   await page.getByRole("link", { name: "Trace" }).click();
   await page.getByLabel("Topic filter").fill("a/#/b");
@@ -453,6 +473,7 @@ async function main() {
   await users(page);
   await previewAndUndo(page);
   await concurrentRuleChange(page);
+  await groups(page);
   await trace(page);
   await members(page);
   await drain(page);

@@ -1,11 +1,10 @@
 //! A shared subscription as one queue that lends its messages (decision 0072).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use codec::{Packet, ProtocolVersion, Qos};
 use serde_json::Value;
-use testkit::{Cluster, ClusterOptions, let_pass, wait_until};
+use testkit::{Cluster, wait_until};
 
 use super::shared::{IN_TIME, connect, expect_publishes, good_member, got_in_all, member, session};
 use crate::cli::commands::{ask, ask_json};
@@ -14,24 +13,9 @@ use crate::harness::scene::{payloads, publish_all, publisher, sharded};
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const GROUP: &str = "$share/group/jobs";
 
-fn joined_shards(cluster: &Cluster) -> usize {
-    let log = |node| std::fs::read_to_string(cluster.log_file(node)).unwrap();
-    let logs = cluster.running().into_iter().map(log);
-    logs.map(|log| log.matches("now use their queues").count())
-        .sum()
-}
-
-/// Starts a cluster, and declares the group once its queues are in use.
+/// Starts a cluster, and declares the group.
 async fn start(name: &'static str) -> Cluster {
-    let options = ClusterOptions {
-        environment: &[("HOLDFAST_TEST_GROUP_QUEUES", "1")],
-        ..sharded()
-    };
-    let cluster = Cluster::start(name, options).await;
-    wait_until("every shard has joined", IN_TIME, async || {
-        joined_shards(&cluster) >= usize::from(cluster.shards())
-    })
-    .await;
+    let cluster = Cluster::start(name, sharded()).await;
     let limits = ["--dead-letter-topic", "dead", "--max-deliveries", "5"];
     let declare = [&["groups", "declare", GROUP][..], &limits].concat();
     ask(cluster.admin(1), &declare).await;
@@ -110,20 +94,4 @@ async fn a_job_that_ends_every_worker_becomes_a_dead_letter() {
         group(&cluster).await["messages"] == 0
     })
     .await;
-}
-
-#[tokio::test]
-async fn the_queues_stay_off_without_the_variable() {
-    let cluster = Cluster::start("the_queues_stay_off_without_the_variable", sharded()).await;
-    ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
-    let mut source = publisher(&cluster, 1, "source", V5).await;
-    publish_all(
-        &mut source,
-        Qos::ExactlyOnce,
-        "jobs",
-        &payloads("n", 0..100),
-    )
-    .await;
-    let_pass(Duration::from_secs(2)).await;
-    assert_eq!(joined_shards(&cluster), 0);
 }

@@ -28,7 +28,7 @@ macro_rules! file {
 }
 
 const INDEX: File = file!("index.html", "text/html; charset=utf-8");
-const FILES: [File; 23] = [
+const FILES: [File; 24] = [
     file!("icon.svg", "image/svg+xml"),
     file!("style.css", "text/css"),
     (
@@ -54,6 +54,7 @@ const FILES: [File; 23] = [
     file!("api.js", "text/javascript"),
     file!("chart.js", "text/javascript"),
     file!("clients.js", "text/javascript"),
+    file!("groups.js", "text/javascript"),
     file!("history.js", "text/javascript"),
     file!("log.js", "text/javascript"),
     file!("main.js", "text/javascript"),

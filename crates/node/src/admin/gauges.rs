@@ -9,20 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{Member, MemberTable, SessionTally, Shard};
+use raft_store::{Member, MemberTable, SessionTally, Shard, ShardId};
 
 use crate::base::ticks;
 use crate::cluster::bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::groups::backlog;
 use crate::metrics::group_series::{self, GroupSample};
-use crate::metrics::sums;
 use crate::metrics::{
     BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
     QUEUED_BYTES, QUEUED_MESSAGES, RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS,
     SHARED_GROUP_MEMBERS, SUBSCRIPTIONS,
 };
+use crate::metrics::{count, sums};
 
+/// The most failing jobs that are counted.
+const FAILING_MAX: usize = 1_000;
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of sessions read while a shard is locked, which takes tens of microseconds.
 const BATCH_SESSIONS: usize = 500;
@@ -80,6 +82,9 @@ fn set_group_gauges(broker: &Broker) {
             filter: group.filter,
         });
     group_series::set(samples.collect());
+    if let Some(zero) = broker.shards.shard(ShardId::ZERO) {
+        count::groups::failing_jobs(zero.with_machine(|it| it.failing_jobs(FAILING_MAX).len()));
+    }
 }
 
 fn set_member_gauges(members: &MemberTable) {

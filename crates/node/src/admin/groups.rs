@@ -1,7 +1,4 @@
 //! `/groups`: the backlog of each shared subscription, and the declaration of groups.
-//!
-//! A declared group has a session that never connects or expires, and is a member like any other
-//! offline one.
 
 use std::cmp::Reverse;
 use std::num::NonZeroU32;
@@ -25,7 +22,7 @@ use crate::api::groups::{GroupChanged, GroupMember, GroupPage, MemberState, NewG
 use crate::cluster::broker::Broker;
 use crate::cluster::groups::{backlog, start};
 use crate::cluster::proposal::propose;
-use crate::cluster::session_purge;
+use crate::cluster::{session_purge, upgrade};
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// The default of `max_deliveries`.
@@ -138,7 +135,7 @@ pub(super) fn stalled(nodes: &Nodes) -> impl Iterator<Item = (Option<u16>, Strin
     )
 }
 
-/// Handles `POST /groups`: declares a group, or changes its limits.
+/// Handles `POST /groups`: declares a group, or replaces its declaration.
 pub(super) async fn declare(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
@@ -153,9 +150,11 @@ pub(super) async fn declare(
     }
     let dead_letters = dead_letters(&body, &filter, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    broker
-        .require_version(Feature::QueueMaintenance, "declaring a group")
-        .await?;
+    let (feature, operation) = match dead_letters {
+        Some(_) => (Feature::GroupQueues, "a dead-letter topic"),
+        None => (Feature::QueueMaintenance, "declaring a group"),
+    };
+    broker.require_version(feature, operation).await?;
     if !broker.knows(&client_id) {
         import::admit(broker, &client_id)?;
     }
@@ -173,11 +172,6 @@ pub(super) async fn declare(
         .await?;
         import::wait_until_visible(broker, &local, ShardId::ZERO).await?;
         return ok(GroupChanged { declared: true });
-    }
-    if dead_letters.is_some() {
-        return Err(Problem::bad_request(
-            "dead_letter_topic is not supported: omit it",
-        ));
     }
     declare_by_import(broker, &local, (filter, client_id), &body).await
 }
@@ -221,7 +215,7 @@ async fn declare_by_import(
     ok(GroupChanged { declared: true })
 }
 
-/// Handles `DELETE /groups`. Queued messages go to the members, or are dropped if there are none.
+/// Handles `DELETE /groups`. The group then ends with its last member.
 pub(super) async fn remove(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<RemoveParams>,
@@ -300,7 +294,7 @@ pub(super) fn failing_jobs(broker: &Broker) -> Vec<String> {
 /// Returns whether shard 0 has the declarations, after waiting for them if they are on their way.
 async fn has_queues(broker: &Broker) -> Result<bool, Problem> {
     let routes = &broker.dispatch.routes;
-    if !routes.is_lending() {
+    if !routes.is_lending() && !Feature::GroupQueues.is_in(upgrade::version(broker).active) {
         return Ok(false);
     }
     let moved = timeout(MOVE_TIMEOUT, routes.until(|| start::is_complete(broker))).await;

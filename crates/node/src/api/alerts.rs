@@ -39,7 +39,6 @@ pub(crate) enum AlertName {
     FollowerLags,
     FsyncSlow,
     HistoryConflict,
-    #[cfg_attr(test, schemars(skip))]
     JobFailing,
     LinkBroken,
     LinkSlow,

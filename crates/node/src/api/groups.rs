@@ -34,11 +34,9 @@ pub(crate) struct Group {
     pub(crate) members_connected: u64,
     /// Where jobs go that no member takes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(skip))]
     pub(crate) dead_letter_topic: Option<String>,
     /// The failed deliveries after which a job goes there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(skip))]
     pub(crate) max_deliveries: Option<u32>,
 }
 
@@ -61,7 +59,7 @@ pub(crate) struct GroupMember {
     /// The node that it is connected to.
     pub(crate) node: Option<u16>,
     pub(crate) is_persistent: bool,
-    /// Its unacknowledged messages, including those of its other subscriptions.
+    /// The messages of the group that it has not acknowledged.
     pub(crate) messages: u64,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
@@ -104,11 +102,9 @@ pub(crate) struct NewGroup {
     pub(crate) max_bytes: Option<u64>,
     /// Where jobs go that no member takes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(skip))]
     pub(crate) dead_letter_topic: Option<String>,
     /// The failed deliveries after which a job goes there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(skip))]
     pub(crate) max_deliveries: Option<u32>,
 }
 

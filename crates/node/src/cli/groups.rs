@@ -37,10 +37,9 @@ enum GroupsCommand {
         /// Filter of the group, with its `$share/` prefix.
         filter: String,
     },
-    /// Declare a group, or change the limits of its queue.
+    /// Declare a group, or replace its declaration.
     ///
-    /// A declared group queues QoS 1 and 2 messages on disk while it has no members, or only members
-    /// with clean sessions.
+    /// A declared group keeps its queue of QoS 1 and 2 messages while it has no members.
     #[command(after_help = example("holdfast groups declare '$share/workers/jobs/#' --max-bytes 500MiB"))]
     Declare {
         #[command(flatten)]
@@ -53,21 +52,16 @@ enum GroupsCommand {
         /// Maximum size of the queue; `limits.queue_max_bytes` also applies.
         #[arg(long, value_name = "SIZE", value_parser = size)]
         max_bytes: Option<u64>,
-        /// Topic for the jobs that keep failing, or that no member may receive.
-        #[arg(long, value_name = "TOPIC", hide = true)]
+        /// Topic for the messages that keep failing, or that no member may receive.
+        #[arg(long, value_name = "TOPIC")]
         dead_letter_topic: Option<String>,
-        /// Failed deliveries after which a job goes to that topic. Default 20.
-        #[arg(
-            long,
-            value_name = "COUNT",
-            requires = "dead_letter_topic",
-            hide = true
-        )]
+        /// Failed deliveries after which a message goes to that topic; 20 by default.
+        #[arg(long, value_name = "COUNT", requires = "dead_letter_topic")]
         max_deliveries: Option<u32>,
     },
     /// Remove the declaration of a group.
     ///
-    /// Its queued messages go to the members, or are dropped if there are none.
+    /// The group then ends with its last member, and its remaining messages are dropped.
     #[command(after_help = example("holdfast groups remove '$share/workers/jobs/#'"))]
     Remove {
         #[command(flatten)]

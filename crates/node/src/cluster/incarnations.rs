@@ -208,6 +208,7 @@ async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
         drop(timeout(RETRY_DELAY, changed).await);
     }
     local.set_ready();
+    super::groups::start::wait_if_due(broker).await;
     broker.health.pass(Check::CaughtUp);
     tracing::info!(incarnation = %local.id.incarnation, "caught up");
 }

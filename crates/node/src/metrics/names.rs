@@ -93,10 +93,14 @@ pub(crate) const BRIDGE_RETRIES_TOTAL: &str = "holdfast_bridge_retries_total";
 pub(crate) const BRIDGE_RETURNED_TOTAL: &str = "holdfast_bridge_returned_total";
 /// Messages that a bridge did not forward. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_DROPPED_TOTAL: &str = "holdfast_bridge_dropped_total";
-/// Messages that persistent members and the queue of a group have not completed. Label `group`.
+/// Messages of a group that no member has acknowledged. Label `group`.
 pub(crate) const SHARED_GROUP_BACKLOG_MESSAGES: &str = "holdfast_shared_group_backlog_messages";
 /// Age of the oldest of those messages. Label `group`.
 pub(crate) const SHARED_GROUP_OLDEST_AGE_SECONDS: &str = "holdfast_shared_group_oldest_age_seconds";
+/// Messages of shared subscriptions that keep failing, and have no dead-letter topic.
+pub(crate) const SHARED_JOBS_FAILING: &str = "holdfast_shared_jobs_failing";
+/// Messages published to the dead-letter topic of their group.
+pub(crate) const SHARED_DEAD_LETTERS_TOTAL: &str = "holdfast_shared_dead_letters_total";
 /// Members of shared subscriptions on this node that have stopped acknowledging.
 pub(crate) const SHARED_MEMBERS_STALLED: &str = "holdfast_shared_members_stalled";
 /// Messages forwarded by a bridge. Labels `bridge`, `direction`.

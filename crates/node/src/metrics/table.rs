@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 115] = [
+pub(crate) const TABLE: [Metric; 117] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -110,7 +110,7 @@ pub(crate) const TABLE: [Metric; 115] = [
     ),
     gauge(
         SHARED_GROUP_BACKLOG_MESSAGES,
-        "Stored messages that the members of a shared subscription have not acknowledged, for up to 500 groups. All nodes report the same value.",
+        "QoS 1 and 2 messages that the members of a shared subscription have not acknowledged, for up to 500 groups. All nodes report the same value.",
     ),
     gauge(
         SHARED_GROUP_OLDEST_AGE_SECONDS,
@@ -120,6 +120,14 @@ pub(crate) const TABLE: [Metric; 115] = [
         CONNECTIONS_STALLED,
         "Connections that have waited 10 s for the cluster, by direction: `in` for an acknowledgement, \
          `out` for their backlog.",
+    ),
+    gauge(
+        SHARED_JOBS_FAILING,
+        "Messages that keep ending the connections of a group's members unacknowledged, in groups without a dead-letter topic, up to 1,000. All nodes report the same value.",
+    ),
+    counter(
+        SHARED_DEAD_LETTERS_TOTAL,
+        "Messages of shared subscriptions that this node has moved to a dead-letter topic.",
     ),
     gauge(
         SHARED_MEMBERS_STALLED,

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use codec::{ClientId, Message, Utf8};
 use raft_store::model::command::Targets;
-use raft_store::{Command, DeadJob, Epoch, GroupCommand, Machine, Shard, ShardId, group_queue_id};
+use raft_store::{
+    Command, DeadJob, Epoch, GroupCommand, Machine, Response, Shard, ShardId, group_queue_id,
+};
 use session::group::Death;
 
 use crate::base::ticks::{self, Rest};
@@ -15,6 +17,7 @@ use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::wills;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::metrics::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause that follows the reading of the replica.
@@ -58,6 +61,11 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
         }
         let pause = REST.after(began.elapsed());
         let responses = propose_as_leader(&broker, shard, &commands).await;
+        for (response, command) in responses.iter().zip(&commands) {
+            if *response == Response::Done && is_burial(command) {
+                count::groups::dead_letter();
+            }
+        }
         if responses
             .iter()
             .zip(&commands)
@@ -101,6 +109,10 @@ fn returns(
         graces.insert(client_id, (epoch, ends_at));
     }
     commands
+}
+
+fn is_burial(command: &Command) -> bool {
+    matches!(command, Command::Group(it) if matches!(**it, GroupCommand::Bury { .. }))
 }
 
 fn burials(local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {

@@ -7,27 +7,24 @@ use std::time::Duration;
 use codec::{ClientId, TopicFilter};
 use raft_store::model::command::MoveShared;
 use raft_store::{
-    Command, Declaration, GroupCommand, Joiner, Machine, Response, Shard, ShardId, is_group_queue,
+    Command, Declaration, Feature, GroupCommand, Joiner, Machine, Response, Shard, ShardId,
+    is_group_queue,
 };
+use tokio::time::timeout;
 
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::proposal::propose;
-use crate::cluster::session_purge;
+use crate::cluster::{session_purge, upgrade};
 use crate::delivery::incarnation::LocalIncarnation;
 
-/// The queues of groups are not complete, so only tests start them, by setting this variable.
-const VARIABLE: &str = "HOLDFAST_TEST_GROUP_QUEUES";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most members that one batch enrolls, or takes messages from.
 const MEMBERS_MAX: usize = 256;
 const MOVED_MAX: u32 = 2_048;
-
-/// Returns whether this node starts the queues.
-fn is_enabled() -> bool {
-    std::env::var_os(VARIABLE).is_some()
-}
+/// How long a starting node delays its readiness for the queues.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether the groups and declarations of all shards are in shard 0.
 pub(crate) fn is_complete(broker: &Broker) -> bool {
@@ -37,6 +34,14 @@ pub(crate) fn is_complete(broker: &Broker) -> bool {
         .shards
         .shard(ShardId::ZERO)
         .is_some_and(|zero| zero.with_machine(is_joined))
+}
+
+/// Waits briefly for the queues if they are about to start, so that a new cluster assigns no message.
+pub(crate) async fn wait_if_due(broker: &Broker) {
+    let is_due = || Feature::GroupQueues.is_in(upgrade::due_version(broker));
+    let routes = &broker.dispatch.routes;
+    let started = routes.until(|| !is_due() || is_complete(broker));
+    timeout(START_TIMEOUT, started).await.ok();
 }
 
 /// Starts and joins the shards that this node leads, and joins the node. Ends when all have joined: a
@@ -52,7 +57,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         };
         let (is_lending, awaited) =
             zero.with_machine(|it| (it.is_lending(), Vec::from_iter(it.awaited())));
-        if awaited.is_empty() && (is_lending || !is_enabled()) {
+        if is_lending && awaited.is_empty() {
             return;
         }
         let own = Joiner::Node(local.id.node, local.id.incarnation);

@@ -1,10 +1,22 @@
 //! Records the metrics of shared subscriptions.
 
-use metrics::gauge;
+use metrics::{counter, gauge};
 
-use crate::metrics::names::SHARED_MEMBERS_STALLED;
+use crate::metrics::names::{
+    SHARED_DEAD_LETTERS_TOTAL, SHARED_JOBS_FAILING, SHARED_MEMBERS_STALLED,
+};
 
 /// Records the number of stalled memberships on this node.
 pub(crate) fn stalled_members(count: usize) {
     gauge!(SHARED_MEMBERS_STALLED).set(u32::try_from(count).unwrap_or(u32::MAX));
+}
+
+/// Records the number of jobs that keep failing.
+pub(crate) fn failing_jobs(count: usize) {
+    gauge!(SHARED_JOBS_FAILING).set(u32::try_from(count).unwrap_or(u32::MAX));
+}
+
+/// Counts a job that was published to its dead-letter topic.
+pub(crate) fn dead_letter() {
+    counter!(SHARED_DEAD_LETTERS_TOTAL).increment(1);
 }
