@@ -14,7 +14,7 @@
 //!   so the message itself waits.
 //! - A refused message delays the acknowledgement of at most one accepted message.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
@@ -50,6 +50,10 @@ struct Entry {
     withheld: Option<(u64, Packet)>,
 }
 
+/// The refusals of each superseded message, by topic and number.
+#[derive(Debug, Default)]
+struct Superseded(BTreeMap<Option<TopicName>, BTreeMap<u64, u32>>);
+
 /// The result of a refusal.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refused {
@@ -71,6 +75,8 @@ pub(super) struct Queue {
     waiting_bytes: usize,
     /// Messages without a PUBACK or PUBREC, in the order sent.
     unanswered: VecDeque<Entry>,
+    /// Derived from `waiting` and `unanswered`.
+    superseded: Superseded,
     /// Messages whose handshake with the target is not complete.
     in_flight: BTreeSet<PacketId>,
     /// Limits `unanswered` after a pause, and grows with each message that is accepted after it.
@@ -105,6 +111,25 @@ impl Entry {
     fn drop_obsolete_retain(&mut self) {
         if self.is_superseded && self.refusals > 0 && self.publish.retain {
             (self.publish.retain, self.refusals, self.due) = (false, 1, None);
+        }
+    }
+}
+
+impl Superseded {
+    fn add(&mut self, entry: &Entry) {
+        if entry.is_superseded {
+            let of_topic = self.0.entry(entry.publish.topic.clone()).or_default();
+            of_topic.insert(entry.number, entry.refusals);
+        }
+    }
+
+    fn remove(&mut self, entry: &Entry) {
+        let topic = &entry.publish.topic;
+        if let Some(of_topic) = self.0.get_mut(topic) {
+            of_topic.remove(&entry.number);
+            if of_topic.is_empty() {
+                self.0.remove(topic);
+            }
         }
     }
 }
@@ -197,12 +222,14 @@ impl Queue {
     fn insert(&mut self, entry: Entry) {
         self.waiting_bytes += entry.publish.payload.len();
         let index = self.waiting.partition_point(|it| it.number < entry.number);
+        self.superseded.add(&entry);
         self.waiting.insert(index, entry);
     }
 
     fn remove(&mut self, index: usize) -> Option<Entry> {
         let entry = self.waiting.remove(index)?;
         self.waiting_bytes -= entry.publish.payload.len();
+        self.superseded.remove(&entry);
         Some(entry)
     }
 
@@ -210,15 +237,20 @@ impl Queue {
     pub(super) fn push(&mut self, publish: Publish, now: Instant) -> Option<Publish> {
         let bypasses = publish.packet_id.is_none() && self.is_long();
         if publish.retain {
-            let is_older = |it: &&mut Entry| it.publish.retain && it.publish.topic == publish.topic;
-            self.unanswered
-                .iter_mut()
-                .filter(is_older)
-                .for_each(|it| it.is_superseded = true);
+            let is_older = |it: &&mut Entry| {
+                it.publish.retain
+                    && (bypasses || !it.is_superseded)
+                    && it.publish.topic == publish.topic
+            };
+            for older in self.unanswered.iter_mut().filter(is_older) {
+                older.is_superseded = true;
+                self.superseded.add(older);
+            }
             for older in self.waiting.iter_mut().filter(is_older) {
                 older.is_superseded = true;
                 older.drop_obsolete_retain();
                 older.publish.retain &= !bypasses;
+                self.superseded.add(older);
             }
         }
         self.last_number = self.last_number.saturating_add(1);
@@ -284,8 +316,8 @@ impl Queue {
         if !entry.publish.retain || entry.is_superseded || entry.publish.qos != Qos::ExactlyOnce {
             return None;
         }
-        let older = self.entries().filter(|it| it.is_replaced_by(entry));
-        older.map(|it| it.refusals).max()
+        let older = self.superseded.0.get(&entry.publish.topic)?;
+        older.values().max().copied()
     }
 
     /// Returns the message that tests the target ahead of one that may have closed the connection.
@@ -312,6 +344,7 @@ impl Queue {
         };
         let publish = entry.publish.clone();
         self.in_flight.insert(packet_id);
+        self.superseded.add(&entry);
         self.unanswered.push_back(entry);
         publish
     }
@@ -329,7 +362,8 @@ impl Queue {
     fn answer(&mut self, packet_id: PacketId) -> Option<Entry> {
         self.suspicion.on_response(packet_id);
         let index = self.unanswered.iter().position(|it| it.has_id(packet_id))?;
-        self.unanswered.remove(index)
+        let entry = self.unanswered.remove(index);
+        entry.inspect(|it| self.superseded.remove(it))
     }
 
     /// Records that the target has accepted a message, whose acknowledgement to the source is `ack`.
