@@ -8,6 +8,7 @@ mod broadcast;
 mod bystander;
 mod client;
 mod cluster;
+mod groups;
 mod outcome;
 mod reconnect;
 mod stored;
@@ -84,6 +85,9 @@ pub enum FleetRow {
     /// 200 messages to 5,000 connected transient subscribers.
     #[value(name = "fleet-10")]
     TransientBurst,
+    /// Ten new members of a shared subscription drain 1 million messages.
+    #[value(name = "group-drain")]
+    GroupDrain,
     /// Across zones, an MQTT 3.1.1 consumer drains 200,000 messages.
     #[value(name = "zones-drain")]
     ZonesDrain,
@@ -93,6 +97,9 @@ pub enum FleetRow {
     /// Across zones, 99 publishers send 200,000 messages to one consumer.
     #[value(name = "zones-fan-in")]
     ZonesFanIn,
+    /// Across zones, 99 publishers send 200,000 messages to a group of 50 clean sessions.
+    #[value(name = "zones-group")]
+    ZonesGroup,
     /// Across zones, 30 persistent publishers send 1,000 messages per second.
     #[value(name = "zones-latency")]
     ZonesLatency,
@@ -171,6 +178,8 @@ impl Trial<'_> {
             FleetRow::ZonesDrain => zones::drain(self, measured).await,
             FleetRow::ZonesWindow => zones::small_window(self, measured).await,
             FleetRow::ZonesFanIn => zones::fan_in(self, measured).await,
+            FleetRow::GroupDrain => groups::drain(self, measured).await,
+            FleetRow::ZonesGroup => zones::group(self, measured).await,
             FleetRow::ZonesLatency => zones::latency(self, measured).await,
             FleetRow::PersistentBurst => {
                 broadcast::connected(self, client::persistent, measured).await

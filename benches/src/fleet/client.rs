@@ -147,8 +147,8 @@ impl Client {
         }
     }
 
-    /// Subscribes at QoS 1, and waits until every filter is granted.
-    pub(super) async fn subscribe(
+    /// Queues a SUBSCRIBE at QoS 1.
+    pub(super) fn send_subscribe(
         &mut self,
         filters: &[&str],
         retain_handling: RetainHandling,
@@ -167,6 +167,16 @@ impl Client {
             user_properties: Vec::new(),
             subscriptions: subscriptions.collect::<Result<_, LoadError>>()?,
         }));
+        Ok(())
+    }
+
+    /// Subscribes at QoS 1, and waits until every filter is granted.
+    pub(super) async fn subscribe(
+        &mut self,
+        filters: &[&str],
+        retain_handling: RetainHandling,
+    ) -> Result<(), LoadError> {
+        self.send_subscribe(filters, retain_handling)?;
         let packet = self.receive().await?;
         if let Packet::Suback(suback) = &packet
             && !suback.reason_codes.iter().any(|code| code.is_error())

@@ -13,6 +13,7 @@ use super::Trial;
 use super::client::{
     Client, WINDOW, for_each, message, parse, persistent, topic_number, transient,
 };
+use super::groups;
 use super::outcome::{Measured, Target, Unit};
 use super::stream::{payload, sequence};
 use crate::error::LoadError;
@@ -23,6 +24,8 @@ const FSYNC_DELAY: Duration = Duration::from_millis(2);
 const PAYLOAD_BYTES: usize = 256;
 const FAN_IN_PUBLISHERS: u32 = 99;
 const FAN_IN_WINDOW: u32 = 5;
+const GROUP_MEMBERS: u32 = 50;
+const GROUP_WINDOW: u32 = 20;
 const STEADY_PUBLISHERS: u32 = 30;
 /// The mean interval of each steady publisher, for 1,000 messages per second in total.
 const STEADY_INTERVAL_US: u64 = 30_000;
@@ -114,6 +117,26 @@ pub(super) async fn fan_in(trial: &Trial<'_>, measured: &mut Measured) -> Result
         consume(&mut consumer, FAN_IN_PUBLISHERS, each)
     )?;
     measured.record("Rate", rate, Unit::PerSecond, Target::AtLeast(20_000.0));
+    Ok(())
+}
+
+/// The row `zones-group`.
+pub(super) async fn group(trial: &Trial<'_>, measured: &mut Measured) -> Result<(), LoadError> {
+    let zones = Zones::start(trial).await;
+    let members = for_each(GROUP_MEMBERS, GROUP_MEMBERS, async |number| {
+        let connect = transient(&format!("member-{number}"))?;
+        let mut client = Client::connect(&zones.endpoints, number, &connect).await?;
+        let filter = ["$share/workers/zones/+"];
+        client.subscribe(&filter, RetainHandling::DoNotSend).await?;
+        Ok(client)
+    });
+    let members = members.await?;
+    let each = trial.scaled(200_000).div_ceil(FAN_IN_PUBLISHERS);
+    let ((), rate) = tokio::try_join!(
+        zones.publish(FAN_IN_PUBLISHERS, GROUP_WINDOW, each),
+        groups::work(members, FAN_IN_PUBLISHERS, each)
+    )?;
+    measured.record("Rate", rate, Unit::PerSecond, Target::AtLeast(15_000.0));
     Ok(())
 }
 
