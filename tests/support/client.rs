@@ -3,6 +3,7 @@
 
 mod steps;
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +61,7 @@ pub struct Client {
     connack: Connack,
     connected_at: std::time::Instant,
     control_packet_id: u16,
+    unread: VecDeque<Packet>,
 }
 
 impl Client {
@@ -102,6 +104,7 @@ impl Client {
             connected_at: std::time::Instant::now(),
             // Away from the ids that tests give their own publishes.
             control_packet_id: 60_000,
+            unread: VecDeque::new(),
         }
     }
 
@@ -260,7 +263,15 @@ impl Client {
         }
     }
 
+    /// Makes the next reads return packets that were already received.
+    pub fn unread(&mut self, packets: Vec<Packet>) {
+        self.unread.extend(packets);
+    }
+
     fn take_packet(&mut self) -> Result<Option<Packet>, RecvError> {
+        if let Some(packet) = self.unread.pop_front() {
+            return Ok(Some(packet));
+        }
         let decoded = self.decoder.decode(&mut self.read_buffer);
         let packet = decoded.map_err(|error| RecvError::Malformed(error.to_string()))?;
         if let Some(packet) = &packet {

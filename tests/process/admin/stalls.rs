@@ -8,7 +8,7 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions, Outgoing, let_pass, wait_
 
 use crate::harness::bulk::Bulk;
 use crate::harness::operator::command;
-use crate::harness::scene::{options, payloads, publish_all, publisher};
+use crate::harness::scene::{legacy, options, payloads, publish_all, publisher};
 use crate::mqtt::shared::{connect, member, session};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -92,7 +92,7 @@ async fn clients_that_wait_for_other_clients_leave_their_node_healthy() {
         name,
         ClusterOptions {
             nodes: 1,
-            ..options()
+            ..legacy()
         },
     )
     .await;

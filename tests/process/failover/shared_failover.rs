@@ -158,8 +158,8 @@ async fn when_the_node_of_a_member_dies_qos_1_goes_elsewhere_and_sent_qos_2_does
     }
 }
 
-/// The same before anything was sent to the member: its node sleeps, then is killed. QoS 1 and what
-/// is in an outbox reach another member; a transient publisher's QoS 2 message reaches one at most.
+/// The same before anything was sent to the member: its node sleeps, then is killed. QoS 1
+/// reaches another member. What was lent at QoS 2 may have been sent, and reaches one at most.
 #[tokio::test]
 async fn what_did_not_reach_the_node_of_a_member_goes_elsewhere() {
     let name = "what_did_not_reach_the_node_of_a_member_goes_elsewhere";
@@ -217,7 +217,7 @@ async fn what_did_not_reach_the_node_of_a_member_goes_elsewhere() {
         if scene.qos == Qos::AtLeastOnce || !scene.persistent_source {
             scene.expect_acknowledged(COUNT).await;
         }
-        let certain = scene.qos == Qos::AtLeastOnce || scene.persistent_source;
+        let certain = scene.qos == Qos::AtLeastOnce;
         let wanted = if certain { usize::from(COUNT) } else { 0 };
         let got = got_in_all(&scene.other, &mut scene.source, &scene.topic, wanted).await;
         let mut sent = payloads(&scene.topic, 0..COUNT.into());

@@ -42,7 +42,9 @@ pub(crate) async fn member(
     topic: &str,
 ) -> Client {
     let mut client = connect(cluster, node, options).await;
-    client.subscribe(&shared(topic), Qos::ExactlyOnce).await;
+    // A backlog may arrive before the SUBACK.
+    let early = client.subscribe(&shared(topic), Qos::ExactlyOnce).await;
+    client.unread(early);
     client
 }
 

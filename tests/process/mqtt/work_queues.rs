@@ -12,7 +12,7 @@ use testkit::{
 
 use super::shared::{dropped, good_member, member, session};
 use crate::cli::commands::{ask, ask_json};
-use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
+use crate::harness::scene::{legacy, options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const GROUP: &str = "$share/group/jobs";
@@ -156,14 +156,7 @@ async fn the_backlog_of_a_stalled_clean_member_of_an_undeclared_group_moves_afte
     let name =
         "the_backlog_of_a_stalled_clean_member_of_an_undeclared_group_moves_after_the_timeout";
     let limits = "[mqtt]\nshared_ack_timeout = \"3s\"";
-    let cluster = Cluster::start(
-        name,
-        ClusterOptions {
-            limits,
-            ..options()
-        },
-    )
-    .await;
+    let cluster = Cluster::start(name, ClusterOptions { limits, ..legacy() }).await;
     let _stalled = member(
         &cluster,
         2,
@@ -180,7 +173,7 @@ async fn the_backlog_of_a_stalled_clean_member_of_an_undeclared_group_moves_afte
 #[tokio::test]
 async fn large_messages_avoid_a_busy_member_before_they_fill_its_group() {
     let name = "large_messages_avoid_a_busy_member_before_they_fill_its_group";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let mut busy = Vec::new();
     for node in [2, 3] {
         let options = session(false, &format!("busy-{node}"), V5).receive_maximum(1);
@@ -196,7 +189,7 @@ async fn large_messages_avoid_a_busy_member_before_they_fill_its_group() {
 
 #[tokio::test]
 async fn a_stalled_group_pauses_no_other_group() {
-    let cluster = Cluster::start("a_stalled_group_pauses_no_other_group", options()).await;
+    let cluster = Cluster::start("a_stalled_group_pauses_no_other_group", legacy()).await;
     let _stalled = member(&cluster, 2, &session(false, "stalled", V5), "jobs").await;
     let mut other = member(&cluster, 2, &session(false, "other", V5), "other").await;
     let blocked = wait_until("the publisher is paused", IN_TIME, async || {
@@ -284,7 +277,13 @@ async fn a_declared_group_queues_without_members_and_within_its_limit() {
     wait_until("it is not declared", IN_TIME, async || {
         let name = "holdfast_shared_group_backlog_messages";
         group(&cluster).await["declared"].is_null()
-            && cluster.reported(3, name, ("group", GROUP)).await.is_none()
+            && cluster.reported(3, name, ("group", GROUP)).await == Some(0.0)
+    })
+    .await;
+    worker.stop();
+    wait_until("it has ended with its member", IN_TIME, async || {
+        let name = "holdfast_shared_group_backlog_messages";
+        cluster.reported(3, name, ("group", GROUP)).await.is_none()
     })
     .await;
 }

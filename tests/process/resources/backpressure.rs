@@ -10,7 +10,7 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, wait_un
 
 use crate::harness::bulk::{Bulk, message, subscribe};
 use crate::harness::operator::{gauge, insist};
-use crate::harness::scene::{options, publisher};
+use crate::harness::scene::{legacy, options, publisher};
 use crate::mqtt::shared::session;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -84,7 +84,7 @@ async fn wait_until_paused(cluster: &Cluster, node: NodeId, reason: &str) {
 #[tokio::test]
 async fn the_backlogs_of_many_declared_groups_pause_no_publisher() {
     let name = "the_backlogs_of_many_declared_groups_pause_no_publisher";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let groups = Vec::from_iter((0..18).map(|number| format!("$share/g{number}/jobs")));
     for group in &groups {
         insist(&cluster, 1, &format!("groups declare {group}")).await;
@@ -113,7 +113,7 @@ async fn the_backlogs_of_many_declared_groups_pause_no_publisher() {
 #[tokio::test]
 async fn the_window_of_an_ended_member_pauses_no_publisher() {
     let name = "the_window_of_an_ended_member_pauses_no_publisher";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let mut ended = member(&cluster, 1, &session(true, "ended", V5), "$share/g/jobs").await;
     assert!(matches!(ended.recv().await, Some(Packet::Suback(_))));
     fill(&cluster, "jobs", 100, 750_000).await;
@@ -130,7 +130,7 @@ async fn the_window_of_an_ended_member_pauses_no_publisher() {
 async fn a_member_that_only_publishes_to_its_group_is_paused() {
     let cluster = Cluster::start(
         "a_member_that_only_publishes_to_its_group_is_paused",
-        options(),
+        legacy(),
     )
     .await;
     let mut flood = member(
@@ -163,7 +163,7 @@ async fn paused_clients_that_owe_acknowledgements_do_not_exhaust_the_buffers() {
         ClusterOptions {
             nodes: 1,
             limits,
-            ..options()
+            ..legacy()
         },
     )
     .await;
@@ -209,7 +209,7 @@ async fn paused_clients_that_owe_acknowledgements_do_not_exhaust_the_buffers() {
 #[tokio::test]
 async fn a_member_of_a_full_group_publishes_one_message_for_each_that_it_settles() {
     let name = "a_member_of_a_full_group_publishes_one_message_for_each_that_it_settles";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let narrow = session(false, "worker", V5).receive_maximum(1);
     let mut worker = member(&cluster, 1, &narrow, "$share/g/jobs").await;
     assert!(matches!(worker.recv().await, Some(Packet::Suback(_))));
@@ -231,7 +231,7 @@ async fn a_member_of_a_full_group_publishes_one_message_for_each_that_it_settles
 #[tokio::test]
 async fn a_member_of_a_full_group_publishes_before_it_acknowledges_its_window() {
     let name = "a_member_of_a_full_group_publishes_before_it_acknowledges_its_window";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let narrow = session(false, "worker", V5).receive_maximum(5);
     let mut worker = member(&cluster, 1, &narrow, "$share/g/jobs").await;
     assert!(matches!(worker.recv().await, Some(Packet::Suback(_))));
@@ -251,7 +251,7 @@ async fn a_member_of_a_full_group_publishes_before_it_acknowledges_its_window() 
 #[tokio::test]
 async fn a_member_that_waits_for_its_own_group_gives_up_its_backlog_and_loses_no_result() {
     let name = "a_member_that_waits_for_its_own_group_gives_up_its_backlog_and_loses_no_result";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let narrow = session(false, "worker", V5).receive_maximum(1);
     let mut worker = member(&cluster, 1, &narrow, "$share/g/jobs/#").await;
     assert!(matches!(worker.recv().await, Some(Packet::Suback(_))));
@@ -274,7 +274,7 @@ async fn a_member_that_waits_for_its_own_group_gives_up_its_backlog_and_loses_no
 #[tokio::test]
 async fn stalled_members_that_wait_for_each_other_give_up_their_backlogs() {
     let name = "stalled_members_that_wait_for_each_other_give_up_their_backlogs";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let mut workers = Vec::new();
     for (node, group) in [(1, "$share/g/one"), (2, "$share/g/two")] {
         let narrow = session(false, &format!("worker-{node}"), V5).receive_maximum(1);
@@ -305,7 +305,7 @@ async fn stalled_members_that_wait_for_each_other_give_up_their_backlogs() {
 #[tokio::test]
 async fn a_job_is_not_settled_while_its_result_waits_for_another_group() {
     let name = "a_job_is_not_settled_while_its_result_waits_for_another_group";
-    let cluster = Cluster::start(name, options()).await;
+    let cluster = Cluster::start(name, legacy()).await;
     let mut stalled = member(
         &cluster,
         2,

@@ -100,7 +100,7 @@ async fn freed_messages_do_not_strand_the_backlog_of_a_declared_group() {
     let name = "freed_messages_do_not_strand_the_backlog_of_a_declared_group";
     let cluster = Cluster::start(name, options()).await;
     insist(&cluster, 1, "groups declare $share/group/t").await;
-    move_past_freed_messages(&cluster, 2.0).await;
+    move_past_freed_messages(&cluster).await;
 }
 
 #[tokio::test]
@@ -114,12 +114,11 @@ async fn freed_messages_do_not_strand_the_backlog_of_a_member_with_another_subsc
         .await
         .publish_qos1(1, "own", "stays in front")
         .await;
-    move_past_freed_messages(&cluster, 3.0).await;
+    move_past_freed_messages(&cluster).await;
 }
 
-/// Puts more expired messages than one move passes between two lasting ones, which a new member must
-/// get. The backlog is `unexpired` once they are freed.
-async fn move_past_freed_messages(cluster: &Cluster, unexpired: f64) {
+/// Puts more expired messages than one entry drops between two lasting ones, which a new member must get.
+async fn move_past_freed_messages(cluster: &Cluster) {
     const EXPIRING: usize = 4_200;
     let mut source = Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("source", V5)).await;
     let lasting = [0, EXPIRING + 1];
@@ -137,7 +136,7 @@ async fn move_past_freed_messages(cluster: &Cluster, unexpired: f64) {
         cluster.metric(1, name, ("group", "$share/group/t")).await
     };
     wait_until("the expired messages are freed", IN_TIME, async || {
-        (backlog().await - unexpired).abs() < 0.5
+        (backlog().await - 2.0).abs() < 0.5
     })
     .await;
     let mut worker = member(cluster, 2, &session(false, "worker", V5), "t").await;

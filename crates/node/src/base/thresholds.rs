@@ -56,10 +56,12 @@ pub(crate) enum Threshold {
     GroupHeldBytes,
     /// The largest disk share that the node reports, regardless of its disk.
     DiskShareBytes,
+    /// The highest version to which the node raises its cluster, as if an earlier release were in it.
+    ClusterVersion,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 22] = [
+const TABLE: [(Threshold, &str, usize); 23] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 64),
     (Threshold::PassMessages, "pass_messages", 32),
@@ -82,6 +84,7 @@ const TABLE: [(Threshold, &str, usize); 22] = [
     (Threshold::GroupHeldMessages, "group_held_messages", 65_536),
     (Threshold::GroupHeldBytes, "group_held_bytes", 16 << 20),
     (Threshold::DiskShareBytes, "disk_share_bytes", usize::MAX),
+    (Threshold::ClusterVersion, "cluster_version", usize::MAX),
 ];
 
 type Values = [usize; TABLE.len()];

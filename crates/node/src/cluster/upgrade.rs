@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
+use crate::base::thresholds::Threshold;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 
@@ -70,7 +71,13 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
     let config = &broker.config.cluster;
     let format = broker
         .reports
-        .common_format(broker.peers().into_iter(), config.node_down_after);
+        .common_format(broker.peers().into_iter(), config.node_down_after)
+        .min(
+            Threshold::ClusterVersion
+                .get()
+                .try_into()
+                .unwrap_or(u32::MAX),
+        );
     // A node that was just stopped may be about to be rolled back.
     let is_failing = |peer| broker.reachability.is_failing(peer);
     let grace = if broker.peers().into_iter().any(is_failing) {
