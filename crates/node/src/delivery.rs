@@ -24,5 +24,4 @@ pub(crate) mod routes;
 pub(crate) mod seen;
 pub(crate) mod shared;
 pub(crate) mod shared_choice;
-pub(crate) mod shared_in_flight;
 pub(crate) mod waiter;

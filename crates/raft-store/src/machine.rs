@@ -20,8 +20,8 @@
 //! | `sessions`, `import` | sessions from CONNECT to expiry; imported sessions |
 //! | `epoch_times` | when the recent connections were opened |
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
-//! | `publish`, `shared` | delivery and acknowledgements; member selection for shared subscriptions |
-//! | `lending` | shared subscriptions as queues that lend their messages |
+//! | `publish`, `shared` | delivery and acknowledgements; the members of shared subscriptions |
+//! | `lending`, `legacy` | shared subscriptions as queues that lend their messages; their earlier assignment |
 //! | `queues`, `segments` | paged queues; their cached segments |
 //! | `queue_limits`, `expiry` | the limits of all queues; freeing their expired messages |
 //! | `steps`, `fan_out` | the work budget, and work that takes several entries |
@@ -69,6 +69,7 @@ mod growth;
 mod handover;
 mod import;
 mod incarnations;
+mod legacy;
 mod lending;
 mod load;
 mod members;

@@ -1,11 +1,9 @@
-//! Makes shared subscriptions work as queues: no message waits while a member has capacity (decision
-//! 0069).
+//! The tasks that serve the queues of shared subscriptions (decision 0072).
 
 pub(crate) mod backlog;
 mod courier;
 mod duties;
-pub(crate) mod mover;
-mod receivers;
+mod legacy;
 pub(crate) mod stalls;
 pub(crate) mod start;
 
@@ -39,7 +37,7 @@ impl Groups {
 /// Starts the tasks that serve the groups.
 pub(crate) fn spawn(broker: &Arc<Broker>, tasks: &mut JoinSet<()>) {
     for shard in (0..broker.shards.count()).map(ShardId) {
-        tasks.spawn(mover::run(Arc::clone(broker), shard));
+        tasks.spawn(legacy::mover::run(Arc::clone(broker), shard));
         tasks.spawn(duties::run(Arc::clone(broker), shard));
         if shard != ShardId::ZERO {
             tasks.spawn(courier::pass_reports(Arc::clone(broker), shard));

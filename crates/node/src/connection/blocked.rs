@@ -11,7 +11,7 @@ use crate::connection::session_store::SessionStore;
 use crate::delivery::connect_order::Ticket;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::Destination;
-use crate::delivery::shared_in_flight::GroupKey;
+use crate::delivery::shared::legacy::held::GroupKey;
 use crate::metrics::count;
 
 /// Bytes of a packet that a connection may read even when the buffer budget is exhausted.

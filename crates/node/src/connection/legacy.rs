@@ -1,5 +1,5 @@
-//! A connection as a member of shared subscriptions. It reports each message's outcome to the node
-//! that holds the message, when the client acknowledges it or disconnects (section 4.8.2).
+//! Below cluster version 8: a member of shared subscriptions reports each message's outcome to the
+//! node that holds the message, when the client acknowledges it or disconnects (section 4.8.2).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

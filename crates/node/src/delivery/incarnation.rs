@@ -23,7 +23,7 @@ use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
 use crate::delivery::seen::AwaitingSeen;
-use crate::delivery::shared_in_flight::{GroupKey, HeldShared};
+use crate::delivery::shared::legacy::held::{GroupKey, HeldShared};
 use crate::delivery::waiter::CommandWaiter;
 
 /// Identifies one incarnation of one node.

@@ -1,36 +1,35 @@
 //! Delivers a message to one member of a shared subscription (section 4.8.2).
 //!
-//! A QoS 1 or 2 message is offered to a target: a shard, whose response settles it, or the
-//! connections of a node. A message sent to a node is *held* here until the member has acknowledged
-//! it. If the member or its node goes away first, the message is offered to another target. Routes
-//! may be out of date, so a target without a member reports that, and the next one is tried.
+//! A QoS 1 or 2 message is offered to shard 0, which has the queue of its group, and a QoS 0 message to
+//! the connections of a node. Routes may be out of date, so if a target has no member, the next one is
+//! tried.
 //!
 //! Nothing in this module waits. Targets report outcomes in any order.
 
-mod balance;
 mod claim;
-mod returns;
+pub(crate) mod legacy;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use raft_store::{
-    Command, Epoch, Incarnation, NodeId, Refusal, Response, ShardId, encode_message,
-    is_group_queue, model::command,
+    Command, Epoch, NodeId, Refusal, Response, ShardId, encode_message, is_group_queue,
+    model::command,
 };
 use router::Affinity;
 
 pub(crate) use self::claim::Claimed;
 use self::claim::Unclaimed;
+pub(crate) use self::legacy::SharedOrigin;
 use crate::base::clock;
+use crate::base::proto::LiveShared;
 use crate::base::proto::live_item::Kind as ItemKind;
-use crate::base::proto::{LiveShared, SharedOutcomeKind};
 use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::registry::LiveMessage;
+use crate::delivery::shared::legacy::held::{GroupKey, HeldItem};
 use crate::delivery::shared_choice::GroupTarget;
-use crate::delivery::shared_in_flight::{GroupKey, HeldItem};
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -86,17 +85,6 @@ pub(crate) enum ShareResult {
     Full,
     /// The publisher's connection was taken over, or this incarnation has ended.
     Refused(Refusal),
-}
-
-/// Identifies a held message to the node where its member is connected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SharedOrigin {
-    /// The incarnation that holds it.
-    pub(crate) holder: IncarnationId,
-    /// The message's number at its holder.
-    pub(crate) number: u64,
-    /// Whether an outbox keeps the message. Otherwise, only the holder and the member have it.
-    pub(crate) is_stored: bool,
 }
 
 impl SharedMessage {
@@ -264,7 +252,7 @@ impl LocalIncarnation {
     }
 
     /// Offers a message to the local connections. Returns it if none accepts it.
-    fn offer_here(self: &Arc<Self>, mut shared: SharedMessage) -> Option<SharedMessage> {
+    fn offer_here(self: &Arc<Self>, shared: SharedMessage) -> Option<SharedMessage> {
         let fenced = |epoch| self.registry.is_fenced(&shared.publisher, epoch);
         if shared.epoch.is_some_and(fenced) {
             shared.finish(ShareResult::Refused(Refusal::StaleEpoch));
@@ -284,37 +272,7 @@ impl LocalIncarnation {
                 .deliver_shared(&filter, &live_message, None, affinity);
             return (taken != SharedTaken::Placed).then_some(shared);
         }
-        let is_stored = shared.unclaimed.is_some();
-        let number = {
-            // Hold the message before delivering it: the member may respond before this thread
-            // continues.
-            let mut held = self.held.lock();
-            let number = held.next_number();
-            shared.tried.shrink_to_fit();
-            let at = self.id;
-            held.insert(number, HeldItem { shared, at });
-            number
-        };
-        let origin = SharedOrigin {
-            holder: self.id,
-            number,
-            is_stored,
-        };
-        let taken = self
-            .registry
-            .deliver_shared(&filter, &live_message, Some(origin), affinity);
-        match taken {
-            SharedTaken::Placed => {
-                self.record_placed(number, self.id);
-                None
-            }
-            SharedTaken::NoMember => self.held.take(number, self.id),
-            SharedTaken::Full => {
-                let mut back = self.held.take(number, self.id)?;
-                back.full = true;
-                Some(back)
-            }
-        }
+        self.hold_here(shared, &live_message, affinity)
     }
 
     /// Sends a message to a peer, which reports the outcome later. Returns the message if the peer
@@ -357,79 +315,11 @@ impl LocalIncarnation {
         None
     }
 
-    fn record_placed(&self, number: u64, at: IncarnationId) {
-        let waiter = {
-            let mut held = self.held.lock();
-            held.confirm(number, at).and_then(SharedMessage::placed)
-        };
-        notify(waiter, ShareResult::Placed);
-    }
-
-    /// Handles the outcome that a node reports for a held message.
-    pub(crate) fn on_shared(
-        self: &Arc<Self>,
-        number: u64,
-        at: IncarnationId,
-        kind: SharedOutcomeKind,
-    ) {
-        if kind == SharedOutcomeKind::Placed {
-            return self.record_placed(number, at);
-        }
-        let Some(mut shared) = self.held.take(number, at) else {
-            return;
-        };
-        match kind {
-            SharedOutcomeKind::Placed | SharedOutcomeKind::Done => {
-                return shared.finish(ShareResult::Placed);
-            }
-            SharedOutcomeKind::Refused => {
-                return shared.finish(ShareResult::Refused(Refusal::StaleEpoch));
-            }
-            SharedOutcomeKind::Unspecified | SharedOutcomeKind::NoMember => {}
-            SharedOutcomeKind::Full => shared.full = true,
-            SharedOutcomeKind::Returned => return self.share_elsewhere(shared, at.node),
-        }
-        self.share_again(shared);
-    }
-
-    /// Reassigns the messages held for an incarnation that has ended. A QoS 2 message may already
-    /// have been sent to a member there, so it must not go to another one [MQTT-4.8.2-5].
-    pub(crate) fn on_shared_incarnation_ended(self: &Arc<Self>, node: NodeId, ended: Incarnation) {
-        let back = self.held.lock().take_all(node, ended);
-        self.held.drained.notify_waiters();
-        for mut shared in back {
-            if shared.message.qos == Qos::ExactlyOnce {
-                count::dropped(LossCause::SessionEnded);
-                shared.finish(ShareResult::Placed);
-                continue;
-            }
-            shared.tried.clear();
-            self.share_again(shared);
-        }
-    }
-
     fn share_again(self: &Arc<Self>, shared: SharedMessage) {
         let target = self.next_target(&shared);
         self.share(shared, target);
     }
-
-    /// Reports the local outcome of a message to the incarnation that holds it.
-    pub(crate) fn report_shared(self: &Arc<Self>, origin: SharedOrigin, kind: SharedOutcomeKind) {
-        if origin.holder.node == self.id.node {
-            if origin.holder == self.id {
-                self.on_shared(origin.number, self.id, kind);
-            }
-            return;
-        }
-        let Some(link) = self.links.get(&origin.holder.node) else {
-            return;
-        };
-        link.send(origin.outcome(kind), OUTCOME_BYTES, None);
-    }
 }
-
-/// Size that an outcome report counts as in a peer's queue.
-const OUTCOME_BYTES: usize = 32;
 
 /// Whether a local connection accepted a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,7 @@
 //! Chooses the target of a shared subscription message: for each group, one shard or node that has
 //! members, as far as this node knows.
 //!
-//! A chosen target may no longer have a member. It then reports that, and another one is picked. A
-//! group has no central coordinator, so its throughput scales with its members.
+//! A chosen target may no longer have a member. It then reports that, and another one is picked.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,6 +38,10 @@ pub(crate) struct GroupMembers {
 }
 
 impl GroupMembers {
+    pub(crate) fn count(&self) -> u64 {
+        self.persistent.saturating_add(self.on_live_plane())
+    }
+
     pub(crate) fn on_live_plane(&self) -> u64 {
         self.by_node.iter().map(|(_, members)| members).sum()
     }

@@ -1,44 +1,32 @@
-//! PURE. Shared subscriptions: the members in this shard, and the choice of a member for each
-//! message (section 4.8.2).
-//!
-//! The publishing node chooses the shard, and this module chooses the member: by the group's
-//! strategy, preferring connected members, and skipping those with a full queue. The round-robin
-//! counter and the strategy are replicated, so every replica chooses the same member. Members
-//! granted QoS 0 are not listed, because they use the live plane.
+//! PURE. Shared subscriptions: the persistent members in this shard, and the way of a message to its
+//! group (section 4.8.2). Members granted QoS 0 are not listed, because their connections borrow for them.
 
 use std::collections::BTreeMap;
-use std::iter::once;
 use std::sync::Arc;
 
 use codec::{ClientId, Qos, TopicFilter};
 use router::Affinity;
 use session::group::Job;
-use session::{Body, BodyRef, Delivery, DropCause, Session, effective_qos};
+use session::{BodyRef, DropCause};
 
 use super::Machine;
 use super::bodies::Referrers;
-use super::groups::{key_of, stored_affinity};
+use super::groups::key_of;
 use super::lending::Bounded;
-use super::publish::Offered;
 use crate::model::command::{Effect, OutboxTarget, PublishShared, Refusal, Response};
 use crate::model::ids::ShardId;
-
-/// Maximum number of members tried before a message counts as refused, to bound its work.
-const ATTEMPTS_MAX: usize = 32;
-/// The number of connected members whose loads are compared for a new message.
-const COMPARED_MAX: usize = 8;
 
 /// The members of all shared subscriptions in this shard. Derived from the sessions.
 #[derive(Debug, Default)]
 pub(super) struct SharedMembers {
-    groups: BTreeMap<TopicFilter, Group>,
+    pub(super) groups: BTreeMap<TopicFilter, Group>,
 }
 
 /// The members of one shared subscription. Each list is sorted.
 #[derive(Debug, Default)]
-struct Group {
-    connected: Vec<ClientId>,
-    offline: Vec<ClientId>,
+pub(super) struct Group {
+    pub(super) connected: Vec<ClientId>,
+    pub(super) offline: Vec<ClientId>,
 }
 
 /// A message for one member of a shared subscription.
@@ -125,28 +113,10 @@ impl SharedMembers {
     pub(super) fn has_members(&self, filter: &TopicFilter) -> bool {
         self.groups.contains_key(filter)
     }
-
-    /// Returns the next member to try in this `rotation`, after `tried` unsuccessful attempts.
-    fn candidate(&self, copy: &SharedCopy<'_>, rotation: u64, tried: usize) -> Option<&ClientId> {
-        let group = self.groups.get(&**copy.share)?;
-        let (list, place) = match tried.checked_sub(group.connected.len()) {
-            None => (&group.connected, tried),
-            Some(place) => (&group.offline, place),
-        };
-        if place >= list.len() {
-            return None;
-        }
-        let first = match copy.affinity {
-            Some(affinity) => affinity.choose(list.iter().map(ClientId::as_str)),
-            None => router::choose(list.len(), rotation),
-        };
-        let at = first?.saturating_add(place);
-        list.get(at.checked_rem(list.len())?)
-    }
 }
 
 impl Machine {
-    /// Delivers a message to one member in this shard. The publisher's node awaits the response.
+    /// Takes a message for a group. The publisher's node awaits the response.
     pub(super) fn publish_shared(
         &mut self,
         publish: PublishShared,
@@ -240,77 +210,6 @@ impl Machine {
             };
             return self.queue_job(copy.share, job, Bounded::Yes, effects);
         }
-        let rotation = self.next_rotation;
-        self.next_rotation = rotation.wrapping_add(1);
-        let mut reach = SharedReach::NoMember;
-        let mut last_full = None;
-        let best = self.least_loaded(copy, rotation);
-        for tried in once(best).chain((0..ATTEMPTS_MAX).filter(|tried| *tried != best)) {
-            let Some(member) = self.shared.candidate(copy, rotation, tried) else {
-                break;
-            };
-            let member = member.clone();
-            let Some(delivery) = self.shared_delivery(&member, copy) else {
-                continue;
-            };
-            match self.offer(&member, delivery, true, effects) {
-                Offered::NoSession => {}
-                Offered::Taken | Offered::Dropped => return SharedReach::Delivered,
-                Offered::Full => {
-                    reach = SharedReach::Full;
-                    last_full = Some(member);
-                }
-            }
-        }
-        // Report only the last full queue.
-        if let Some(member) = last_full {
-            effects.push(self.queue_full(&member, self.bodies.topic(copy.body.id)));
-        }
-        reach
-    }
-
-    /// Returns the candidate to try first. With round robin, that is the next connected member that
-    /// can take the message immediately or, failing that, the one with the shortest queue.
-    fn least_loaded(&self, copy: &SharedCopy<'_>, rotation: u64) -> usize {
-        let group = self.shared.groups.get(&**copy.share);
-        let connected = group.map_or(0, |group| group.connected.len());
-        if copy.affinity.is_some() || connected < 2 || !self.maintains_queues() {
-            return 0;
-        }
-        let mut best = (u64::MAX, 0);
-        for tried in 0..connected.min(COMPARED_MAX) {
-            let member = self.shared.candidate(copy, rotation, tried);
-            let Some(record) = member.and_then(|member| self.sessions.get(member)) else {
-                continue;
-            };
-            let queued = record.queue_len();
-            if queued == 0
-                && record
-                    .session
-                    .as_deref()
-                    .is_some_and(Session::has_window_capacity)
-            {
-                return tried;
-            }
-            best = best.min((queued, tried));
-        }
-        best.1
-    }
-
-    /// Builds a member's copy, with only its own identifier [MQTT-3.3.4-3] and its granted QoS
-    /// [MQTT-4.8.2-3]. Returns `None` if the member does not use the durable plane.
-    fn shared_delivery(&self, member: &ClientId, copy: &SharedCopy<'_>) -> Option<Delivery> {
-        let subscription = self.session(member)?.subscription(copy.share)?;
-        let qos = effective_qos(copy.qos, subscription.options.qos);
-        let identifier = subscription
-            .identifier
-            .or_else(|| stored_affinity(member, copy.affinity?));
-        (qos != Qos::AtMostOnce).then(|| Delivery {
-            body: Body::Stored(copy.body),
-            qos,
-            retain: subscription.options.retain_as_published && copy.retain,
-            identifiers: identifier.into_iter().collect(),
-            share: Some(Arc::clone(copy.share)),
-        })
+        self.assign_shared(copy, effects)
     }
 }

@@ -7,9 +7,8 @@ use session::{BodyRef, DropCause};
 use super::Machine;
 use super::groups::{keyed_publisher, moved_key};
 use super::lending::Bounded;
-use super::outbox::Item;
-use super::shared::{SharedCopy, SharedReach};
-use crate::model::command::{Effect, OutboxTarget, Response};
+use super::shared::SharedReach;
+use crate::model::command::{Effect, OutboxTarget};
 use crate::model::ids::ShardId;
 
 impl Machine {
@@ -67,70 +66,5 @@ impl Machine {
                 SharedReach::Delivered
             )
         })
-    }
-
-    /// Assigns a target to an unplaced item. The item stays unplaced if the target is unusable.
-    pub(super) fn place(
-        &mut self,
-        number: u64,
-        to: Option<OutboxTarget>,
-        effects: &mut Vec<Effect>,
-    ) -> Response {
-        let placed = !self.is_lending() && self.try_place(number, to, effects);
-        Response::Claimed { claimed: placed }
-    }
-
-    fn try_place(
-        &mut self,
-        number: u64,
-        to: Option<OutboxTarget>,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let Some(item) = self.outbox.item(OutboxTarget::Unplaced, number).cloned() else {
-            return false;
-        };
-        let lane = match to {
-            None => {
-                let cause = DropCause::NoMember;
-                effects.push(Effect::Dropped { cause });
-                None
-            }
-            Some(OutboxTarget::Unplaced) => return false,
-            Some(OutboxTarget::Node(node, of)) if self.is_incarnation_over(node, of) => {
-                return false;
-            }
-            Some(OutboxTarget::Shard(shard)) if shard == self.shard => {
-                if !self.deliver_item(&item, effects) {
-                    return false;
-                }
-                None
-            }
-            Some(target @ (OutboxTarget::Shard(_) | OutboxTarget::Node(..))) => Some(target),
-        };
-        self.take_item(OutboxTarget::Unplaced, number);
-        match lane {
-            None => self.bodies.release(item.body.id),
-            Some(target) => {
-                let number = self.put_item(target, item);
-                self.notify_node(target, number, effects);
-            }
-        }
-        true
-    }
-
-    /// Delivers an item to a member in this shard, without needing the body's content.
-    fn deliver_item(&mut self, item: &Item, effects: &mut Vec<Effect>) -> bool {
-        let (Some(share), Some(body)) = (&item.share, self.bodies.load(item.body.id)) else {
-            return false;
-        };
-        let copy = SharedCopy {
-            share,
-            body: item.body,
-            qos: body.qos,
-            retain: body.retain,
-            // The topic may be in memory on some replicas and only on disk on others.
-            affinity: None,
-        };
-        self.deliver_shared_or_drop(&copy, effects)
     }
 }

@@ -93,8 +93,7 @@ fn returns(
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
             ends_at = (!groups.is_empty()).then(|| now + POLL_INTERVAL);
             for group in groups {
-                let members = local.routes.group_members(&group);
-                if members.persistent > 0 || members.on_live_plane() > 0 {
+                if local.routes.group_members(&group).count() > 0 {
                     commands.push(
                         GroupCommand::Return {
                             client_id: client_id.clone(),

@@ -17,10 +17,10 @@ use raft_store::{
 use router::Strategy;
 use tokio::time::sleep;
 
-use super::STALLED_AFTER;
 use super::receivers::{Receivers, Slot, own_lane};
 use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
+use crate::cluster::groups::STALLED_AFTER;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::wills;
 use crate::delivery::incarnation::LocalIncarnation;

@@ -7,7 +7,7 @@ use raft_store::{MemberView, OutboxTarget, ShardId, SharedItem};
 
 use crate::base::thresholds::Threshold;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::shared_in_flight::GroupKey;
+use crate::delivery::shared::legacy::held::GroupKey;
 
 /// The free capacity of a group's members.
 #[derive(Clone, Debug, Default)]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use codec::Qos;
 use raft_store::NodeId;
 
-use super::SharedMessage;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::member_load::lead_max;
+use crate::delivery::shared::SharedMessage;
 use crate::delivery::shared_choice::GroupTarget;
 
 /// The held messages per member beyond which a persistent member is preferred, as a multiple of the lead.
@@ -61,7 +61,10 @@ impl LocalIncarnation {
 
     /// Returns the untried node whose members are the least behind or, in a sticky group, the one that
     /// the message belongs to.
-    pub(super) fn least_loaded_node(&self, shared: &SharedMessage) -> Option<GroupTarget> {
+    pub(in crate::delivery::shared) fn least_loaded_node(
+        &self,
+        shared: &SharedMessage,
+    ) -> Option<GroupTarget> {
         let (loads, _) = self.loads(shared);
         let sticky = self.affinity_of(shared).and_then(|affinity| {
             loads.get(affinity.choose(loads.iter().map(|(_, node)| node.0.to_be_bytes()))?)
