@@ -133,10 +133,11 @@ impl Forwarder {
         std::mem::take(&mut self.forwarded)
     }
 
-    /// Returns the number of messages above QoS 0 that are completed or set aside.
-    pub(super) fn passed(&self) -> u64 {
-        let (aside, _) = self.queue.waiting();
-        self.completed.saturating_add(aside.try_into().unwrap_or(0))
+    /// Returns whether this many messages above QoS 0 are completed or set aside.
+    pub(super) fn has_passed(&self, count: u64) -> bool {
+        let missing = count.saturating_sub(self.completed);
+        self.queue
+            .has_aside(missing.try_into().unwrap_or(usize::MAX))
     }
 
     pub(super) fn advanced(&self) -> u64 {

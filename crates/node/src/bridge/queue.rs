@@ -30,6 +30,8 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 const REFUSALS_ASIDE: u32 = 3;
 /// From this many refusals, one for an unclear reason lets the later messages on the topic pass.
 const REFUSALS_PASSED: u32 = 6;
+/// Later messages pass at most this many QoS 2 values that await a response, which bounds the search.
+const OVERTAKEN_MAX: usize = 50;
 /// How far the pace may be made up after a late timer.
 const PACE_SLACK: Duration = Duration::from_millis(10);
 
@@ -174,13 +176,18 @@ impl Queue {
                 .is_none_or(|it| it.publish.packet_id.is_none())
     }
 
-    /// Returns the number of waiting messages that are set aside or await such a value, and that of the
-    /// others.
-    pub(super) fn waiting(&self) -> (usize, usize) {
+    /// Returns whether at least `count` waiting messages are set aside, or await such a value.
+    pub(super) fn has_aside(&self, count: usize) -> bool {
         let is_aside =
-            |it: &&Entry| it.due.is_some() || self.refusals_of_awaited(it) >= Some(REFUSALS_ASIDE);
-        let aside = self.waiting.iter().filter(is_aside).count();
-        (aside, self.waiting.len() - aside)
+            |it: &Entry| it.due.is_some() || self.refusals_of_awaited(it) >= Some(REFUSALS_ASIDE);
+        let mut others = self.waiting.iter().filter(|it| !is_aside(it));
+        let spare = self.waiting.len().checked_sub(count);
+        count == 0 || spare.is_some_and(|spare| others.nth(spare).is_none())
+    }
+
+    /// Returns whether that applies to all waiting messages.
+    pub(super) fn has_only_aside(&self) -> bool {
+        self.has_aside(self.waiting.len())
     }
 
     /// Returns whether the packet identifiers from `lowest` on are free at the target.
@@ -293,12 +300,15 @@ impl Queue {
         }
         let stopping = self.unanswered.iter().filter(|it| it.stops_topic());
         let mut stopped = BTreeSet::from_iter(stopping.map(|it| &it.publish.topic));
+        let mut overtaken = 0_usize;
         for (index, entry) in self.waiting.iter().enumerate() {
             if entry.due.is_none_or(|due| due <= now) && !stopped.contains(&entry.publish.topic) {
                 match self.refusals_of_awaited(entry) {
                     None => return Some(index),
                     // The wait is short, so the topic keeps its order.
                     Some(refusals) if refusals < REFUSALS_ASIDE => {
+                        overtaken = overtaken.saturating_add(1);
+                        (overtaken <= OVERTAKEN_MAX).then_some(())?;
                         stopped.insert(&entry.publish.topic);
                     }
                     Some(_) => {}

@@ -131,7 +131,7 @@ impl Resend {
 
     /// Returns whether everything that predates the connection has been sent.
     pub(super) fn is_complete(&self, forwarder: &Forwarder) -> bool {
-        self.unread.is_empty() && forwarder.passed() >= self.backlog
+        self.unread.is_empty() && forwarder.has_passed(self.backlog)
     }
 
     /// Records the current backlog of the outgoing session.
@@ -145,8 +145,8 @@ impl Resend {
     pub(super) fn is_due(&self, forwarder: &Forwarder) -> bool {
         let delay = RESEND_DELAY.saturating_mul(1 << self.failures.min(RESEND_DOUBLINGS_MAX));
         !self.unread.is_empty()
-            && forwarder.passed() >= self.backlog
-            && forwarder.queue().waiting().1 == 0
+            && forwarder.has_passed(self.backlog)
+            && forwarder.queue().has_only_aside()
             && self.connected.elapsed() >= delay
     }
 

@@ -353,7 +353,7 @@ fn a_qos_2_value_that_awaits_an_older_one_delays_no_other_topic() {
         now += Duration::from_secs(60);
         assert_eq!(queue.pop(now).unwrap().packet_id, Some(sent[0]));
     }
-    assert_eq!((queue.pop(now), queue.waiting()), (None, (1, 0)));
+    assert!(queue.pop(now).is_none() && queue.has_only_aside() && !queue.has_aside(2));
 }
 
 #[test]
@@ -370,4 +370,26 @@ fn a_value_that_is_accepted_ahead_of_an_older_one_is_not_replaced_by_it() {
     let id = queue.send(control, now).packet_id.unwrap();
     queue.on_accepted(id, Packet::Pubrec(Ack::success(id)), now);
     assert!(!queue.pop(now).unwrap().retain);
+}
+
+#[test]
+fn a_limited_number_of_waiting_qos_2_values_is_overtaken() {
+    let (now, mut queue) = (Instant::now(), Queue::new(1_000, None));
+    for id in 1..=400 {
+        let topic = ((id - 1) / 2).to_string();
+        assert_eq!(
+            queue.push(publish(&topic, Some(id), Qos::ExactlyOnce), now),
+            None
+        );
+    }
+    let mut rounds = Vec::new();
+    while !queue.is_empty() {
+        let sent = Vec::from_iter(std::iter::from_fn(|| queue.pop(now)?.packet_id));
+        rounds.push(sent.len());
+        for id in sent {
+            queue.on_accepted(id, Packet::Pubrec(Ack::success(id)), now);
+            queue.on_completed(id);
+        }
+    }
+    assert_eq!((rounds[0], rounds.len()), (OVERTAKEN_MAX + 1, 5));
 }
