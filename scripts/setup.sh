@@ -35,6 +35,7 @@ has_mosquitto() { [ -x /usr/sbin/mosquitto ] || command -v mosquitto; }
 has_paho_c() { echo '#include <MQTTClient.h>' | gcc -fsyntax-only -x c -; }
 has_haproxy() { [ -x /usr/sbin/haproxy ] || command -v haproxy; }
 has_nginx() { [ -x /usr/sbin/nginx ]; }
+has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb'; }
 has_iptables() { [ -x /usr/sbin/iptables ] || command -v iptables; }
 has_debootstrap() { [ -x /usr/sbin/debootstrap ] || command -v debootstrap; }
 has_venv() { python3 -c 'import ensurepip, venv'; }
@@ -63,6 +64,7 @@ if [ "$purpose" = test ]; then
     need "a C compiler, for the disk fault shim and a client" gcc compiles_c
     need "the mosquitto broker, whose bridge is tested" mosquitto has_mosquitto
     need "nginx, whose configuration is tested" nginx has_nginx
+    need "PostgreSQL, to which sinks write" postgresql has_postgres
     need "the Eclipse Paho C client" libpaho-mqtt-dev has_paho_c
     need "Python 3 with venv, for the clients paho-mqtt and aiomqtt" python3-venv has_venv
     need "Node.js, for the client mqtt.js" nodejs has node
@@ -93,6 +95,7 @@ if [ "$purpose" = deploy ]; then
 fi
 if [ "$purpose" = bench ]; then
     need "the mosquitto broker, to compare with" mosquitto has_mosquitto
+    need "PostgreSQL, to which sinks write" postgresql has_postgres
     need "NATS, to compare with" nats-server has_nats
 fi
 
@@ -118,7 +121,7 @@ if [ "${#missing_packages[@]}" -gt 0 ]; then
         exit 1
     fi
     # These packages start services on well-known ports. The tests start their own instances.
-    for service in mosquitto nats-server prometheus haproxy nginx; do
+    for service in mosquitto nats-server prometheus haproxy nginx postgresql; do
         [[ " ${missing_packages[*]} " = *" $service "* ]] || continue
         if [ -d /run/systemd/system ]; then
             "${as_root[@]}" systemctl disable --quiet --now "$service.service" || true

@@ -11,6 +11,7 @@ mod cluster;
 mod groups;
 mod outcome;
 mod reconnect;
+mod sink;
 mod stored;
 mod stream;
 mod users;
@@ -88,6 +89,9 @@ pub enum FleetRow {
     /// Ten new members of a shared subscription drain 1 million messages.
     #[value(name = "group-drain")]
     GroupDrain,
+    /// A sink drains 1 million messages of 256 bytes into PostgreSQL.
+    #[value(name = "sink-drain")]
+    SinkDrain,
     /// Across zones, an MQTT 3.1.1 consumer drains 200,000 messages.
     #[value(name = "zones-drain")]
     ZonesDrain,
@@ -178,6 +182,7 @@ impl Trial<'_> {
             FleetRow::ZonesDrain => zones::drain(self, measured).await,
             FleetRow::ZonesWindow => zones::small_window(self, measured).await,
             FleetRow::ZonesFanIn => zones::fan_in(self, measured).await,
+            FleetRow::SinkDrain => sink::drain(self, measured).await,
             FleetRow::GroupDrain => groups::drain(self, measured).await,
             FleetRow::ZonesGroup => zones::group(self, measured).await,
             FleetRow::ZonesLatency => zones::latency(self, measured).await,

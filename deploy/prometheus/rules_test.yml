@@ -727,6 +727,52 @@ tests:
       - eval_time: 20m
         alertname: HoldfastJobFailing
         exp_alerts: []
+  - name: HoldfastSinkDown (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sink_up{job="holdfast",instance="n1:8080",sink="db"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkDown
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "sink": "db", "severity": "warning"}
+            exp_annotations:
+              summary: 'Sink db cannot write'
+              description: 'Its messages are queued until the queue is full.'
+              runbook: docs/operations/alerts.md#holdfastsinkdown
+  - name: HoldfastSinkDown (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sink_up{job="holdfast",instance="n1:8080",sink="db"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkDown
+        exp_alerts: []
+  - name: HoldfastSinkBacklog (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sink_queue_usage_ratio{job="holdfast",instance="n1:8080",sink="db"}'
+        values: '0.6x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkBacklog
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "sink": "db", "severity": "warning"}
+            exp_annotations:
+              summary: 'The queue of sink db is more than half full'
+              description: 'It loses messages once it is full.'
+              runbook: docs/operations/alerts.md#holdfastsinkbacklog
+  - name: HoldfastSinkBacklog (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sink_queue_usage_ratio{job="holdfast",instance="n1:8080",sink="db"}'
+        values: '0.1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkBacklog
+        exp_alerts: []
   - name: HoldfastBridgeDown (warning) fires
     interval: 1m
     input_series:

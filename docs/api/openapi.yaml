@@ -698,7 +698,7 @@ paths:
             Comma-separated conditions that must all hold, such as `client=sensor-*,user=alice,node=2,connected=false,queued=100,offline=3600`.
             An empty `user=` selects clients without a username. `queued` is the minimum number of queued messages, and `offline` the minimum number of seconds without a connection.
             `client` and `user` accept any character except a comma, and `node` any number.
-            Internal sessions, such as those of declared groups and bridges, match only if the `client` pattern starts with `$admin`, `$bridge` or `$SYS`. A request without a filter lists them.
+            Internal sessions, such as those of declared groups, bridges and sinks, match only if the `client` pattern starts with `$admin`, `$bridge`, `$sink` or `$SYS`. A request without a filter lists them.
           schema:
             type: string
             pattern: ^$|^((client|user)=[a-z*-]*|(node|queued|offline)=[1-9]|connected=(true|false))(,((client|user)=[a-z*-]*|(node|queued|offline)=[1-9]|connected=(true|false)))*$
@@ -2235,6 +2235,37 @@ paths:
           $ref: '#/components/responses/Unavailable'
         '504':
           $ref: '#/components/responses/TimedOut'
+  /api/v1/sinks:
+    get:
+      operationId: listSinks
+      tags: [cluster]
+      summary: List the state of each sink
+      description: Requires the `viewer` role.
+      responses:
+        '200':
+          description: The sinks, as reported by the nodes that run them. The counters are sums over all nodes.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  sinks:
+                    type: array
+                    items:
+                      $ref: '#/components/schemas/Sink'
+                  incomplete:
+                    $ref: '#/components/schemas/Incomplete'
+                required: [sinks, incomplete]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
   /api/v1/users:
     get:
       operationId: listUsers
@@ -3445,6 +3476,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Bridge'
+        sinks:
+          description: The sinks in the node's configuration.
+          type: array
+          items:
+            $ref: '#/components/schemas/Sink'
         slow_fsync_ms:
           description: The shortest recent fsync; present only while the disk is slow.
           type: integer
@@ -3972,6 +4008,45 @@ components:
         last_error:
           type: [string, 'null']
       required: [name, direction, state, state_age_s, node, url, backlog, forwarded, dropped, last_error]
+    Sink:
+      type: object
+      properties:
+        name:
+          type: string
+        state:
+          type: string
+          enum: [connected, stalled, disconnected, inactive]
+          description: The destination of a `stalled` sink responds with errors, and that of a `disconnected` one does not respond. An `inactive` sink is not running.
+        state_age_s:
+          type: integer
+          description: The time since it has started to work, or to fail.
+        node:
+          type: [integer, 'null']
+          description: The node that runs it.
+        url:
+          type: string
+        backlog:
+          type: integer
+          description: The messages in its queue.
+        backlog_bytes:
+          type: integer
+        queue_percent:
+          type: integer
+          description: How much of its nearest limit the queue uses.
+        oldest_age_s:
+          type: [integer, 'null']
+        written:
+          type: integer
+          description: The messages that the destination has accepted since the nodes started.
+        rejected:
+          type: integer
+          description: Those that have gone to the rejects table or the dead-letter topic.
+        dropped:
+          type: integer
+          description: Those that have expired or exceeded a limit, and lost QoS 0 messages.
+        last_error:
+          type: [string, 'null']
+      required: [name, state, state_age_s, node, url, backlog, backlog_bytes, queue_percent, oldest_age_s, written, rejected, dropped, last_error]
     Alert:
       type: object
       properties:
@@ -4002,6 +4077,8 @@ components:
             - replicas_differ
             - settings_differ
             - shard_without_leader
+            - sink_backlog
+            - sink_down
           description: |-
             - `acknowledgements_stalled`: the node's readiness check `progress` fails.
             - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.

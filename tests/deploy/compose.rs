@@ -46,6 +46,7 @@ impl<'a> Compose<'a> {
             "docker-compose.yml",
             "docker-compose.tls.yml",
             "docker-compose.monitoring.yml",
+            "docker-compose.postgres.yml",
         ] {
             let text = read(&format!("deploy/compose/{file}"));
             write_for_containers(directory.path(), file, text.as_bytes());

@@ -264,7 +264,9 @@ async fn both_versions_of_compose_take_the_files() {
             "docker-compose.monitoring.yml",
             "config",
         ];
-        for arguments in [&["config"][..], &monitoring] {
+        let mut postgres = monitoring;
+        postgres[3] = "docker-compose.postgres.yml";
+        for arguments in [&["config"][..], &monitoring, &postgres] {
             let text = succeeded("config", &compose.run(arguments).await);
             assert!(text.contains("holdfast-3"), "{text}");
         }

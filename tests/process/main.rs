@@ -25,6 +25,7 @@ mod harness;
 mod migration;
 mod mqtt;
 mod resources;
+mod sinks;
 mod storage;
 mod transports;
 mod upgrade;

@@ -28,6 +28,7 @@ pub mod link;
 pub mod monitor;
 pub mod oracle;
 pub mod ports;
+pub mod postgres;
 pub mod process;
 pub mod proxy;
 pub mod receiver;

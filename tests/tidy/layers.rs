@@ -27,6 +27,7 @@ const NODE: Layers = Layers {
         "open_files",
     ],
     rows: &[
+        &["sink"],
         &["bridge"],
         &["connection", "admin"],
         &["cluster"],

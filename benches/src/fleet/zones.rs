@@ -197,7 +197,11 @@ async fn drain_rate(trial: &Trial<'_>, connect: &Connect, total: u32) -> Result<
 }
 
 /// Receives `each` messages of each publisher, once and in order. Returns the messages per second.
-async fn consume(consumer: &mut Client, publishers: u32, each: u32) -> Result<f64, LoadError> {
+pub(super) async fn consume(
+    consumer: &mut Client,
+    publishers: u32,
+    each: u32,
+) -> Result<f64, LoadError> {
     let (started, total) = (Instant::now(), publishers * each);
     let mut expected = vec![0; publishers as usize];
     for _ in 0..total {
@@ -211,7 +215,7 @@ async fn consume(consumer: &mut Client, publishers: u32, each: u32) -> Result<f6
     Ok(f64::from(total) / started.elapsed().as_secs_f64())
 }
 
-fn messages(publisher: u32) -> Result<impl Iterator<Item = Publish>, LoadError> {
+pub(super) fn messages(publisher: u32) -> Result<impl Iterator<Item = Publish>, LoadError> {
     let topic: codec::TopicName = parse(&format!("zones/{publisher}"))?;
     Ok((0..)
         .map(move |sequence| message(topic.clone(), payload(publisher, sequence, PAYLOAD_BYTES))))

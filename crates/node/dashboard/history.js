@@ -90,10 +90,11 @@ export function useCluster(enabled) {
       return;
     }
     try {
-      const [cluster, { alerts }, { bridges }] = await Promise.all([
+      const [cluster, { alerts }, { bridges }, { sinks }] = await Promise.all([
         request("GET", "cluster", { signal }),
         request("GET", "alerts", { signal }),
         request("GET", "bridges", { signal }),
+        request("GET", "sinks", { signal }),
       ]);
       const active = cluster.nodes.filter((node) => node.answers && node.state !== "idle");
       const details = active.map((node) =>
@@ -128,6 +129,7 @@ export function useCluster(enabled) {
         cluster,
         alerts,
         bridges,
+        sinks,
         nodes,
         dropped: metrics?.dropped,
         samples: [...samples, ...older, sample].filter((sample) => sample.at > at - WINDOW_MS),

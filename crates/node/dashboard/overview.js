@@ -1,4 +1,4 @@
-// The Overview view: cluster health, traffic, alerts, nodes, bridges and shards.
+// The Overview view: cluster health, traffic, alerts, nodes, bridges, sinks and shards.
 
 import { request } from "./api.js";
 import { severityClass } from "./banner.js";
@@ -122,6 +122,22 @@ function Alerts({ alerts }) {
     <${Table} label="Alerts" head=${["Severity", "Node", "Description"]} rows=${rows} />`;
 }
 
+function Sinks({ sinks }) {
+  const head = ["Sink", "State", "Node", "Backlog", "Oldest", "Rejected", "Dropped", "Last error"];
+  const rows = sinks.map((sink) => [
+    html`<strong>${sink.name}</strong> <span class="muted">${sink.url}</span>`,
+    html`<span class=${sink.state === "connected" ? "good" : "bad"}>${sink.state}</span>`,
+    sink.node ?? "",
+    `${count(sink.backlog)} (${sink.queue_percent}%)`,
+    duration(sink.oldest_age_s),
+    count(sink.rejected),
+    count(sink.dropped),
+    sink.last_error ?? "",
+  ]);
+  return html`<h2>Sinks</h2>
+    <${Table} label="Sinks" head=${head} rows=${rows} />`;
+}
+
 /** Each direction of each bridge, as reported by the node that runs it. */
 function Bridges({ bridges }) {
   const head = ["Bridge", "Direction", "State", "Node", "Backlog", "Dropped", "Last error"];
@@ -178,7 +194,7 @@ function GettingStarted() {
 }
 
 export function Overview({ state, role }) {
-  const { cluster, alerts, bridges, dropped, samples } = state;
+  const { cluster, alerts, bridges, sinks, dropped, samples } = state;
   const retained = cluster.retained_messages - (cluster.retained_system_messages ?? 0);
   const offline = html`<small class="muted">
     ${count(cluster.sessions_disconnected)} offline
@@ -196,6 +212,7 @@ export function Overview({ state, role }) {
     <h2>Nodes</h2>
     <${Nodes} state=${state} role=${role} />
     ${bridges.length > 0 && html`<${Bridges} bridges=${bridges} />`}
+    ${sinks.length > 0 && html`<${Sinks} sinks=${sinks} />`}
     <h2>Shards</h2>
     <${Shards} ...${state} />`;
 }

@@ -41,6 +41,7 @@ mod route;
 mod rules;
 mod rules_preview;
 mod sessions;
+mod sinks;
 mod subscriptions;
 pub(crate) mod sys_topics;
 mod tail;
@@ -62,6 +63,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::backup::EXPLICIT_CONFIRMATION;
 pub(crate) use self::config::Reload;
+pub(crate) use self::publish::publish_own;
 pub(crate) use self::token::Tokens;
 pub(crate) use self::token::digest_in;
 

@@ -26,6 +26,7 @@
 //! | `GET /me` | | [`users::Caller`] |
 //! | `GET /alerts` | | [`alerts::Alerts`] |
 //! | `GET /bridges` | | [`bridges::Bridges`] |
+//! | `GET /sinks` | | [`sinks::Sinks`] |
 //! | `GET /events` | | a stream of [`events::Event`] |
 //! | `GET /cluster` | | [`cluster::Cluster`] |
 //! | `POST /cluster/members` | [`cluster::NewMembers`] | [`cluster::MembersAdded`] |
@@ -99,6 +100,7 @@ pub(crate) mod problem;
 pub(crate) mod rules;
 pub(crate) mod sessions;
 pub(crate) mod shards;
+pub(crate) mod sinks;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod trace;

@@ -23,7 +23,7 @@ mod relay;
 mod remote;
 mod requests;
 mod retained;
-mod retry;
+pub(crate) mod retry;
 mod subscriber;
 pub(crate) mod tail;
 
@@ -52,8 +52,8 @@ use crate::config::{BridgeConfig, BridgeTopic, Direction};
 
 pub(crate) use self::local_session::expire_removed;
 
-/// How often a node checks whether it should run a bridge.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a node checks whether it should run a bridge or sink.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the creation of the outgoing sessions may delay the readiness of a serving node.
 const QUEUES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest delay before the next attempt while a message is suspected of closing the connection.
@@ -100,12 +100,18 @@ pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
     tokio::join!(run(&outbound, inbound.as_ref()), run(&inbound, None));
 }
 
-/// Keeps this node unready until every bridge queues its outgoing messages.
-pub(crate) fn await_queues(broker: Arc<Broker>) -> impl Future<Output = ()> {
+/// Returns whether this node runs the bridge or sink of a session: it serves clients, and leads the shard.
+pub(crate) fn is_owner(broker: &Broker, client_id: &ClientId) -> bool {
+    let serves = broker.serving().is_some() && broker.drain.admit().is_ok();
+    serves && broker.leads(broker.shard_of(client_id))
+}
+
+/// Keeps this node unready until every bridge queues its outgoing messages, and `sinks` has completed.
+pub(crate) fn await_queues(broker: Arc<Broker>, sinks: impl Future) -> impl Future<Output = ()> {
     let bridges = broker.config.bridges.iter().cloned().map(Arc::new);
     let tasks = bridges.filter_map(|bridge| BridgeTask::new(&broker, &bridge, Direction::Out));
     let tasks: Vec<BridgeTask> = tasks.collect();
-    if !tasks.is_empty() {
+    if !tasks.is_empty() || !broker.config.sinks.is_empty() {
         broker.health.fail(Check::Bridges, "starting");
     }
     async move {
@@ -113,8 +119,11 @@ pub(crate) fn await_queues(broker: Arc<Broker>) -> impl Future<Output = ()> {
             sleep(POLL_INTERVAL).await;
         }
         let created = futures::future::join_all(tasks.iter().map(BridgeTask::create_session));
-        if timeout(QUEUES_TIMEOUT, created).await.is_err() {
-            tracing::warn!("timed out creating the sessions of the bridges");
+        if timeout(QUEUES_TIMEOUT, futures::future::join(created, sinks))
+            .await
+            .is_err()
+        {
+            tracing::warn!("timed out creating the sessions of the bridges and sinks");
         }
         broker.health.pass(Check::Bridges);
     }
@@ -177,11 +186,8 @@ impl BridgeTask {
         }
     }
 
-    /// Returns whether this node serves clients and leads the shard of the bridge's session.
     fn runs_on_this_node(&self) -> bool {
-        let shard = self.broker.shard_of(&self.client_id);
-        let serves = self.broker.serving().is_some() && self.broker.drain.admit().is_ok();
-        serves && self.broker.leads(shard) && !self.is_carried()
+        is_owner(&self.broker, &self.client_id) && !self.is_carried()
     }
 
     async fn wait_until_moved(&self) {

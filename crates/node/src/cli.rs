@@ -111,6 +111,8 @@ enum Command {
     Refusals(activity::RefusalsArguments),
     /// Show the state, backlog and last error of each bridge.
     Bridges(monitor::BridgesArguments),
+    /// Show the state, backlog and last error of each sink.
+    Sinks(monitor::SinksArguments),
     /// Stream cluster events until interrupted.
     Events(monitor::EventsArguments),
     /// Show or change the log level of a node.

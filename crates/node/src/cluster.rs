@@ -43,6 +43,7 @@ pub(crate) mod responsiveness;
 pub(crate) mod session_expiry;
 pub(crate) mod session_purge;
 pub(crate) mod settings;
+pub(crate) mod sinks;
 pub(crate) mod slow_subscribers;
 pub(crate) mod statistics;
 pub(crate) mod steps;

@@ -31,6 +31,7 @@ mod otlp;
 mod print;
 mod reader;
 mod shutdown;
+mod sink;
 mod sockets;
 mod sources;
 mod storage;
@@ -61,6 +62,7 @@ pub(crate) use otlp::OtlpConfig;
 pub(crate) use print::{Printed, as_json, print};
 pub(crate) use reader::Entry;
 pub(crate) use shutdown::ShutdownConfig;
+pub(crate) use sink::{HttpSink, PostgresSink, SinkConfig, SinkTarget};
 pub(crate) use sources::{Override, Sources};
 pub(crate) use storage::StorageConfig;
 pub(crate) use sys_topics::SysTopicsConfig;
@@ -102,6 +104,8 @@ pub(crate) struct Config {
     pub(crate) shutdown: ShutdownConfig,
     /// `[[bridge]]`: topics forwarded to and from other brokers.
     pub(crate) bridges: Vec<BridgeConfig>,
+    /// `[[sink]]`: topics written to databases and webhooks.
+    pub(crate) sinks: Vec<SinkConfig>,
     /// `[otlp]`: export of OpenTelemetry spans.
     pub(crate) otlp: OtlpConfig,
     /// `[sys_topics]`: statistics published as retained messages under `$SYS/`.
@@ -153,6 +157,7 @@ fn known_keys() -> BTreeSet<String> {
     read(&mut reader, Table::new());
     acl::register_keys(&mut reader);
     bridge::register_keys(&mut reader);
+    sink::register_keys(&mut reader);
     reader.known_keys()
 }
 
@@ -182,6 +187,7 @@ fn read(reader: &mut Reader, mut root: Table) -> Config {
     let shutdown = shutdown::read(reader, &mut root);
     let sys_topics = sys_topics::read(reader, &mut root);
     let bridges = bridge::read(reader, &mut root);
+    let sinks = sink::read(reader, &mut root);
     let otlp = otlp::read(reader, &mut root);
     reader.finish(root);
     let (node, cluster) = resolve_identity(reader, node, cluster);
@@ -200,6 +206,7 @@ fn read(reader: &mut Reader, mut root: Table) -> Config {
         shutdown,
         sys_topics,
         bridges,
+        sinks,
         otlp,
     }
 }

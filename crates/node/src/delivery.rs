@@ -24,4 +24,5 @@ pub(crate) mod routes;
 pub(crate) mod seen;
 pub(crate) mod shared;
 pub(crate) mod shared_choice;
+pub(crate) mod stamp;
 pub(crate) mod waiter;

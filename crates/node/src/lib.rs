@@ -21,6 +21,7 @@ mod open_files;
 mod reload;
 mod server;
 mod signals;
+mod sink;
 mod trace;
 mod transport;
 

@@ -32,7 +32,6 @@ use crate::admin::sys_topics;
 use crate::base::clock;
 use crate::base::data_dir::DataDir;
 use crate::base::ticks;
-use crate::bridge;
 use crate::cluster::bridges::Bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::disk::{self, Disk};
@@ -63,6 +62,7 @@ use crate::cluster::provider_keys::{self, ProviderKeys};
 use crate::cluster::reachability::Reachability;
 use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::settings;
+use crate::cluster::sinks::Sinks;
 use crate::cluster::slow_subscribers;
 use crate::cluster::steps;
 use crate::cluster::upgrade::Upgrade;
@@ -78,6 +78,7 @@ use crate::metrics::{count, history};
 use crate::reload;
 use crate::trace::{Collector, Exporter};
 use crate::transport::TlsStore;
+use crate::{bridge, sink};
 
 /// The interval between readiness checks.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -314,13 +315,21 @@ impl Server {
             .spawn(settings::create_first_user(Arc::clone(broker)));
         self.tasks
             .spawn(settings::warn_without_rules(Arc::clone(broker)));
-        self.tasks.spawn(bridge::await_queues(Arc::clone(broker)));
+        self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
+        self.spawn_bridges_and_sinks();
+    }
+
+    fn spawn_bridges_and_sinks(&mut self) {
+        let broker = &self.broker;
+        let sinks = sink::await_queues(Arc::clone(broker));
+        self.tasks
+            .spawn(bridge::await_queues(Arc::clone(broker), sinks));
+        self.tasks.spawn(sink::run_all(Arc::clone(broker)));
         self.tasks.spawn(bridge::expire_removed(Arc::clone(broker)));
         for bridge in &broker.config.bridges {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));
         }
-        self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
     }
 
     fn spawn_outboxes(&mut self) {
@@ -433,6 +442,7 @@ fn broker(
         histories: Histories::default(),
         provider_keys: ProviderKeys::default(),
         bridges: Bridges::default(),
+        sinks: Sinks::default(),
         ages: MessageAges::default(),
         groups: Groups::default(),
         visibility: Arc::new(visibility),

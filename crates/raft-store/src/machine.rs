@@ -22,6 +22,7 @@
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
 //! | `publish`, `shared` | delivery and acknowledgements; the members of shared subscriptions |
 //! | `lending`, `legacy` | shared subscriptions as queues that lend their messages; their earlier assignment |
+//! | `internal_queues`, `sinks` | sessions that never connect; those of sinks |
 //! | `queues`, `segments` | paged queues; their cached segments |
 //! | `queue_limits`, `expiry` | the limits of all queues; freeing their expired messages |
 //! | `steps`, `fan_out` | the work budget, and work that takes several entries |
@@ -69,6 +70,7 @@ mod growth;
 mod handover;
 mod import;
 mod incarnations;
+mod internal_queues;
 mod legacy;
 mod lending;
 mod load;
@@ -89,6 +91,7 @@ mod segments;
 mod sessions;
 mod settings;
 mod shared;
+mod sinks;
 mod steps;
 mod storage;
 mod subscriptions;
@@ -117,6 +120,7 @@ pub use order::OutboxMarks;
 pub use presence::PresenceEvent;
 pub use queries::{DueSession, QueueExtent};
 pub use retained_store::{RetainedLookup, RetainedPage};
+pub use sinks::{SINK_PREFIX, SinkQueue};
 pub use steps::PendingWork;
 pub use tables::{ReadError, Tables, VisitRow};
 pub use tally::SessionTally;
@@ -409,6 +413,7 @@ impl Machine {
         Response::RetainedSet { version }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     fn apply_command(
         &mut self,
         index: u64,
@@ -468,7 +473,12 @@ impl Machine {
             Command::ExpireMessages { client_id, from } => {
                 self.expire_messages(&client_id, from, effects)
             }
-            Command::PurgeQueue { client_id, before } => self.purge(&client_id, before, effects),
+            Command::PurgeQueue {
+                client_id,
+                before,
+                epoch,
+            } => self.purge(&client_id, before, epoch, effects),
+            Command::DeclareSink(sink) => self.declare_sink(&sink, effects),
             Command::MoveShared(order) => self.move_shared(&order, effects),
             Command::SetWindow(set) => self.set_window(&set, effects),
             Command::Fence { client_id, epoch } => self.fence(client_id, epoch),

@@ -146,6 +146,7 @@ fn nonsense_of_messages(message: &Message) -> Vec<Command> {
     let share = TopicFilter::try_from("$share/g/#").unwrap();
     vec![
         Command::PublishWill(command::PublishWill {
+            stamp: Vec::new(),
             epoch,
             retained_version: Some(u64::MAX),
             targets: command::Targets {

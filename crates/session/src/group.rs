@@ -27,5 +27,5 @@ pub mod suspended;
 
 pub use borrower::{Borrower, BorrowerState};
 pub use lender::{Extent, Input, Lender, Loss, Output, Queues};
-pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status, grants};
+pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status, grant_of};
 pub use rows::{Death, Entry, Focus, GroupRow, Member, Phase, Policy, Row, RowError, Rows, Seat};

@@ -235,6 +235,24 @@ groups:
           summary: 'A message of a shared subscription keeps failing'
           description: 'Each member that receives it disconnects without acknowledging it.'
           runbook: docs/operations/alerts.md#holdfastjobfailing
+      - alert: HoldfastSinkDown
+        expr: 'max by (job, cluster, sink) (holdfast_sink_up{job="holdfast"}) == 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Sink {{ $labels.sink }} cannot write'
+          description: 'Its messages are queued until the queue is full.'
+          runbook: docs/operations/alerts.md#holdfastsinkdown
+      - alert: HoldfastSinkBacklog
+        expr: 'max by (job, cluster, sink) (holdfast_sink_queue_usage_ratio{job="holdfast"}) >= 0.5'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The queue of sink {{ $labels.sink }} is more than half full'
+          description: 'It loses messages once it is full.'
+          runbook: docs/operations/alerts.md#holdfastsinkbacklog
       - alert: HoldfastBridgeDown
         expr: 'max by (job, cluster, bridge, direction) (holdfast_bridge_up{job="holdfast"}) == 0'
         for: 1m

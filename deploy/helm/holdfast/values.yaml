@@ -37,6 +37,12 @@ config:
 # ACL rules. The first match applies. If there is at least one rule, the default is deny.
 acl: []
 #  - {who: "user:sensor-*", allow: [publish], topics: ["sensors/%u/#"]}
+# Sinks, with the keys of [[sink]] (docs/operations/sinks.md). Mount their files with extraVolumes.
+sinks: []
+#  - name: telemetry
+#    url: postgres://holdfast@db/iot
+#    password_file: /etc/holdfast/sinks/password
+#    topics: ["sensors/#"]
 
 # MQTT listeners. `port` is both the container port and the Service port.
 listeners:
@@ -179,4 +185,4 @@ extraVolumes: []
 extraVolumeMounts: []
 
 # Do not set. Identifies values that `helm upgrade --reuse-values` carried over from an older chart.
-valuesVersion: 3
+valuesVersion: 4

@@ -8,7 +8,7 @@ use testkit::{Cluster, wait_until};
 
 use super::shared::{IN_TIME, connect, expect_publishes, good_member, got_in_all, member, session};
 use crate::cli::commands::{ask, ask_json};
-use crate::harness::scene::{payloads, publish_all, publisher, sharded};
+use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const GROUP: &str = "$share/group/jobs";
@@ -94,4 +94,29 @@ async fn a_job_that_ends_every_worker_becomes_a_dead_letter() {
         group(&cluster).await["messages"] == 0
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_group_keeps_its_backlog_when_its_only_member_subscribes_again_at_qos_0() {
+    let name = "a_group_keeps_its_backlog_when_its_only_member_subscribes_again_at_qos_0";
+    let cluster = Cluster::start(name, options()).await;
+    let mut worker = member(
+        &cluster,
+        2,
+        &session(true, "worker", V5).receive_maximum(1),
+        "jobs",
+    )
+    .await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    let sent = payloads("n", 0..300);
+    publish_all(&mut source, Qos::AtLeastOnce, "jobs", &sent).await;
+    let first = worker.expect_publish().await;
+    worker.send_subscribe(GROUP, Qos::AtMostOnce).await;
+    worker.puback(first.id).await;
+    let mut received = vec![first.payload];
+    while received.len() < sent.len() {
+        let packet = worker.recv().await.unwrap();
+        received.extend(testkit::client::delivery(&packet).map(|it| it.payload));
+    }
+    assert_eq!(received, sent);
 }

@@ -280,7 +280,7 @@ async fn a_declared_group_queues_without_members_and_within_its_limit() {
             && cluster.reported(3, name, ("group", GROUP)).await == Some(0.0)
     })
     .await;
-    worker.stop();
+    drop(worker);
     wait_until("it has ended with its member", IN_TIME, async || {
         let name = "holdfast_shared_group_backlog_messages";
         cluster.reported(3, name, ("group", GROUP)).await.is_none()

@@ -6,8 +6,10 @@ pub(crate) const ADMIN: &str = "$admin";
 pub(crate) const SYS: &str = "$SYS";
 /// The first level of the client IDs of bridges.
 pub(crate) const BRIDGE: &str = "$bridge";
+/// The first level of the client IDs of sinks.
+const SINK: &str = "$sink";
 
-const ALL: [&str; 3] = [ADMIN, SYS, BRIDGE];
+const ALL: [&str; 4] = [ADMIN, SYS, BRIDGE, SINK];
 
 /// Returns whether a client ID is reserved.
 pub(crate) fn is_reserved(client_id: &str) -> bool {
@@ -17,7 +19,7 @@ pub(crate) fn is_reserved(client_id: &str) -> bool {
 
 /// Returns whether a filter of `GET /clients` skips the reserved client IDs, as every filter does
 /// unless its `client` pattern starts with one. Filters select the targets of bulk operations, and
-/// the queue of a declared group or a bridge looks like an abandoned session.
+/// the queue of a declared group, bridge or sink looks like an abandoned session.
 pub(crate) fn are_skipped_by(filter: &str) -> bool {
     // The last of repeated conditions applies.
     let pattern = filter

@@ -137,6 +137,15 @@ impl WillAuthor {
     }
 }
 
+/// Returns the user who has set a will, if that is known.
+pub(crate) fn user_of(will: &DueWill) -> Option<String> {
+    match &will.origin {
+        WillOrigin::Author(stored) => serde_json::from_slice::<WillAuthor>(stored).ok()?.user,
+        WillOrigin::Owner(owner) => owner.as_ref().map(|it| it.as_str().to_owned()),
+        WillOrigin::Unknown => None,
+    }
+}
+
 impl WillCheck<'_> {
     /// Authorizes a will that is due.
     ///

@@ -73,6 +73,8 @@ pub(super) async fn list(
     alerts.extend(risk_alerts(&nodes));
     let outages = super::bridges::outages(&nodes).into_iter();
     alerts.extend(outages.map(|(node, detail)| warning(AlertName::BridgeDown, node, detail)));
+    let sinks = super::sinks::alerts(&nodes).into_iter();
+    alerts.extend(sinks.map(|(name, node, detail)| warning(name, node, detail)));
     let stalled = super::groups::stalled(&nodes);
     alerts.extend(stalled.map(|(node, detail)| warning(AlertName::MemberStalled, node, detail)));
     let failing = super::groups::failing_jobs(&cluster.broker).into_iter();

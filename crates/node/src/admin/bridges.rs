@@ -12,7 +12,7 @@ use super::response::{Reply, ok};
 use crate::api::bridges::{Bridge, BridgeState, Bridges};
 
 /// A shorter interruption, such as a failover, raises no alert.
-const DOWN_AFTER_S: u64 = 5;
+pub(super) const DOWN_AFTER_S: u64 = 5;
 
 /// Handles `GET /bridges`.
 pub(super) async fn list(

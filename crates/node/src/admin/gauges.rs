@@ -12,9 +12,9 @@ use metrics::gauge;
 use raft_store::{Member, MemberTable, SessionTally, Shard, ShardId};
 
 use crate::base::ticks;
-use crate::cluster::bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::groups::backlog;
+use crate::cluster::{bridges, sinks};
 use crate::metrics::group_series::{self, GroupSample};
 use crate::metrics::{
     BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
@@ -64,6 +64,9 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .iter()
             .for_each(|shard| broker.ages.sample(shard));
         set_group_gauges(&broker);
+        sinks::report(&broker)
+            .iter()
+            .for_each(count::sinks::backlog);
         for bridge in bridges::report(&broker) {
             if let Some(backlog) = bridge.backlog {
                 gauge!(BRIDGE_BACKLOG_MESSAGES, "bridge" => bridge.name).set(real_u64(backlog));

@@ -72,7 +72,7 @@ pub(super) async fn publish(
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
     }
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    let outcome = forward(broker, &local, &message).await?;
+    let outcome = forward(broker, &local, message).await?;
     if outcome.refused && broker.reports_full_queues() {
         let detail = "a subscriber's queue is full and is configured to reject new messages; other \
                       subscribers may have received the message";
@@ -81,6 +81,15 @@ pub(super) async fn publish(
     ok(Published {
         matched: outcome.matched,
     })
+}
+
+/// Publishes a message of the broker itself. Returns whether every recipient has accepted it.
+pub(crate) async fn publish_own(broker: &Broker, message: Message) -> bool {
+    let Some(local) = broker.serving() else {
+        return false;
+    };
+    let outcome = forward(broker, &local, message).await;
+    outcome.is_ok_and(|it| !it.refused)
 }
 
 /// Validates a message against this node's configuration, and converts it.
@@ -173,12 +182,14 @@ fn correlation_data(base64: &str) -> Result<Bytes, Problem> {
 async fn forward(
     broker: &Broker,
     local: &Arc<LocalIncarnation>,
-    message: &Message,
+    mut message: Message,
 ) -> Result<Outcome, Problem> {
     // No client has this ID, so fences and takeovers do not affect the message.
     let name = format!("{PUBLISHER}/{:016x}", rand::random::<u64>());
     let publisher = ClientId::new(&name)
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
+    broker.stamp(&mut message, &publisher, || None);
+    let message = &message;
     let route = || local.routes.route(&publisher, message);
     // Routing advances the rotation of a shared subscription, so the result is reused.
     let mut routes = None;

@@ -22,7 +22,7 @@ use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::subscriptions::topic_name;
 use crate::admin::query::Cluster;
-use crate::api::messages::{self, Cleared, Retained, RetainedMessage, RetainedPage};
+use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
 use crate::cluster::broker::Broker;
 use crate::cluster::proposal::propose;
 
@@ -222,7 +222,7 @@ pub(super) async fn one(
         summary: describe(&cluster.broker, shard, &stored),
         payload: text.map(str::to_owned),
         payload_base64: text.is_none().then(|| STANDARD.encode(payload)),
-        properties: properties(&stored.message.properties),
+        properties: (&stored.message.properties).into(),
     })
 }
 
@@ -351,22 +351,6 @@ fn describe(broker: &Broker, shard: ShardId, stored: &StoredMessage) -> Retained
         expires_in_s: now.and_then(|now| remaining_expiry_s(stored.expires_at, now)),
         version: stored.retained_version,
         shard: shard.0,
-    }
-}
-
-fn properties(properties: &MessageProperties) -> messages::MessageProperties {
-    let text = |text: &codec::Utf8| text.as_str().to_owned();
-    let response_topic = properties.response_topic.as_ref();
-    let correlation_data = properties.correlation_data.as_ref();
-    let user_properties = properties.user_properties.iter();
-    messages::MessageProperties {
-        message_expiry_interval_s: properties.message_expiry_interval,
-        content_type: properties.content_type.as_ref().map(text),
-        response_topic: response_topic.map(|topic| topic.as_str().to_owned()),
-        correlation_data_base64: correlation_data.map(|data| STANDARD.encode(data)),
-        user_properties: user_properties
-            .map(|(name, value)| (text(name), text(value)))
-            .collect(),
     }
 }
 

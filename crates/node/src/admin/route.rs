@@ -15,7 +15,7 @@ use super::authorization::{Access, Gate, guard};
 use super::problem::{Problem, name_missing_quorum};
 use super::{
     AdminState, alerts, backup, bans, bridges, clients, cluster, comparison, config, dashboard,
-    events, groups, import, members, probes, publish, refusals, retained, rules, sessions,
+    events, groups, import, members, probes, publish, refusals, retained, rules, sessions, sinks,
     subscriptions, tail, top, topic_tree, trace, users,
 };
 use crate::api::users::Role;
@@ -123,6 +123,7 @@ fn read_routes() -> Vec<Route> {
         get("/api/v1/trace/{id}", trace::show),
         get("/api/v1/events", events::events),
         get("/api/v1/bridges", bridges::list),
+        get("/api/v1/sinks", sinks::list),
         get("/api/v1/alerts", alerts::list),
         administer(&Method::GET, "/api/v1/config", config::show),
     ]

@@ -266,7 +266,16 @@ pub(super) async fn purge_queue(
     let mut purged = 0_u64;
     while replica.with_machine(|it| it.has_purgeable(&client_id, before)) {
         let client_id = client_id.clone();
-        let response = propose(&local, shard, &Command::PurgeQueue { client_id, before }).await?;
+        let response = propose(
+            &local,
+            shard,
+            &Command::PurgeQueue {
+                client_id,
+                before,
+                epoch: None,
+            },
+        )
+        .await?;
         let Response::Published { matched, .. } = response else {
             return Err(Problem::unavailable(
                 "the session has ended or is being upgraded: retry",

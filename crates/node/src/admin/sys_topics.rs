@@ -257,8 +257,9 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
                 continue;
             }
         };
-        for ((name, text, message), response) in messages.into_iter().zip(responses.iter()) {
+        for ((name, text, mut message), response) in messages.into_iter().zip(responses.iter()) {
             if let Response::RetainedSet { version } = response {
+                broker.stamp(&mut message, &client_id, || None);
                 forward(broker, local, &client_id, &message, *version);
                 stored.push((name, text));
             }

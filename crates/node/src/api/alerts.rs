@@ -54,6 +54,8 @@ pub(crate) enum AlertName {
     ReplicasDiffer,
     SettingsDiffer,
     ShardWithoutLeader,
+    SinkBacklog,
+    SinkDown,
     /// A value from a later release.
     #[serde(untagged)]
     Unknown(String),
@@ -64,6 +66,8 @@ impl fmt::Display for AlertName {
         f.write_str(match self {
             Self::AcknowledgementsStalled => "acknowledgements_stalled",
             Self::BridgeDown => "bridge_down",
+            Self::SinkBacklog => "sink_backlog",
+            Self::SinkDown => "sink_down",
             Self::CertificateExpires => "certificate_expires",
             Self::CrlExpires => "crl_expires",
             Self::DeliveryStalled => "delivery_stalled",

@@ -1,5 +1,7 @@
 //! Publishing and retained messages: `/publish` and `/retained`.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /publish`, and a queued message of an imported session.
@@ -87,6 +89,24 @@ pub(crate) struct MessageProperties {
     pub(crate) response_topic: Option<String>,
     pub(crate) correlation_data_base64: Option<String>,
     pub(crate) user_properties: Vec<(String, String)>,
+}
+
+impl From<&codec::MessageProperties> for MessageProperties {
+    fn from(properties: &codec::MessageProperties) -> Self {
+        let text = |text: &codec::Utf8| text.as_str().to_owned();
+        let response_topic = properties.response_topic.as_ref();
+        let correlation_data = properties.correlation_data.as_ref();
+        let user_properties = properties.user_properties.iter();
+        Self {
+            message_expiry_interval_s: properties.message_expiry_interval,
+            content_type: properties.content_type.as_ref().map(text),
+            response_topic: response_topic.map(|topic| topic.as_str().to_owned()),
+            correlation_data_base64: correlation_data.map(|data| STANDARD.encode(data)),
+            user_properties: user_properties
+                .map(|(name, value)| (text(name), text(value)))
+                .collect(),
+        }
+    }
 }
 
 /// The response to `DELETE /retained` and `DELETE /retained/{topic}`.

@@ -74,6 +74,9 @@ pub(crate) struct Node {
     /// The bridges in the node's configuration. Absent in earlier releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bridges: Vec<super::bridges::Bridge>,
+    /// The sinks in the node's configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sinks: Vec<super::sinks::Sink>,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }

@@ -137,6 +137,14 @@ fn is_utf16(bytes: &[u8]) -> bool {
         || all(|unit| matches!(unit, [0, 1..=0xFF]))
 }
 
+/// Reads the first line of a file, such as one with a password.
+///
+/// # Errors
+/// As for [`read`].
+pub(crate) fn first_line(path: &Path) -> io::Result<String> {
+    Ok(read(path)?.lines().next().unwrap_or_default().to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -175,11 +175,9 @@ async fn dial_url(bridge: &BridgeConfig, url: &SecretUrl) -> Result<Box<dyn Stre
 }
 
 fn read_password(path: &Path) -> Result<Bytes, BridgeError> {
-    let text = text_file::read(path).map_err(|source| BridgeError::PasswordFile {
+    let line = text_file::first_line(path).map_err(|source| BridgeError::PasswordFile {
         path: path.to_owned(),
         source,
     })?;
-    Ok(Bytes::from(
-        text.lines().next().unwrap_or_default().to_owned(),
-    ))
+    Ok(Bytes::from(line))
 }

@@ -48,13 +48,13 @@ impl Prospect {
 
 /// The failed connections of one direction of a bridge.
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
     /// Returns the delay after an attempt that failed after `uptime`.
-    pub(super) fn next_delay(&mut self, uptime: Duration) -> Duration {
+    pub(crate) fn next_delay(&mut self, uptime: Duration) -> Duration {
         if uptime >= STABLE_AFTER {
             self.failures = 0;
         }

@@ -1,4 +1,4 @@
-//! A temporary subscription in this cluster, for the admin API. It connects as a bridge does, so it needs
+//! A temporary subscription in this cluster, for the admin API and for sinks. It connects as a bridge does, so it needs
 //! no credentials. It is an ordinary QoS 0 subscriber, so its stream must be read without delay.
 
 use std::sync::Arc;
@@ -23,21 +23,27 @@ pub(crate) fn subscribe(
     filter: TopicFilter,
 ) -> BoxFuture<'static, Option<BoxStream<'static, Publish>>> {
     async move {
-        let link = open(&broker, filter).await?;
-        Some(stream::unfold(link, next_message).boxed())
+        let client_id = format!("{}/tail/{:08x}", reserved::ADMIN, rand::random::<u32>());
+        subscribe_as(&broker, &client_id, &[filter]).await
     }
     .boxed()
 }
 
-async fn open(broker: &Arc<Broker>, filter: TopicFilter) -> Option<Link> {
-    let client_id = format!("{}/tail/{:08x}", reserved::ADMIN, rand::random::<u32>());
+/// Like [`subscribe`], with a reserved client ID and several filters.
+pub(crate) async fn subscribe_as(
+    broker: &Arc<Broker>,
+    client_id: &str,
+    filters: &[TopicFilter],
+) -> Option<BoxStream<'static, Publish>> {
+    let link = open(broker, client_id, filters).await?;
+    Some(stream::unfold(link, next_message).boxed())
+}
+
+async fn open(broker: &Arc<Broker>, client_id: &str, filters: &[TopicFilter]) -> Option<Link> {
     let connect = Connect {
         clean_start: true,
         keep_alive_s: 0,
-        ..Connect::new(
-            ProtocolVersion::V5,
-            Utf8::try_from(client_id.as_str()).ok()?,
-        )
+        ..Connect::new(ProtocolVersion::V5, Utf8::try_from(client_id).ok()?)
     };
     let stream = open_local(broker, reserved::ADMIN).ok()?;
     let mut link = Link::open(stream, connect, Role::Client).await.ok()?;
@@ -50,7 +56,13 @@ async fn open(broker: &Arc<Broker>, filter: TopicFilter) -> Option<Link> {
         packet_id: packet_ids().next()?,
         subscription_identifier: None,
         user_properties: Vec::new(),
-        subscriptions: vec![Subscription { filter, options }],
+        subscriptions: filters
+            .iter()
+            .map(|it| Subscription {
+                filter: it.clone(),
+                options,
+            })
+            .collect(),
     });
     let reasons = link.request(&subscribe).await.ok()?;
     reasons

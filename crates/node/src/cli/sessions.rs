@@ -34,8 +34,8 @@ enum SessionsCommand {
         /// The conditions are `client=PATTERN`, `user=PATTERN` (empty for anonymous clients),
         /// `node=ID`, `connected=true|false`, `queued=COUNT` (at least this many queued messages)
         /// and `offline=SECONDS` (disconnected for at least this long).
-        /// The sessions of declared groups and bridges match only if the `client` pattern starts
-        /// with `$admin` or `$bridge`.
+        /// The sessions of declared groups, bridges and sinks match only if the `client` pattern starts
+        /// with `$admin`, `$bridge` or `$sink`.
         #[arg(long, value_name = "CONDITIONS")]
         filter: Option<String>,
         /// Sort all matching clients by this value, largest first.

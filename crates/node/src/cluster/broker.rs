@@ -32,6 +32,7 @@ use crate::cluster::progress::Stalls;
 use crate::cluster::provider_keys::ProviderKeys;
 use crate::cluster::reachability::Reachability;
 use crate::cluster::responsiveness::Responsiveness;
+use crate::cluster::sinks::Sinks;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
 use crate::config::{AclRule, AuthConfig, Config, LimitsConfig, QueueOverflow, QueueStorage};
@@ -106,6 +107,8 @@ pub(crate) struct Broker {
     pub(crate) provider_keys: ProviderKeys,
     /// The status of the bridges on this node.
     pub(crate) bridges: Bridges,
+    /// The status of the sinks on this node.
+    pub(crate) sinks: Sinks,
     /// The state of an upgrade that is not finalized yet.
     pub(crate) upgrade: Upgrade,
     /// If set, the reason why this process must exit immediately and not be restarted unchanged.

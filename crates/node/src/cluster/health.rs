@@ -38,7 +38,7 @@ pub(crate) enum Check {
     Fsync,
     /// This node is neither too slow nor unsteady.
     Responsive,
-    /// The bridges queue their outgoing messages.
+    /// The bridges and sinks queue their messages.
     Bridges,
     /// No client has waited long for an acknowledgement.
     Progress,

@@ -28,7 +28,7 @@ pub(crate) enum PurgeError {
 }
 
 /// Ends the session of `view`, which discards its messages and takes over its connection. The queue
-/// of a group only loses its declaration.
+/// of a group only loses its declaration, and that of a sink is replaced by an empty one.
 ///
 /// # Errors
 /// The shard does not respond, or the session now has another owner.
@@ -39,7 +39,9 @@ pub(crate) async fn purge(
 ) -> Result<(), PurgeError> {
     let shard = broker.shard_of(&view.client_id);
     let Some(group) = group_of_queue(&view.client_id).filter(|_| local.routes.is_lending()) else {
-        return purge_in(broker, local, shard, view).await;
+        purge_in(broker, local, shard, view).await?;
+        super::sinks::queue::replace(broker, &view.client_id).await;
+        return Ok(());
     };
     propose(local, shard, &GroupCommand::Declare(group, None).into()).await?;
     Ok(())

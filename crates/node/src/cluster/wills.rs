@@ -15,13 +15,14 @@ use raft_store::{
 };
 use tokio::time::{sleep, timeout_at};
 
-use crate::access::will_author::WillDenied;
+use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::{overload, presence};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
+use crate::delivery::stamp;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
@@ -98,7 +99,8 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         if broker.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos) {
             losses.push((commands.len(), will, None));
         }
-        commands.push(publish_will(&local, will, routes, retained_version, now));
+        let publish = publish_will(broker, &local, will, routes, retained_version, now);
+        commands.push(publish);
     }
     match broker.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
@@ -223,11 +225,13 @@ fn discard_will(will: &DueWill) -> Command {
             shared: Vec::new(),
         },
         payload: None,
+        stamp: Vec::new(),
     })
 }
 
 /// Builds the command that consumes the will and sends it along these routes.
 fn publish_will(
+    broker: &Broker,
     local: &LocalIncarnation,
     will: &DueWill,
     routes: Routes,
@@ -244,6 +248,9 @@ fn publish_will(
             shared: shared_targets(local, routes.shared, qos),
         },
         payload: event.map(|event| presence::payload(&will.message.payload, event, now)),
+        stamp: broker.stamp_of(&will.message, &will.client_id, || {
+            will_author::user_of(will)
+        }),
     })
 }
 
@@ -316,7 +323,7 @@ impl Broker {
 
     /// Returns the message to retain, with its expiry capped by `limits.retained_expiry`.
     pub(crate) fn to_retain(&self, message: &Message) -> Message {
-        let mut stored = message.clone();
+        let mut stored = stamp::unstamped(message).unwrap_or_else(|| message.clone());
         let limits = self.limits();
         let mut rules = limits.retained_expiry.iter();
         if let Some(rule) = rules.find(|rule| covers(rule.filter.as_str(), message.topic.as_str()))

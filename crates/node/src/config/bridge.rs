@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos, TopicFilter};
 
-use super::error::{Problem, ValueError};
+use super::error::ValueError;
 use super::reader::{Reader, Section};
 use super::value::{Origin, Table};
 use crate::base::broker_url::BrokerUrl;
@@ -207,29 +207,20 @@ fn bridge(reader: &mut Reader, index: usize, origin: Origin, table: Table) -> Br
         cert,
         key,
     };
-    check(reader, index, origin, &bridge);
+    check(reader, index, &origin, &bridge);
     bridge
 }
 
-fn is_name(text: &str) -> bool {
+pub(super) fn is_name(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
 }
 
 /// Checks for missing keys and for conflicts between keys.
-fn check(reader: &mut Reader, index: usize, origin: Origin, bridge: &BridgeConfig) {
+fn check(reader: &mut Reader, index: usize, origin: &Origin, bridge: &BridgeConfig) {
     let key_of = |key: &str| format!("bridge.{index}.{key}");
     let mut require = |key: &str, is_set: bool, expected: &str| {
-        let key = key_of(key);
-        let has_problem = reader.problems.iter().any(|problem| problem.key() == key);
-        if !is_set && !has_problem {
-            reader.problems.push(Problem {
-                origin: origin.clone(),
-                key,
-                value: None,
-                message: format!("missing: expected {expected}"),
-            });
-        }
+        reader.require(key_of(key), origin, is_set, expected);
     };
     require(
         "name",
@@ -266,7 +257,7 @@ fn check(reader: &mut Reader, index: usize, origin: Origin, bridge: &BridgeConfi
     }
 }
 
-fn optional_string(section: &mut Section<'_>, key: &'static str) -> Option<String> {
+pub(super) fn optional_string(section: &mut Section<'_>, key: &'static str) -> Option<String> {
     section.parsed(key, (None, ""), "a string", |text| {
         Some((!text.is_empty()).then(|| text.to_owned()))
     })

@@ -112,6 +112,14 @@ const INVALID_FILES: &[&str] = &[
     "[otlp]\nsample = 10",
     "[auth]\nhttp = { url = \"127.0.0.1\" }",
     "[auth]\nfirst_user = \"alice\"",
+    // Sinks.
+    "[[sink]]\nname = \"a\"\ntopics = [\"#\"]",
+    "[[sink]]\nname = \"a\"\nurl = \"postgres://x:pw@x/a?sslmode=verify-ca\"\ntopics = [\"#\"]",
+    "[[sink]]\nname = \"a\"\nurl = \"postgres://x/a\"\ntopics = [\"$share/g/a\"]",
+    "[[sink]]\nname = \"a\"\nurl = \"postgres://x/a\"\ntopics = [\"#\"]\ntable = \"a; drop\"",
+    "[[sink]]\nname = \"a\"\nurl = \"postgres://x/a\"\ntopics = [\"#\"]\nbatch_max = 5",
+    "[[sink]]\nname = \"a\"\nurl = \"http://x\"\ntopics = [\"#\"]\ndead_letter_topic = \"dead\"",
+    "[[sink]]\nname = \"a\"\nurl = \"http://x\"\ntopics = [\"#\"]\nheader_files = [\"Authorization Bearer pw\"]",
     // Bridges.
     "[[bridge]]\nname = \"a\"\nurl = \"127.0.0.1\"\ntopics = [\"#\"]",
     "[[bridge]]\nname = \"a\"\nurl = \"mqtt://127.0.0.1\"",

@@ -128,6 +128,18 @@ impl Reader {
         });
     }
 
+    /// Reports a key as missing unless it `is_set`, or is already reported as invalid.
+    pub(super) fn require(&mut self, key: String, origin: &Origin, is_set: bool, expected: &str) {
+        if !is_set && self.problems.iter().all(|problem| problem.key() != key) {
+            self.problems.push(Problem {
+                origin: origin.clone(),
+                key,
+                value: None,
+                message: format!("missing: expected {expected}"),
+            });
+        }
+    }
+
     /// Returns the entry of a key that has already been read.
     pub(super) fn entry(&self, key: &str) -> Option<&Entry> {
         self.entries

@@ -8,7 +8,7 @@ use codec::{
     Ack, Packet, PacketId, PacketType, PublishHeader, Qos, ReasonCode, TopicFilter, TopicForm,
     encoded_publish_len,
 };
-use raft_store::{Command, RetainedRest, Shard, model::command};
+use raft_store::{Command, RetainedRest, SINK_PREFIX, Shard, model::command};
 use session::sender::{Acknowledgement, Bound, Event, Input, Live, Loss, Output, Transmission};
 use session::{Delivery, DropCause, Resend, StoredMessage, Subscription};
 use tokio::time::Instant;
@@ -20,6 +20,7 @@ use crate::connection::client::Client;
 use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
+use crate::delivery::stamp;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 use crate::trace;
@@ -308,7 +309,12 @@ impl Connection {
         stored: &StoredMessage,
         transmission: Transmission,
     ) -> bool {
-        let (message, version) = (&stored.message, self.client.version);
+        let unstamped = stamp::unstamped(&stored.message)
+            .filter(|_| !self.client.client_id.as_str().starts_with(SINK_PREFIX));
+        let (message, version) = (
+            unstamped.as_ref().unwrap_or(&stored.message),
+            self.client.version,
+        );
         // A message from the shard expires by the shard's time.
         let shard = || packet_id.and_then(|_| self.session_store.shard(&self.broker, &self.client));
         let waited_s =

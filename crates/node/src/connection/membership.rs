@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use codec::{Qos, TopicFilter};
 use raft_store::{GroupCommand, Machine, ShardId};
-use session::group::{Borrower, Grant, Group, Loan, MemberId, Outcome, Status, grants, suspended};
+use session::group::{Borrower, Loan, MemberId, Outcome, Status, grant_of, suspended};
 use session::sender::Acknowledgement;
 use session::{Body, Output, StoredMessage, Subscription};
 
@@ -42,66 +42,55 @@ pub(super) struct Membership {
     subscribes: Vec<(u64, Change)>,
 }
 
-fn grants_of(subscriptions: &BTreeMap<TopicFilter, Subscription>) -> BTreeMap<Group, Grant> {
-    grants(
-        subscriptions
-            .iter()
-            .map(|(filter, it)| (filter, it.options.qos)),
-    )
-}
-
 impl Connection {
     fn borrower(&mut self) -> Option<&mut Borrower> {
         self.membership.as_mut()?.borrower.as_mut()
     }
 
-    /// Reports the shared subscriptions, if any of these filters is one.
+    /// Reports the changes of those filters that are shared subscriptions.
     pub(super) fn review_membership_for<'a>(
         &mut self,
-        mut changed: impl Iterator<Item = &'a TopicFilter>,
+        changed: impl Iterator<Item = &'a TopicFilter>,
     ) {
-        if changed.any(suspended::names_group) {
-            self.review_membership();
-        }
-    }
-
-    fn review_membership(&mut self) {
-        if !self.local.routes.is_lending() {
+        let mut changed = changed.filter(|it| suspended::names_group(it)).peekable();
+        if changed.peek().is_none() || !self.local.routes.is_lending() {
             return;
         }
         let is_hosted = matches!(self.session_store, SessionStore::Hosted(_));
-        let all = self
-            .local
-            .registry
-            .subscriptions(self.client.holder.connection);
-        let own = all.into_iter().filter(|(filter, it)| {
-            suspended::names_group(filter) && (!is_hosted || it.options.qos == Qos::AtMostOnce)
-        });
-        let own = BTreeMap::from_iter(own.map(|(filter, it)| {
-            (
-                filter,
-                Subscription {
-                    options: it.options,
-                    identifier: it.identifier,
-                },
-            )
-        }));
-        let membership = self.membership.get_or_insert_default();
-        if membership.subscriptions != own {
-            membership.is_at_most_once = own.values().all(|it| it.options.qos == Qos::AtMostOnce);
-            membership.subscriptions = own;
-            membership
-                .borrower
-                .get_or_insert_with(|| Borrower::new(Status::Connected))
-                .on_grants_changed();
-            self.report_loans();
+        let (registry, connection) = (&self.local.registry, self.client.holder.connection);
+        let Membership {
+            borrower,
+            subscriptions,
+            is_at_most_once,
+            ..
+        } = &mut **self.membership.get_or_insert_default();
+        for filter in changed {
+            let own = registry
+                .subscription(connection, filter)
+                .filter(|it| !is_hosted || it.options.qos == Qos::AtMostOnce);
+            let before = match own.clone() {
+                Some(own) => subscriptions.insert(filter.detached(), own),
+                None => subscriptions.remove(filter),
+            };
+            if before != own
+                && let Some((group, grant)) =
+                    grant_of(filter, |it| Some(subscriptions.get(it)?.options.qos))
+            {
+                let borrower = borrower.get_or_insert_with(|| Borrower::new(Status::Connected));
+                borrower.set_grant(group, grant);
+            }
         }
+        *is_at_most_once = subscriptions
+            .values()
+            .all(|it| it.options.qos == Qos::AtMostOnce);
+        self.report_loans();
     }
 
     /// Ends a pass: reports what it has changed, and what the node has observed of the member.
     pub(super) fn settle_membership(&mut self) {
         if self.mailbox.member.must_review() {
-            self.review_membership();
+            let filters = self.local.registry.filters(self.client.holder.connection);
+            self.review_membership_for(filters.iter());
             self.mailbox.member.clear_review();
         }
         let Some(membership) = &mut self.membership else {
@@ -156,7 +145,6 @@ impl Connection {
         let free = self.free_for_loans();
         let Some(Membership {
             borrower: Some(borrower),
-            subscriptions,
             unconfirmed,
             ..
         }) = self.membership.as_deref_mut()
@@ -170,9 +158,7 @@ impl Connection {
         if unconfirmed.is_some() && !is_urgent {
             return;
         }
-        let Some(report) = borrower.report(free, || {
-            (self.client.client_id.clone(), grants_of(subscriptions))
-        }) else {
+        let Some(report) = borrower.report(free, &self.client.client_id) else {
             return;
         };
         let tag = self.tag();

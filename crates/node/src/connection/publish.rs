@@ -48,7 +48,7 @@ impl Connection {
             return Ok(());
         }
         let packet_id = publish.packet_id;
-        let message = publish.into_message(topic);
+        let mut message = publish.into_message(topic);
         if let (Qos::ExactlyOnce, Some(packet_id)) = (message.qos, packet_id)
             && !self.is_first(packet_id)?
         {
@@ -61,6 +61,15 @@ impl Connection {
             return Ok(());
         }
         trace::received(self.client.client_id.as_str(), packet_id, &message);
+        let user = || {
+            self.client
+                .principal
+                .user
+                .as_ref()
+                .map(|it| it.as_str().to_owned())
+        };
+        self.broker
+            .stamp(&mut message, &self.client.client_id, user);
         // Routing advances the rotation of a shared subscription, so the result is reused.
         let mut routes = None;
         let is_queued = || is_stored(routes.insert(self.route(&message)));

@@ -178,6 +178,28 @@ impl Registry {
             .collect()
     }
 
+    /// Returns one subscription of a connection. O(subscriptions) unless it is shared.
+    pub(crate) fn subscription(
+        &self,
+        connection: ConnectionId,
+        filter: &TopicFilter,
+    ) -> Option<Subscription> {
+        let live = self.live.read();
+        let found = match filter.is_shared() {
+            true => live.shared.get(&connection, filter)?,
+            false => {
+                live.router
+                    .subscriptions(&connection)
+                    .find(|(it, _)| *it == filter)?
+                    .1
+            }
+        };
+        Some(Subscription {
+            options: found.options,
+            identifier: found.identifier,
+        })
+    }
+
     /// Returns the mailboxes of all connections.
     pub(crate) fn mailboxes(&self) -> Vec<(ConnectionId, Arc<Mailbox>)> {
         let all = self.mailboxes.iter();

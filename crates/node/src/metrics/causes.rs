@@ -191,7 +191,7 @@ impl RejectCause {
             Self::Protocol => row("protocol", ReasonCode::ProtocolError, ""),
             Self::ProxyProtocol => row("proxy_protocol", ReasonCode::ProtocolError, ""),
             Self::ReservedClientId => Row {
-                text: "client IDs under $admin, $bridge and $SYS are reserved for the broker",
+                text: "client IDs under $admin, $bridge, $sink and $SYS are reserved for the broker",
                 ..Self::ClientId.row()
             },
             Self::Retain => row(
@@ -371,6 +371,8 @@ pub(crate) enum LossCause {
     Reserved,
     RetainedFull,
     SessionEnded,
+    /// The message has QoS 0, and the destination of a sink has not taken it in time.
+    SinkUnavailable,
     /// The subscriber gets a newer retained message on the topic instead.
     Superseded,
     /// The message exceeds the subscriber's Maximum Packet Size.
@@ -412,6 +414,7 @@ impl LossCause {
                 "the Payload Format Indicator specifies UTF-8, but the payload is not valid UTF-8",
             ),
             Self::PeerQueueFull => row("peer_queue_full", ReasonCode::Success, ""),
+            Self::SinkUnavailable => row("sink_unavailable", ReasonCode::Success, ""),
             Self::Purged => row("purged", ReasonCode::Success, ""),
             Self::QueueFull => row(
                 "queue_full",

@@ -35,6 +35,7 @@ pub(crate) mod groups;
 mod integrity;
 pub(crate) mod losses;
 mod otlp;
+pub(crate) mod sinks;
 pub(crate) mod stalls;
 
 pub(crate) use access::{

@@ -103,6 +103,18 @@ pub(crate) const SHARED_JOBS_FAILING: &str = "holdfast_shared_jobs_failing";
 pub(crate) const SHARED_DEAD_LETTERS_TOTAL: &str = "holdfast_shared_dead_letters_total";
 /// Members of shared subscriptions on this node that have stopped acknowledging.
 pub(crate) const SHARED_MEMBERS_STALLED: &str = "holdfast_shared_members_stalled";
+/// 1 if the sink runs on this node and its last request has succeeded, otherwise 0. Label `sink`.
+pub(crate) const SINK_UP: &str = "holdfast_sink_up";
+/// Messages in the queue of the sink. Label `sink`.
+pub(crate) const SINK_BACKLOG_MESSAGES: &str = "holdfast_sink_backlog_messages";
+/// Age of the oldest message in the queue of the sink. Label `sink`.
+pub(crate) const SINK_OLDEST_AGE_SECONDS: &str = "holdfast_sink_oldest_age_seconds";
+/// Share of its nearest limit that the queue of the sink uses, from 0 to 1. Label `sink`.
+pub(crate) const SINK_QUEUE_USAGE_RATIO: &str = "holdfast_sink_queue_usage_ratio";
+/// Messages that the destination of the sink has accepted. Label `sink`.
+pub(crate) const SINK_MESSAGES_TOTAL: &str = "holdfast_sink_messages_total";
+/// Messages that the sink has moved to its rejects table or dead-letter topic. Label `sink`.
+pub(crate) const SINK_REJECTED_TOTAL: &str = "holdfast_sink_rejected_total";
 /// Messages forwarded by a bridge. Labels `bridge`, `direction`.
 pub(crate) const BRIDGE_MESSAGES_TOTAL: &str = "holdfast_bridge_messages_total";
 /// Unix timestamp at which a listener's certificate expires. Label `listener`.

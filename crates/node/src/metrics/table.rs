@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 117] = [
+pub(crate) const TABLE: [Metric; 123] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -132,6 +132,30 @@ pub(crate) const TABLE: [Metric; 117] = [
     gauge(
         SHARED_MEMBERS_STALLED,
         "Members of shared subscriptions on this node that have acknowledged nothing for 10 s.",
+    ),
+    gauge(
+        SINK_UP,
+        "1 if the sink runs on this node and its last request has succeeded, otherwise 0. Each sink runs on one node at a time.",
+    ),
+    gauge(
+        SINK_BACKLOG_MESSAGES,
+        "Messages in the queue of the sink. All nodes report the same value.",
+    ),
+    gauge(
+        SINK_OLDEST_AGE_SECONDS,
+        "Age of the oldest message in the queue of the sink.",
+    ),
+    gauge(
+        SINK_QUEUE_USAGE_RATIO,
+        "Share of its nearest limit that the queue of the sink uses, from 0 to 1.",
+    ),
+    counter(
+        SINK_MESSAGES_TOTAL,
+        "Messages that the destination of the sink has accepted.",
+    ),
+    counter(
+        SINK_REJECTED_TOTAL,
+        "Messages that the sink has moved to its rejects table or dead-letter topic.",
     ),
     gauge(
         BRIDGE_UP,

@@ -14,6 +14,7 @@ use ureq::Agent;
 
 use super::environment::{Encoding, Environment};
 use super::span::{self, Span};
+use crate::base::retry_after::parse_retry_after;
 use crate::base::secret_url::SecretUrl;
 use crate::base::version::VERSION;
 
@@ -151,17 +152,6 @@ fn partial_success(encoding: Encoding, body: &[u8]) -> Option<ExportTracePartial
         rejected_spans: rejected.unwrap_or(0),
         error_message: message.unwrap_or_default().to_owned(),
     })
-}
-
-/// Parses `Retry-After`, which is a number of seconds or a date.
-fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
-    match text.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => httpdate::parse_http_date(text)
-            .ok()?
-            .duration_since(now)
-            .ok(),
-    }
 }
 
 #[cfg(test)]

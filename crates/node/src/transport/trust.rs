@@ -197,7 +197,7 @@ pub(crate) fn http_agent(
 pub(crate) fn advice(error: &(dyn Error + 'static)) -> &'static str {
     match certificate_error(error) {
         Some(CertificateError::UnknownIssuer) => {
-            " (the certificate is signed by an unknown CA: specify the CA with --ca-file, or with `ca` for a bridge)"
+            " (the certificate is signed by an unknown CA: specify the CA with --ca-file, or with `ca` for a bridge or sink)"
         }
         Some(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },

@@ -101,9 +101,7 @@ impl Machine {
         match command {
             GroupCommand::Start { shards } => self.start_lending(shards, effects),
             GroupCommand::Joined(joiner) => self.stop_awaiting(|it| *it == joiner, effects),
-            GroupCommand::Enroll(clients) => {
-                clients.iter().for_each(|it| self.on_grants_changed(it))
-            }
+            GroupCommand::Enroll(clients) => clients.iter().for_each(|it| self.enroll(it)),
             GroupCommand::Declare(group, Some(declaration)) => {
                 self.declare(&group, declaration, effects)
             }

@@ -18,7 +18,7 @@ impl SessionRecord {
         let logged = paging.and_then(|paging| paging.queue_limits);
         Some(logged.map_or(connected_with, |logged| {
             let mut limits = logged.of_session(connected_with, self.disk_limit(logged));
-            if is_group_queue(client_id) {
+            if is_group_queue(client_id) || self.is_sink_queue(client_id) {
                 limits.queue_messages_max = limits
                     .queue_messages_max
                     .min(connected_with.queue_messages_max);

@@ -12,6 +12,7 @@ use super::segments::Segments;
 use super::{Machine, SessionRecord};
 use crate::model::command::{Effect, OutboxTarget, Refusal, Response};
 use crate::model::feature::Feature;
+use crate::model::ids::Epoch;
 use crate::model::paging::{EndedQueue, FREED_BODY, PagedQueue, Paging};
 use crate::model::state::StateKey;
 
@@ -273,10 +274,14 @@ impl Machine {
         &mut self,
         client_id: &ClientId,
         before: u64,
+        epoch: Option<Epoch>,
         effects: &mut Vec<Effect>,
     ) -> Response {
         let may_purge = self.maintains_queues();
         let record = self.sessions.get_mut(client_id);
+        if epoch.is_some() && epoch != record.as_ref().map(|it| it.epoch) {
+            return Response::Refused(Refusal::StaleEpoch);
+        }
         let Some(record) = record.filter(|record| may_purge && !record.is_unpaged()) else {
             return Response::Refused(Refusal::Malformed);
         };

@@ -35,9 +35,8 @@ impl Machine {
         let client_id = &self.stored_client_id(client_id);
         let mut existed = Vec::with_capacity(filters.len());
         let mut unread = Vec::new();
-        let has_groups = filters
-            .iter()
-            .any(|(filter, _)| suspended::names_group(filter));
+        let named = filters.iter().map(|(filter, _)| filter);
+        let groups = Vec::from_iter(named.filter(|it| suspended::names_group(it)).cloned());
         for (filter, subscription) in filters {
             let filter = filter.detached();
             let qos = subscription.options.qos;
@@ -77,8 +76,8 @@ impl Machine {
             self.changes
                 .insert(StateKey::Subscription(client_id.clone(), filter));
         }
-        if has_groups {
-            self.on_grants_changed(client_id);
+        if !groups.is_empty() {
+            self.on_grants_changed(client_id, &groups);
         }
         if reads_retained {
             self.begin_retained_read(client_id, unread);
@@ -111,7 +110,7 @@ impl Machine {
             existed.push(removed.is_some());
         }
         if filters.iter().any(suspended::names_group) {
-            self.on_grants_changed(client_id);
+            self.on_grants_changed(client_id, filters);
         }
         Response::Unsubscribed { existed }
     }

@@ -23,6 +23,7 @@ mod recover;
 mod retained;
 mod settings;
 mod shared;
+mod sinks;
 mod storage;
 mod time;
 mod wills;

@@ -345,6 +345,7 @@ impl Machine {
             retained_version,
             targets,
             payload,
+            stamp,
         } = will;
         let now = self.time;
         let kept = self.wills.kept.get(&epoch);
@@ -358,6 +359,7 @@ impl Machine {
         if let Some(payload) = payload.filter(|_| kept.is_presence()) {
             presence::complete(&mut kept.will.message, payload);
         }
+        kept.will.message.properties.user_properties.extend(stamp);
         let KeptWill {
             client_id, will, ..
         } = kept;

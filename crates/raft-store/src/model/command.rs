@@ -22,7 +22,7 @@ pub use messages::{
 };
 pub use session::sender::Acknowledgement;
 pub use sessions::{
-    Connect, DeliverRetained, Disconnect, Ending, ImportSession, MoveShared, Presence,
+    Connect, DeclareSink, DeliverRetained, Disconnect, Ending, ImportSession, MoveShared, Presence,
     QueuedMessage, RetainedCopy, RetainedRest, SetWindow, Subscribe,
 };
 
@@ -162,7 +162,11 @@ pub enum Command {
         client_id: ClientId,
         /// The first position that is kept.
         before: u64,
+        /// If set, the session must have this epoch. Requires cluster version 8.
+        epoch: Option<Epoch>,
     },
+    /// Creates or changes the queue of a sink. Requires cluster version 8.
+    DeclareSink(Box<DeclareSink>),
     /// Changes the queues of shared subscriptions. Requires cluster version 8.
     Group(Box<GroupCommand>),
     /// Refuses further commands from older connections of a client whose session is hosted

@@ -37,6 +37,7 @@ mod message;
 mod outbox;
 mod paging;
 pub mod proto;
+mod queues;
 mod record;
 mod responses;
 mod retained;

@@ -49,6 +49,8 @@ pub enum Feature {
     BridgeMarkHashes,
     /// A leader may start the queues of shared subscriptions.
     GroupQueues,
+    /// `DeclareSink`, purges that name an epoch, and stamped messages.
+    Sinks,
 }
 
 impl Feature {
@@ -72,7 +74,11 @@ impl Feature {
             | Self::OvertakenConnects
             | Self::Bans
             | Self::BridgeRecords => 7,
-            Self::ExactLimits | Self::Lookahead | Self::BridgeMarkHashes | Self::GroupQueues => 8,
+            Self::ExactLimits
+            | Self::Lookahead
+            | Self::BridgeMarkHashes
+            | Self::GroupQueues
+            | Self::Sinks => 8,
         }
     }
 

@@ -562,6 +562,7 @@ impl Run {
             self.cluster.commit(
                 self.now,
                 &Command::PurgeQueue {
+                    epoch: None,
                     client_id: subscriber(),
                     before,
                 },

@@ -206,6 +206,7 @@ impl NaiveShard {
             | Command::ExpireMessages { .. }
             | Command::MoveShared(_)
             | Command::Group(_)
+            | Command::DeclareSink(_)
             | Command::PurgeQueue { .. }
             | Command::Compare => {}
             Command::Barrier => {

@@ -810,6 +810,7 @@ impl Sharing {
         let now = codec::Timestamp::MAX;
         for due in leader.due_wills(now, 2) {
             let publish = Command::PublishWill(command::PublishWill {
+                stamp: Vec::new(),
                 epoch: due.epoch,
                 retained_version: None,
                 targets: command::Targets {

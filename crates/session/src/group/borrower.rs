@@ -29,7 +29,7 @@ pub struct Borrower {
     state: BorrowerState,
     outcomes: Vec<(u64, Outcome)>,
     is_changed: bool,
-    has_new_grants: bool,
+    grants: BTreeMap<Group, Option<Grant>>,
 }
 
 impl From<BorrowerState> for Borrower {
@@ -38,24 +38,22 @@ impl From<BorrowerState> for Borrower {
             state,
             outcomes: Vec::new(),
             is_changed: false,
-            has_new_grants: false,
+            grants: BTreeMap::new(),
         }
     }
 }
 
 impl Borrower {
-    /// Creates the borrower of a session that has its first shared subscription.
+    /// Creates the borrower of a session that has its first shared subscription. Call [`Self::set_grant`] next.
     #[must_use]
     pub fn new(status: Status) -> Self {
-        let mut borrower = Self::from(BorrowerState {
+        Self::from(BorrowerState {
             generation: 0,
             seen: 0,
             limit: 0,
             status,
             loans: BTreeMap::new(),
-        });
-        borrower.on_grants_changed();
-        borrower
+        })
     }
 
     /// Returns what to store. It is complete after [`Self::report`].
@@ -133,9 +131,9 @@ impl Borrower {
         }
     }
 
-    /// Records a change of the shared subscriptions. Loans in transit may not fit the new ones.
-    pub fn on_grants_changed(&mut self) {
-        self.has_new_grants = true;
+    /// Records the change of a shared subscription. Loans in transit may not fit it.
+    pub fn set_grant(&mut self, group: Group, grant: Option<Grant>) {
+        self.grants.insert(group, grant);
         self.refuse_unseen();
     }
 
@@ -145,11 +143,7 @@ impl Borrower {
     }
 
     /// Returns the report that is due, if any. `free` is how many loans could be sent now.
-    pub fn report(
-        &mut self,
-        free: u16,
-        grants: impl FnOnce() -> (ClientId, BTreeMap<Group, Grant>),
-    ) -> Option<Report> {
+    pub fn report(&mut self, free: u16, client_id: &ClientId) -> Option<Report> {
         let state = &mut self.state;
         let free = if state.status.has_connection() {
             free
@@ -166,7 +160,8 @@ impl Borrower {
             seen: state.seen,
             limit,
             status: state.status,
-            grants: mem::take(&mut self.has_new_grants).then(grants),
+            grants: (!self.grants.is_empty())
+                .then(|| (client_id.clone(), mem::take(&mut self.grants))),
             outcomes: mem::take(&mut self.outcomes),
         })
     }

@@ -98,6 +98,14 @@ impl Entries {
             })
     }
 
+    /// Returns the owners of the ready entries, if no other member may take any.
+    pub(super) fn sole_takers(&self) -> Option<impl Iterator<Item = MemberId>> {
+        let next =
+            |(after, _): &(MemberId, u64)| self.owned.range((*after, u64::MAX)..).next().copied();
+        let owners = std::iter::successors(self.owned.first().copied(), next);
+        self.open.is_empty().then_some(owners.map(|(id, _)| id))
+    }
+
     /// Returns the oldest ready entry that a member may take. Adds those that it passes to `examined`.
     pub(super) fn first_for(
         &self,

@@ -113,6 +113,8 @@ pub struct Lender {
     pub(super) accounts: BTreeMap<MemberId, Account>,
     /// The groups that may have a job to lend, by [`GroupRow::due`].
     pub(super) due: BTreeMap<u64, Group>,
+    /// The members that have a free window and a parked seat.
+    pub(super) unparking: BTreeSet<MemberId>,
     /// The waiting entries that expire or are reviewed.
     pub(super) timers: BTreeSet<(Timestamp, Group, u64)>,
 }
@@ -150,6 +152,7 @@ impl Lender {
             let groups = Vec::from_iter(member.seats.keys().cloned());
             lender.accounts.insert(id, Account::new(member));
             groups.iter().for_each(|group| lender.index_seat(id, group));
+            lender.index_member(id);
         }
         for ((group, position), entry) in rows.entries {
             if !lender.groups.contains_key(&group) {

@@ -7,7 +7,7 @@ use codec::{Qos, Timestamp};
 
 use super::lender::{Lender, Loss, Output, Queues, Step};
 use super::protocol::{Group, MemberId, Outcome};
-use super::rows::{Death, Entry, Focus, Phase, Row};
+use super::rows::{Death, Entry, Focus, Phase, Row, Seat};
 
 /// The most ready entries for which a group takes more from its queue. Beyond it, a slow owner of keys, or
 /// the only member that may receive a topic, sets the pace.
@@ -54,7 +54,7 @@ impl Lender {
     ) -> u64 {
         let (step, mut spent) = (&mut Step { now, queues, out }, 0_u64);
         while spent < budget {
-            let mut examined = 0;
+            let (mut examined, has_unparked) = (0, self.unpark_one(step));
             if let Some((_, group, position)) =
                 self.timers.first().filter(|(at, ..)| *at <= now).cloned()
             {
@@ -64,7 +64,7 @@ impl Lender {
                 if self.serve(&group, &mut examined, step) {
                     self.wake(&group, step);
                 }
-            } else {
+            } else if !has_unparked {
                 break;
             }
             spent = spent.saturating_add(1 + examined / EXAMINED_PER_UNIT);
@@ -72,11 +72,11 @@ impl Lender {
         spent
     }
 
-    /// Makes a group due if it has a job, and a member with a free window.
+    /// Makes a group due if it has a job, and a member that may have a free window.
     pub(super) fn wake(&mut self, group: &Group, step: &mut Step<'_>) {
         if let Some(state) = self.groups.get(group)
             && state.row.due.is_none()
-            && state.roster.hungry().next().is_some()
+            && state.roster.candidates().next().is_some()
             && (state.entries.ready_len() > 0 || !step.queues.is_empty(group))
         {
             self.set_due(group, true, step);
@@ -103,14 +103,23 @@ impl Lender {
             .push(Output::Changed(Row::Group(Group::clone(group))));
     }
 
-    /// Lends one job of a group, or takes one from its queue. Returns whether it did either.
+    /// Lends one job of a group, parks a member, or takes a job from the queue. Returns whether it did any.
     fn serve(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
+        let Some((first, ready)) = self
+            .groups
+            .get(group)
+            .and_then(|it| Some((it.roster.candidates().next()?, it.entries.ready_len())))
+        else {
+            return false;
+        };
+        if !self.is_hungry(first) {
+            self.set_parked(first, group, true, step);
+            return true;
+        }
         if self.lend_one(group, examined, step) {
             return true;
         }
-        let has_room = self.groups.get(group).is_some_and(|it| {
-            it.entries.ready_len() < LOOKAHEAD && it.roster.hungry().next().is_some()
-        });
+        let has_room = ready < LOOKAHEAD;
         let Some((position, job)) = has_room.then(|| step.queues.pop(group)).flatten() else {
             return false;
         };
@@ -129,24 +138,33 @@ impl Lender {
         true
     }
 
-    /// Offers a ready job to the member with the fewest loans that may take one. Returns whether there is one.
+    /// Offers a ready job to the member with the fewest loans that may take one, or parks one that the search
+    /// meets. Returns whether it did either.
     fn lend_one(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
-        let state = self
-            .groups
-            .get(group)
-            .filter(|it| it.entries.ready_len() > 0);
-        let found = state.and_then(|state| {
-            state.roster.hungry().find_map(|member| {
-                *examined = examined.saturating_add(1);
-                Some((
-                    member,
-                    state.entries.first_for(member, &state.roster, examined)?,
-                ))
-            })
-        });
-        found
-            .map(|(member, position)| self.offer(group, position, member, step))
-            .is_some()
+        let Some(state) = self.groups.get(group) else {
+            return false;
+        };
+        let mut examine = |member: MemberId| {
+            *examined = examined.saturating_add(1);
+            if !state.roster.is_candidate(member) {
+                return None;
+            }
+            if !self.is_hungry(member) {
+                return Some((member, None));
+            }
+            let position = state.entries.first_for(member, &state.roster, examined)?;
+            Some((member, Some(position)))
+        };
+        let found = match state.entries.sole_takers() {
+            Some(mut owners) => owners.find_map(&mut examine),
+            None => state.roster.candidates().find_map(&mut examine),
+        };
+        match found {
+            Some((member, Some(position))) => self.offer(group, position, member, step),
+            Some((member, None)) => self.set_parked(member, group, true, step),
+            None => {}
+        }
+        found.is_some()
     }
 
     /// Lends a job to a member that may take it, unless it has expired or the member must drain first.
@@ -189,11 +207,13 @@ impl Lender {
         });
         step.out
             .push(Output::Changed(Row::Group(Group::clone(group))));
-        self.change_member(id, step, |member| {
-            (member.last, member.focus) = (number, focus);
-            if let Some(seat) = member.seats.get_mut(group) {
-                (seat.turn, seat.served) = (turn, number);
-            }
+        self.change_member(id, step, |it| (it.last, it.focus) = (number, focus));
+        self.change_seat(id, group, step, |seat| {
+            Some(Seat {
+                turn,
+                served: number,
+                ..seat?
+            })
         });
         self.change_entry(group, position, step, |it| {
             it.phase = Phase::Lent {

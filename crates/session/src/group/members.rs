@@ -1,7 +1,6 @@
 //! The members of the groups: their reports, and the indexes by which a group chooses among them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 
 use codec::ClientId;
 
@@ -15,17 +14,23 @@ pub(super) struct Account {
     pub(super) member: Member,
     /// The group and position of each, by number.
     pub(super) loans: BTreeMap<u64, (Group, u64)>,
+    /// The parked seats, by [`Seat::served`].
+    parked: BTreeSet<(u64, Group)>,
 }
 
 impl Account {
     pub(super) fn new(member: Member) -> Self {
+        let parked = member.seats.iter().filter(|(_, seat)| seat.is_parked);
         Self {
+            parked: parked
+                .map(|(group, seat)| (seat.served, Group::clone(group)))
+                .collect(),
             member,
             loans: BTreeMap::new(),
         }
     }
 
-    fn is_hungry(&self) -> bool {
+    pub(super) fn is_hungry(&self) -> bool {
         self.member.last < self.member.limit && self.member.focus == Focus::Free
     }
 }
@@ -36,7 +41,7 @@ struct Active {
     /// The hash of its client ID.
     hash: u64,
     is_stalled: bool,
-    /// If it may borrow now: its loans in this group, and its turn.
+    /// Unless it is parked: its loans in this group, and its turn.
     rank: Option<(usize, u64)>,
 }
 
@@ -45,8 +50,8 @@ struct Active {
 pub(super) struct Roster {
     all: BTreeSet<MemberId>,
     active: BTreeMap<MemberId, Active>,
-    /// The members that may borrow now, the next one first.
-    hungry: BTreeSet<((usize, u64), MemberId)>,
+    /// The active members that are not parked, the next one first. Their windows may be full.
+    candidates: BTreeSet<((usize, u64), MemberId)>,
 }
 
 /// The finalizer of SplitMix64. The owners of keys depend on it, so it must never change.
@@ -72,8 +77,12 @@ impl Roster {
         self.all.iter().copied()
     }
 
-    pub(super) fn hungry(&self) -> impl Iterator<Item = MemberId> {
-        self.hungry.iter().map(|(_, id)| *id)
+    pub(super) fn candidates(&self) -> impl Iterator<Item = MemberId> {
+        self.candidates.iter().map(|(_, id)| *id)
+    }
+
+    pub(super) fn is_candidate(&self, id: MemberId) -> bool {
+        self.active.get(&id).is_some_and(|it| it.rank.is_some())
     }
 
     /// Returns whether a member keeps the keys of its loans.
@@ -118,9 +127,9 @@ impl Roster {
             None => self.active.remove(&id),
         };
         if let Some(rank) = before.and_then(|it| it.rank) {
-            self.hungry.remove(&(rank, id));
+            self.candidates.remove(&(rank, id));
         }
-        self.hungry
+        self.candidates
             .extend(active.and_then(|it| Some((it.rank?, id))));
         before.map(|it| it.is_stalled) != active.map(|it| it.is_stalled)
     }
@@ -145,16 +154,31 @@ impl Lender {
                 .get(&id)
                 .map_or_else(|| hash(&account.member.client_id), |it| it.hash),
             is_stalled: account.member.status == Status::Stalled,
-            rank: account
-                .is_hungry()
-                .then(|| (state.entries.lent_to(id), seat.turn)),
+            rank: (!seat.is_parked).then(|| (state.entries.lent_to(id), seat.turn)),
         });
         if state.roster.set(id, seated.is_some(), active) {
             state.entries.reassign(id, &state.roster);
         }
     }
 
-    /// Changes a member's row, and updates its groups if that concerns them.
+    /// Returns whether a member may borrow now.
+    pub(super) fn is_hungry(&self, id: MemberId) -> bool {
+        self.accounts.get(&id).is_some_and(Account::is_hungry)
+    }
+
+    /// Brings `unparking` up to date with a member.
+    pub(super) fn index_member(&mut self, id: MemberId) {
+        match self
+            .accounts
+            .get(&id)
+            .is_some_and(|it| it.is_hungry() && !it.parked.is_empty())
+        {
+            true => self.unparking.insert(id),
+            false => self.unparking.remove(&id),
+        };
+    }
+
+    /// Changes a member's row, apart from its seats. Only a new status concerns its groups.
     pub(super) fn change_member(
         &mut self,
         id: MemberId,
@@ -164,24 +188,65 @@ impl Lender {
         let Some(account) = self.accounts.get_mut(&id) else {
             return;
         };
-        let before = (account.is_hungry(), account.member.status);
+        let before = account.member.status;
         change(&mut account.member);
         step.out.push(Output::Changed(Row::Member(id)));
-        if before != (account.is_hungry(), account.member.status) {
-            self.refresh_groups(id, step);
-        }
-    }
-
-    /// Updates and wakes a member's groups, first the one that it has borrowed from least recently.
-    fn refresh_groups(&mut self, id: MemberId, step: &mut Step<'_>) {
-        let seats = self.member(id).into_iter().flat_map(|it| &it.seats);
-        let mut groups =
-            Vec::from_iter(seats.map(|(group, seat)| (seat.served, Group::clone(group))));
-        groups.sort_unstable();
-        for (_, group) in groups {
+        let seats = (before != account.member.status).then_some(&account.member.seats);
+        for group in Vec::from_iter(seats.into_iter().flat_map(BTreeMap::keys).cloned()) {
             self.index_seat(id, &group);
             self.wake(&group, step);
         }
+        self.index_member(id);
+    }
+
+    /// Adds, changes or removes a seat.
+    pub(super) fn change_seat(
+        &mut self,
+        id: MemberId,
+        group: &Group,
+        step: &mut Step<'_>,
+        change: impl FnOnce(Option<Seat>) -> Option<Seat>,
+    ) {
+        let Some(Account { member, parked, .. }) = self.accounts.get_mut(&id) else {
+            return;
+        };
+        let before = member.seats.get(group).copied();
+        if let Some(seat) = before.filter(|it| it.is_parked) {
+            parked.remove(&(seat.served, Group::clone(group)));
+        }
+        if let Some(seat) = change(before) {
+            member.seats.insert(Group::clone(group), seat);
+            parked.extend(seat.is_parked.then(|| (seat.served, Group::clone(group))));
+        } else {
+            member.seats.remove(group);
+        }
+        step.out.push(Output::Changed(Row::Member(id)));
+        self.index_seat(id, group);
+        self.index_member(id);
+    }
+
+    pub(super) fn set_parked(
+        &mut self,
+        id: MemberId,
+        group: &Group,
+        is_parked: bool,
+        step: &mut Step<'_>,
+    ) {
+        self.change_seat(id, group, step, |seat| Some(Seat { is_parked, ..seat? }));
+    }
+
+    /// Offers one member with a free window to the group that it has borrowed from least recently. Returns
+    /// whether there is one.
+    pub(super) fn unpark_one(&mut self, step: &mut Step<'_>) -> bool {
+        let next = self.unparking.first().and_then(|id| {
+            let (_, group) = self.accounts.get(id)?.parked.first()?;
+            Some((*id, Group::clone(group)))
+        });
+        if let Some((id, group)) = &next {
+            self.set_parked(*id, group, false, step);
+            self.wake(group, step);
+        }
+        next.is_some()
     }
 
     pub(super) fn on_report(&mut self, id: MemberId, report: Report, step: &mut Step<'_>) {
@@ -208,8 +273,8 @@ impl Lender {
             .take_while(|_| is_new_generation);
         let unseen = Vec::from_iter(unseen.map(|(number, _)| (*number, Outcome::Unsent)));
         // Before the outcomes, so that a group that the member has left can end with its last loan.
-        if let Some((_, grants)) = report.grants {
-            self.set_grants(id, &grants, step);
+        for (group, grant) in report.grants.into_iter().flat_map(|(_, it)| it) {
+            self.set_grant(id, &group, grant, step);
         }
         self.change_member(id, step, |member| {
             (member.generation, member.limit, member.status) =
@@ -227,36 +292,38 @@ impl Lender {
         }
     }
 
-    fn set_grants(&mut self, id: MemberId, grants: &BTreeMap<Group, Grant>, step: &mut Step<'_>) {
-        let Some(account) = self.accounts.get_mut(&id) else {
-            return;
-        };
-        let mut left = mem::take(&mut account.member.seats);
-        for (group, &grant) in grants {
-            let seat = left.remove(group).unwrap_or(Seat {
+    fn set_grant(
+        &mut self,
+        id: MemberId,
+        group: &Group,
+        grant: Option<Grant>,
+        step: &mut Step<'_>,
+    ) {
+        if grant.is_some() {
+            self.start(group, step);
+        }
+        self.change_seat(id, group, step, |seat| {
+            let grant = grant?;
+            let new = Seat {
                 grant,
                 turn: 0,
                 served: 0,
-            });
-            account
-                .member
-                .seats
-                .insert(Group::clone(group), Seat { grant, ..seat });
-        }
-        for group in grants.keys() {
-            self.start(group, step);
-        }
-        self.refresh_groups(id, step);
-        for group in left.into_keys() {
-            self.index_seat(id, &group);
-            self.wake(&group, step);
-            self.end_if_unused(&group, step);
-        }
+                is_parked: false,
+            };
+            Some(seat.map_or(new, |seat| Seat { grant, ..seat }))
+        });
+        self.wake(group, step);
+        self.end_if_unused(group, step);
     }
 
     /// Removes a member, and fails its loans.
     pub(super) fn end_member(&mut self, id: MemberId, step: &mut Step<'_>) {
-        self.set_grants(id, &BTreeMap::new(), step);
+        while let Some(group) = self
+            .member(id)
+            .and_then(|it| it.seats.keys().next().cloned())
+        {
+            self.set_grant(id, &group, None, step);
+        }
         while let Some(&number) = self.accounts.get(&id).and_then(|it| it.loans.keys().next()) {
             self.settle(id, number, Outcome::Failed, step);
         }
@@ -277,11 +344,8 @@ impl Lender {
         self.change_member(id, step, |member| member.focus = Focus::Free);
         if let Focus::Draining(group) = focus
             && let Some(state) = self.groups.get(&group)
-            && state
-                .roster
-                .active
-                .get(&id)
-                .is_some_and(|it| it.rank.is_some())
+            && state.roster.active.contains_key(&id)
+            && self.is_hungry(id)
             && let Some(position) = state.entries.first_for(id, &state.roster, &mut 0)
         {
             self.offer(&group, position, id, step);

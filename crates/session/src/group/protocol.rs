@@ -76,29 +76,21 @@ impl Loan {
     }
 }
 
-/// Returns the grants among the subscriptions of a session, each given with its QoS.
-pub fn grants<'a>(
-    subscriptions: impl Iterator<Item = (&'a TopicFilter, Qos)>,
-) -> BTreeMap<Group, Grant> {
-    let mut grants = BTreeMap::new();
-    for (filter, qos) in subscriptions {
-        // While the state of a subscription changes, the session has both forms.
-        if filter.is_shared() {
-            grants.insert(
-                Arc::new(filter.detached()),
-                Grant {
-                    qos,
-                    is_suspended: false,
-                },
-            );
-        } else if let Some(original) = suspended::original(filter) {
-            grants.entry(Arc::new(original)).or_insert(Grant {
-                qos,
-                is_suspended: true,
-            });
-        }
-    }
-    grants
+/// Returns the group that a filter names, suspended or not, and the grant for it. `granted` returns the QoS
+/// of a session's subscription.
+pub fn grant_of(
+    filter: &TopicFilter,
+    granted: impl Fn(&TopicFilter) -> Option<Qos>,
+) -> Option<(Group, Option<Grant>)> {
+    let group = match filter.is_shared() {
+        true => filter.detached(),
+        false => suspended::original(filter)?,
+    };
+    // While the state of a subscription changes, the session has both forms.
+    let active = granted(&group).map(|qos| (qos, false));
+    let found = active.or_else(|| Some((granted(&suspended::suspend(&group)?)?, true)));
+    let grant = found.map(|(qos, is_suspended)| Grant { qos, is_suspended });
+    Some((Arc::new(group), grant))
 }
 
 /// A member's subscription, as far as lending depends on it.
@@ -106,7 +98,8 @@ pub fn grants<'a>(
 pub struct Grant {
     /// The granted QoS.
     pub qos: Qos,
-    /// Whether the ACL rules deny it for now. It gets no loans, but keeps its group alive.
+    /// Whether it gets no loans, but keeps its group alive: the ACL rules deny it for now, or another
+    /// borrower serves it.
     pub is_suspended: bool,
 }
 
@@ -156,8 +149,9 @@ pub struct Report {
     pub limit: u64,
     /// The member's status.
     pub status: Status,
-    /// The client ID and all shared subscriptions, if those have changed. The first report has them.
-    pub grants: Option<(ClientId, BTreeMap<Group, Grant>)>,
+    /// The client ID and the shared subscriptions that have changed, if any; `None` for one that has ended.
+    /// The first report has some.
+    pub grants: Option<(ClientId, BTreeMap<Group, Option<Grant>>)>,
     /// The loans that have ended, by number.
     pub outcomes: Vec<(u64, Outcome)>,
 }

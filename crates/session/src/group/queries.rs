@@ -49,13 +49,13 @@ impl Lender {
     pub fn has_capacity(&self, group: &Group) -> bool {
         self.groups
             .get(group)
-            .is_some_and(|it| it.roster.hungry().next().is_some())
+            .is_some_and(|it| it.roster.candidates().any(|id| self.is_hungry(id)))
     }
 
     /// Returns when [`Self::lend`] has work next; at or before `now` if it has some left.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let due = (!self.due.is_empty()).then_some(Timestamp::ZERO);
+        let due = (!self.due.is_empty() || !self.unparking.is_empty()).then_some(Timestamp::ZERO);
         due.or_else(|| self.timers.first().map(|(at, ..)| *at))
     }
 

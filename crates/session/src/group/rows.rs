@@ -84,6 +84,9 @@ pub struct Seat {
     pub turn: u64,
     /// The number of that loan, by which the groups of a member rotate.
     pub served: u64,
+    /// Whether the group has found the member without a free window, and skips it until it has one. So the
+    /// window of a member can fill and empty without a visit to each of its groups.
+    pub is_parked: bool,
 }
 
 /// A job that has failed repeatedly is lent alone, so that the next failure is its own.

@@ -256,3 +256,19 @@ fn a_returned_job_expires_without_a_member() {
     assert_eq!(world.fates[&1], Fate::Dropped(Loss::Expired));
     assert_eq!(world.lender.next_deadline(), None);
 }
+
+#[test]
+fn the_work_for_a_job_or_a_subscription_does_not_grow_with_the_groups_of_its_member() {
+    const GROUPS: usize = 500;
+    let mut world = World::new(1);
+    world.checks_rows = false;
+    for which in 0..GROUPS {
+        world.subscribe(0, which, Qos::AtLeastOnce, false);
+        world.carry_all();
+        world.publish(which, Spec::default());
+        world.publish(which, Spec::default());
+    }
+    world.drain();
+    assert_eq!(world.unfinished(), 0);
+    assert!(world.outputs < 100 * GROUPS, "{}", world.outputs);
+}

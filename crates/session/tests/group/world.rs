@@ -83,6 +83,8 @@ pub(crate) struct World {
     pub(crate) checks_order: bool,
     /// Whether each step compares the lender with its rows, which takes long with many entries.
     pub(crate) checks_rows: bool,
+    /// The number of outputs so far, which measures the work of the lender.
+    pub(crate) outputs: usize,
     now: Timestamp,
     store: Store,
     /// Written only as the outputs demand.
@@ -115,6 +117,7 @@ impl World {
             fates: BTreeMap::new(),
             checks_order: true,
             checks_rows: true,
+            outputs: 0,
             now: Timestamp::ZERO,
             store: Store::default(),
             rows: Rows::default(),
@@ -191,6 +194,7 @@ impl World {
 
     /// Executes outputs. A job that is released without a loss has the fate `otherwise`.
     fn execute(&mut self, outputs: Vec<Output>, otherwise: Fate) {
+        self.outputs += outputs.len();
         let mut outputs = outputs.into_iter().peekable();
         while let Some(output) = outputs.next() {
             match output {
@@ -270,15 +274,10 @@ impl World {
         let free = worker
             .window
             .saturating_sub(worker.in_flight.len().try_into().unwrap());
-        let grants = || {
-            (
-                ClientId::new(&format!("worker-{number}")).unwrap(),
-                worker.grants.clone(),
-            )
-        };
+        let client_id = ClientId::new(&format!("worker-{number}")).unwrap();
         worker
             .reports
-            .extend(borrower.report(free, grants).map(|it| (*id, Some(it))));
+            .extend(borrower.report(free, &client_id).map(|it| (*id, Some(it))));
         assert_eq!(Borrower::from(borrower.state().clone()), *borrower);
     }
 
@@ -298,12 +297,14 @@ impl World {
                 Borrower::new(Status::Connected),
             )
         });
-        self.change(number, Borrower::on_grants_changed);
+        self.change(number, |it| {
+            it.set_grant(group(which), Some(Grant { qos, is_suspended }))
+        });
     }
 
     pub(crate) fn unsubscribe(&mut self, number: usize, which: usize) {
         self.workers[number].grants.remove(&group(which));
-        self.change(number, Borrower::on_grants_changed);
+        self.change(number, |it| it.set_grant(group(which), None));
     }
 
     pub(crate) fn set_window(&mut self, number: usize, window: u16) {
@@ -475,7 +476,7 @@ impl World {
         }
     }
 
-    /// Checks that no idle worker may take a job without a key.
+    /// Checks that no idle worker may take a job without a key, or leaves one in a queue.
     fn check_idle(&self) {
         for (number, worker) in self.workers.iter().enumerate() {
             let is_idle = self.status(number) == Some(Status::Connected)
@@ -484,6 +485,9 @@ impl World {
             let Some((id, _)) = worker.session.as_ref().filter(|_| is_idle) else {
                 continue;
             };
+            for (group, _) in worker.grants.iter().filter(|(_, it)| !it.is_suspended) {
+                assert!(self.store.is_empty(group) || self.lender.extent(group).waiting >= 1_024);
+            }
             for ((group, job), entry) in &self.rows.entries {
                 let may_take = worker.grants.get(group).is_some_and(|it| !it.is_suspended)
                     && entry.phase == Phase::Ready

@@ -60,6 +60,8 @@ networkPolicy:
 metrics:
   serviceMonitor: {enabled: true, labels: {release: prometheus}}
   prometheusRule: {enabled: true, labels: {release: prometheus}}
+sinks:
+  - {name: telemetry, url: "postgres://holdfast@db/iot", topics: ["sensors/#"], queue_max_messages: 5000000}
 extraVolumes:
   - name: tls
     secret: {secretName: factory-holdfast-tls}

@@ -26,3 +26,5 @@
       limits: {memory: 512Mi}
     podAnnotations: {}
     podLabels: {}
+- valuesVersion: 4
+  sinks: []

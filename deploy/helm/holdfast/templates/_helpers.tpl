@@ -96,6 +96,12 @@ bind = "0.0.0.0:{{ int .port }}"
 {{ $key }} = {{ include "holdfast.tomlValue" $value }}
 {{- end }}
 {{ end }}
+{{- range .Values.sinks }}
+[[sink]]
+{{- range $key, $value := . }}
+{{ $key }} = {{ include "holdfast.tomlValue" $value }}
+{{- end }}
+{{ end }}
 {{- range .Values.acl }}
 [[acl]]
 {{- range $key, $value := . }}

@@ -181,6 +181,7 @@ impl<'a> Commands<'a> {
     fn rarer_command(&mut self, kind: u8) -> Command {
         match kind {
             13 => Command::PublishWill(command::PublishWill {
+                stamp: Vec::new(),
                 epoch: self.epoch(),
                 retained_version: self.option(Self::number),
                 targets: self.targets(),

@@ -19,7 +19,7 @@ use crate::base::version;
 use crate::cluster::broker::Broker;
 use crate::cluster::drain::Stage;
 use crate::cluster::health::CheckReport;
-use crate::cluster::{bridges, statistics};
+use crate::cluster::{bridges, sinks, statistics};
 use crate::config::Config;
 use crate::metrics;
 use crate::metrics::count::losses;
@@ -72,6 +72,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         group_members: broker.groups.local_members(),
         stalled_subscribers: broker.stalls.subscribers(),
         bridges: bridges::report(broker),
+        sinks: sinks::report(broker),
         other: UnknownFields::new(),
     }
 }

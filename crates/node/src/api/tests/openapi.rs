@@ -43,6 +43,7 @@ fn response_type(operation: &str) -> Option<Shape> {
         "version" => shape::<probes::BuildInfo>(),
         "getMe" => shape::<users::Caller>(),
         "getAlerts" => shape::<alerts::Alerts>(),
+        "listSinks" => shape::<crate::api::sinks::Sinks>(),
         "listBridges" => shape::<bridges::Bridges>(),
         "getTop" => shape::<activity::Top>(),
         "listRefusals" => shape::<activity::Refusals>(),

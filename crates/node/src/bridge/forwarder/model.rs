@@ -95,7 +95,7 @@ impl World {
             let topic = message.topic.filter(|_| message.retain);
             self.stored.extend(topic.map(|it| (it, packet_id)));
         }
-        let ack = refusal.map_or(Ack::success(packet_id), |code| Ack::new(packet_id, code));
+        let ack = Ack::new(packet_id, refusal.unwrap_or(ReasonCode::Success));
         if message.qos != Qos::ExactlyOnce {
             return Packet::Puback(ack);
         }

@@ -52,7 +52,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
             continue;
         };
         let mut commands = returns(&broker, &local, replica, &mut graces);
-        commands.extend(burials(&local, replica));
+        commands.extend(burials(&broker, &local, replica));
         if replica
             .with_machine(Machine::lending_deadline)
             .is_some_and(|at| at <= replica.leader_time())
@@ -114,14 +114,15 @@ fn is_burial(command: &Command) -> bool {
     matches!(command, Command::Group(it) if matches!(**it, GroupCommand::Bury { .. }))
 }
 
-fn burials(local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {
+fn burials(broker: &Broker, local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {
     let (mut commands, mut bytes) = (Vec::new(), 0_usize);
     for dead in replica.with_machine(|it| it.dead_jobs(LETTERS_MAX)) {
         let Some((stored, publisher)) = replica.message(dead.body).zip(group_queue_id(&dead.group))
         else {
             continue;
         };
-        let message = dead_letter(&stored.message, &dead);
+        let mut message = dead_letter(&stored.message, &dead);
+        broker.stamp(&mut message, &publisher, || None);
         let routes = local.routes.route(&publisher, &message);
         let targets = Targets {
             shards: routes.shards,

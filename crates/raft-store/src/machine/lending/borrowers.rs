@@ -1,11 +1,10 @@
 //! PURE. The borrowers of hosted sessions. An accepted loan is an ordinary delivery in flight, so it is
 //! resumed like any other (G2, G3).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codec::{ClientId, Qos};
-use session::group::{Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grants};
+use codec::{ClientId, Qos, TopicFilter};
+use session::group::{Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grant_of};
 use session::{Output, Session};
 
 use crate::machine::bodies::Referrers;
@@ -24,12 +23,21 @@ pub(super) struct Hosted {
     pub(super) is_touched: bool,
 }
 
-/// Returns the subscriptions for which a session borrows. Its connection does so for those at QoS 0.
-fn grants_of(session: &Session) -> BTreeMap<Group, Grant> {
-    let all = session
-        .subscriptions()
-        .map(|(filter, it)| (filter, it.options.qos));
-    grants(all.filter(|(_, qos)| *qos != Qos::AtMostOnce))
+/// Returns the grants of a session for those of the filters that name a group. Its connection borrows for a
+/// subscription at QoS 0, which the session only keeps alive.
+fn grants_of<'a>(
+    session: &Session,
+    filters: impl Iterator<Item = &'a TopicFilter>,
+) -> Vec<(Group, Option<Grant>)> {
+    let own = |it: Grant| Grant {
+        is_suspended: it.is_suspended || it.qos == Qos::AtMostOnce,
+        ..it
+    };
+    let grants = filters
+        .filter_map(|filter| grant_of(filter, |it| Some(session.subscription(it)?.options.qos)));
+    grants
+        .map(|(group, grant)| (group, grant.map(own)))
+        .collect()
 }
 
 impl SessionRecord {
@@ -50,17 +58,40 @@ impl Machine {
         Some(&mut hosted.borrower)
     }
 
-    /// Records a change of a session's shared subscriptions, and creates its borrower if it needs one.
-    pub(in crate::machine) fn on_grants_changed(&mut self, client_id: &ClientId) {
-        if let Some(borrower) = self.touch(client_id) {
-            return borrower.on_grants_changed();
+    /// Records a change of a session's subscriptions with these filters.
+    pub(in crate::machine) fn on_grants_changed(
+        &mut self,
+        client_id: &ClientId,
+        filters: &[TopicFilter],
+    ) {
+        if !self.lending.borrowers.contains_key(client_id) {
+            return self.enroll(client_id);
         }
-        let record = self
-            .sessions
-            .get(client_id)
-            .filter(|_| self.is_lending() && !is_group_queue(client_id));
-        let has_grants = |it: &Session| !grants_of(it).is_empty();
-        let Some(record) = record.filter(|it| it.session.as_deref().is_some_and(has_grants)) else {
+        let grants = self
+            .session(client_id)
+            .map(|it| grants_of(it, filters.iter()));
+        self.set_grants(client_id, grants.unwrap_or_default());
+    }
+
+    fn set_grants(&mut self, client_id: &ClientId, grants: Vec<(Group, Option<Grant>)>) {
+        if let Some(borrower) = self.touch(client_id) {
+            for (group, grant) in grants {
+                borrower.set_grant(group, grant);
+            }
+        }
+    }
+
+    /// Creates the borrower of a session, if it needs one.
+    pub(super) fn enroll(&mut self, client_id: &ClientId) {
+        let may_enroll = self.is_lending()
+            && !is_group_queue(client_id)
+            && !self.lending.borrowers.contains_key(client_id);
+        let Some(record) = self.sessions.get(client_id).filter(|_| may_enroll) else {
+            return;
+        };
+        let session = record.session.as_deref();
+        let grants = session.map(|it| grants_of(it, it.subscriptions().map(|(filter, _)| filter)));
+        let Some(grants) = grants.filter(|it| !it.is_empty()) else {
             return;
         };
         let hosted = Hosted {
@@ -75,7 +106,7 @@ impl Machine {
         self.lending
             .borrowers
             .insert(self.stored_client_id(client_id), hosted);
-        self.touch(client_id);
+        self.set_grants(client_id, grants);
     }
 
     /// Records that a session has gained or lost its connection.
@@ -83,7 +114,7 @@ impl Machine {
         match self.touch(client_id) {
             Some(borrower) => borrower.set_status(status),
             // It may have been a member since before the start.
-            None => self.on_grants_changed(client_id),
+            None => self.enroll(client_id),
         }
     }
 
@@ -116,7 +147,7 @@ impl Machine {
             .changed
             .insert(LendingKey::Borrower(client_id.clone()));
         borrower.set_status(Status::Ended);
-        if let Some(report) = borrower.report(0, || (client_id.clone(), BTreeMap::new())) {
+        if let Some(report) = borrower.report(0, client_id) {
             self.pass_report(id, report, effects);
         }
     }
@@ -197,15 +228,9 @@ impl Machine {
                 continue;
             };
             hosted.is_touched = false;
-            let grants = || {
-                (
-                    client_id.clone(),
-                    record.session.as_deref().map(grants_of).unwrap_or_default(),
-                )
-            };
             let (id, report) = (
                 hosted.id,
-                hosted.borrower.report(record.free_for_loans(), grants),
+                hosted.borrower.report(record.free_for_loans(), &client_id),
             );
             self.lending.changed.insert(LendingKey::Borrower(client_id));
             if let Some(report) = report {

@@ -4,21 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use codec::{ClientId, Qos, SubscriptionIdentifier, SubscriptionOptions, TopicFilter};
+use codec::{ClientId, SubscriptionIdentifier};
 use session::group::{Group, Input, Job, Loss, Policy, Queues};
-use session::{Body, Delivery, QueueOverflow, SessionLimits, Subscription};
+use session::{Body, Delivery, QueueOverflow};
 
 use crate::machine::groups::group_of_queue;
 use crate::machine::publish::Offered;
-use crate::machine::routes::Change;
 use crate::machine::segments::Segments;
 use crate::machine::shared::SharedReach;
 use crate::machine::{Machine, SessionRecord, group_queue_id, is_group_queue};
 use crate::model::command::Effect;
-use crate::model::ids::Epoch;
 use crate::model::lending::Declaration;
 use crate::model::paging::EndedQueue;
-use crate::model::state::{StateKey, Widening};
+use crate::model::state::StateKey;
 
 /// The session that queues for a group.
 #[derive(Debug)]
@@ -91,21 +89,9 @@ impl Machine {
             return;
         };
         if !self.sessions.contains_key(&client_id) {
-            let record = SessionRecord {
-                epoch: Epoch(0),
-                holder: None,
-                formers: Vec::new(),
-                newest_transient_former: None,
-                owner: None,
-                session: Some(Box::default()),
-                queue: None,
-                widening: Widening::default(),
-                unsaved_from: u64::MAX,
-                is_restored: false,
-                is_changed: false,
-            };
-            self.sessions.insert(client_id.clone(), Box::new(record));
-            self.set_own_limits(&client_id, u32::MAX, u64::MAX);
+            self.sessions
+                .insert(client_id.clone(), Box::new(SessionRecord::of_queue()));
+            self.set_own_limits(&client_id, (u32::MAX, u64::MAX), u32::MAX);
         }
         let queue = GroupQueue {
             client_id,
@@ -134,32 +120,6 @@ impl Machine {
         }
     }
 
-    fn set_own_limits(
-        &mut self,
-        client_id: &ClientId,
-        queue_messages_max: u32,
-        queue_bytes_max: u64,
-    ) {
-        let connect = session::Input::Connect {
-            receive_maximum: 1,
-            session_expiry_interval_s: u32::MAX,
-            limits: SessionLimits {
-                queue_messages_max,
-                queue_bytes_max,
-                ..SessionLimits::default()
-            },
-        };
-        // Without its backlog, the session puts nothing in flight.
-        self.apply_to_session(client_id, connect);
-        self.apply_to_session(
-            client_id,
-            session::Input::Disconnect {
-                session_expiry_interval_s: None,
-            },
-        );
-        self.changes.insert(StateKey::Session(client_id.clone()));
-    }
-
     pub(super) fn declare(
         &mut self,
         group: &Group,
@@ -180,33 +140,13 @@ impl Machine {
             ),
             effects,
         );
-        self.set_own_limits(&client_id, declaration.messages_max, declaration.bytes_max);
-        self.lending.declared.insert(Arc::clone(group), topic);
-        if self.granted(&client_id, group).is_some() {
-            return;
-        }
-        let options = SubscriptionOptions {
-            retain_as_published: true,
-            ..SubscriptionOptions::new(Qos::ExactlyOnce)
-        };
-        let (filter, subscription) = (
-            TopicFilter::clone(group),
-            Subscription {
-                options,
-                identifier: None,
-            },
-        );
-        self.index_subscription(&client_id, group, &subscription, false);
-        self.route_subscription(Change::Added, &client_id, group, options.qos, None, effects);
-        self.changes
-            .insert(StateKey::Subscription(client_id.clone(), filter.clone()));
-        self.apply_to_session(
+        self.set_own_limits(
             &client_id,
-            session::Input::Subscribe {
-                filter,
-                subscription,
-            },
+            (declaration.messages_max, declaration.bytes_max),
+            u32::MAX,
         );
+        self.lending.declared.insert(Arc::clone(group), topic);
+        self.subscribe_queue(&client_id, group, effects);
     }
 
     /// Makes a group end with its last member, or now if it has none.
@@ -219,14 +159,8 @@ impl Machine {
         else {
             return;
         };
-        self.forget_subscription(&client_id, group, Qos::ExactlyOnce, None, effects);
-        self.apply_to_session(
-            &client_id,
-            session::Input::Unsubscribe {
-                filter: TopicFilter::clone(group),
-            },
-        );
-        self.set_own_limits(&client_id, u32::MAX, u64::MAX);
+        self.unsubscribe_queue(&client_id, group, effects);
+        self.set_own_limits(&client_id, (u32::MAX, u64::MAX), u32::MAX);
         self.tell_lender(
             Input::SetPolicy(Arc::clone(group), Policy::default()),
             effects,

@@ -407,7 +407,11 @@ fn a_purge_is_bounded_and_keeps_later_messages() {
     queue(&mut tested, 50, None);
     let (client_id, mut purged) = (client("c"), Vec::new());
     let before = tested.machine.queued_positions(&client_id).unwrap().end - 3;
-    let purge = Command::PurgeQueue { client_id, before };
+    let purge = Command::PurgeQueue {
+        epoch: None,
+        client_id,
+        before,
+    };
     while let Response::Published {
         matched: matched @ 1..,
         ..

@@ -354,6 +354,7 @@ fn a_qos_0_will_waits_for_no_place() {
     tested.disconnect("c", epoch, Ending::Abnormal);
     let share = || filter(SHARE);
     let (_, effects) = tested.apply(&Command::PublishWill(command::PublishWill {
+        stamp: Vec::new(),
         epoch,
         retained_version: None,
         targets: command::Targets {

@@ -18,6 +18,7 @@ fn with_will(tested: &mut Tested, delay_interval_s: u32) -> Epoch {
 
 fn take(tested: &mut Tested, epoch: Epoch) -> Response {
     tested.answer(&Command::PublishWill(command::PublishWill {
+        stamp: Vec::new(),
         epoch,
         retained_version: None,
         targets: command::Targets {
@@ -195,6 +196,7 @@ fn a_will_does_not_expire_while_it_waits() {
     tested.disconnect("c", epoch, Ending::Abnormal);
     tested.wait_s(60);
     tested.answer(&Command::PublishWill(command::PublishWill {
+        stamp: Vec::new(),
         epoch,
         retained_version: None,
         targets: command::Targets {
@@ -247,6 +249,7 @@ fn a_published_will_is_remembered_over_a_restart_while_it_waits_in_the_outbox() 
     let lost = with_will(&mut tested, 0);
     tested.disconnect("c", lost, Ending::Abnormal);
     tested.answer(&Command::PublishWill(command::PublishWill {
+        stamp: Vec::new(),
         epoch: lost,
         retained_version: None,
         targets: command::Targets {

@@ -76,6 +76,8 @@ pub struct PublishWill {
     pub targets: Targets,
     /// Replaces the payload of a presence event.
     pub payload: Option<bytes::Bytes>,
+    /// Appended to the user properties, for sinks. Requires cluster version 8.
+    pub stamp: Vec<(codec::Utf8, codec::Utf8)>,
 }
 
 /// Items from another shard's outbox, numbered without gaps from `first`.

@@ -101,6 +101,23 @@ pub struct MoveShared {
     pub max: u32,
 }
 
+/// The queue of a sink: a session that never connects. Each declaration gives it a new epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclareSink {
+    /// The session.
+    pub client_id: ClientId,
+    /// Its current epoch; `None` if it must not exist.
+    pub expected: Option<Epoch>,
+    /// All of its subscriptions, none of them shared.
+    pub filters: Vec<TopicFilter>,
+    /// The most queued messages, within the limit of all queues.
+    pub messages_max: u32,
+    /// Their greatest size, within the limit of all queues.
+    pub bytes_max: u64,
+    /// Seconds from now until it expires.
+    pub session_expiry_interval_s: u32,
+}
+
 /// A complete session imported from another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportSession {

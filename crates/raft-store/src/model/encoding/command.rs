@@ -20,7 +20,10 @@ use super::members::{
     admit_from_proto, admit_to_proto, recover_from_proto, recover_to_proto, set_members_from_proto,
     set_members_to_proto,
 };
-use super::message::{filter_from_proto, message_from_proto, message_to_proto};
+use super::message::{
+    filter_from_proto, message_from_proto, message_to_proto, user_properties_from_proto,
+    user_properties_to_proto,
+};
 use super::outbox::{
     nodes_from_proto, nodes_to_proto, outbox_item_to_proto, outbox_target_from_proto,
     outbox_target_to_proto, shards_from_proto, shards_to_proto, shared_from_proto, shared_to_proto,
@@ -30,6 +33,7 @@ use super::paging::{
     layout_from_proto, layout_to_proto, queue_limits_from_proto, queue_limits_to_proto,
 };
 use super::proto::command::Kind;
+use super::queues;
 use super::retained::{
     deliver_retained_from_proto, filter_rest_to_proto, retained_copy_to_proto,
     set_retained_from_proto,
@@ -172,10 +176,12 @@ fn command_to_proto(command: &Command) -> Kind {
         Command::SetLayout(layout) => Kind::SetLayout(layout_to_proto(*layout)),
         Command::Step => Kind::Step(proto::Nothing {}),
         Command::SetQueueLimits(limits) => Kind::SetQueueLimits(queue_limits_to_proto(*limits)),
-        Command::PurgeQueue { client_id, before } => Kind::PurgeQueue(proto::PurgeQueue {
-            client_id: client_id_to_proto(client_id),
-            before: *before,
-        }),
+        Command::PurgeQueue {
+            client_id,
+            before,
+            epoch,
+        } => queues::purge_to_proto(client_id, *before, *epoch),
+        Command::DeclareSink(sink) => queues::sink_to_proto(sink),
         Command::MoveShared(order) => Kind::MoveShared(proto::MoveShared {
             client_id: client_id_to_proto(&order.client_id),
             epoch: order.epoch.0,
@@ -203,6 +209,7 @@ fn command_to_proto(command: &Command) -> Kind {
         Command::PublishWill(command::PublishWill {
             epoch,
             payload,
+            stamp,
             retained_version,
             targets:
                 command::Targets {
@@ -212,6 +219,7 @@ fn command_to_proto(command: &Command) -> Kind {
                 },
         }) => Kind::PublishWill(proto::PublishWill {
             payload: payload.clone(),
+            stamp: user_properties_to_proto(stamp),
             epoch: epoch.0,
             retained_version: *retained_version,
             shards: shards_to_proto(shards),
@@ -319,10 +327,8 @@ fn command_from_proto(kind: Kind) -> Result<Command, EncodingError> {
         Kind::SetLayout(layout) => Command::SetLayout(layout_from_proto(layout)?),
         Kind::Step(proto::Nothing {}) => Command::Step,
         Kind::SetQueueLimits(limits) => Command::SetQueueLimits(queue_limits_from_proto(limits)?),
-        Kind::PurgeQueue(proto::PurgeQueue { client_id, before }) => {
-            let client_id = client_id_from_proto("PurgeQueue.client_id", &client_id)?;
-            Command::PurgeQueue { client_id, before }
-        }
+        Kind::PurgeQueue(purge) => queues::purge_from_proto(&purge)?,
+        Kind::DeclareSink(sink) => queues::sink_from_proto(sink)?,
         Kind::MoveShared(order) => Command::MoveShared(move_shared_from_proto(order)?),
         Kind::ExpireMessages(expire) => Command::ExpireMessages {
             client_id: client_id_from_proto("ExpireMessages.client_id", &expire.client_id)?,
@@ -442,6 +448,7 @@ fn receive_exactly_once_from_proto(
 fn publish_will_from_proto(publish: proto::PublishWill) -> Result<Command, EncodingError> {
     Ok(Command::PublishWill(command::PublishWill {
         payload: publish.payload,
+        stamp: user_properties_from_proto(publish.stamp)?,
         epoch: Epoch(publish.epoch),
         retained_version: publish.retained_version,
         targets: command::Targets {

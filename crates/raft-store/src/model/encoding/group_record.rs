@@ -109,6 +109,7 @@ fn member_to_proto(member: &Member, holder: Option<Holder>) -> proto::GroupMembe
         grant: Some(grant_to_proto((group, &seat.grant))),
         turn: seat.turn,
         served: seat.served,
+        is_parked: seat.is_parked,
     });
     proto::GroupMemberRecord {
         client_id: client_id_to_proto(&member.client_id),
@@ -148,6 +149,7 @@ fn member_from_proto(record: proto::GroupMemberRecord) -> Result<LendingRecord, 
                     grant,
                     turn: it.turn,
                     served: it.served,
+                    is_parked: it.is_parked,
                 },
             ))
         })?,

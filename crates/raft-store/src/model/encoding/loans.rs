@@ -108,7 +108,15 @@ pub(super) fn report_to_proto(member: MemberId, report: &Report) -> proto::Membe
             .as_ref()
             .map(|(client_id, grants)| proto::Grants {
                 client_id: client_id_to_proto(client_id),
-                grants: grants.iter().map(grant_to_proto).collect(),
+                grants: grants
+                    .iter()
+                    .filter_map(|(group, it)| Some(grant_to_proto((group, it.as_ref()?))))
+                    .collect(),
+                ended: grants
+                    .iter()
+                    .filter(|(_, it)| it.is_none())
+                    .map(|(group, _)| group.to_bytes())
+                    .collect(),
             }),
         outcomes: report
             .outcomes
@@ -124,7 +132,11 @@ pub(super) fn report_from_proto(
 ) -> Result<(MemberId, Report), EncodingError> {
     let grants = report.grants.map(|it| {
         let client_id = client_id_from_proto("Grants.client_id", &it.client_id)?;
-        Ok::<_, EncodingError>((client_id, all(it.grants, grant_from_proto)?))
+        let changed: Vec<_> = all(it.grants, grant_from_proto)?;
+        let ended: Vec<_> = all(it.ended, |it| group_from_proto("Grants.ended", it))?;
+        let changed = changed.into_iter().map(|(group, it)| (group, Some(it)));
+        let grants = changed.chain(ended.into_iter().map(|group| (group, None)));
+        Ok::<_, EncodingError>((client_id, grants.collect()))
     });
     let member = member_id_from_proto(present("MemberReport.member", report.member)?)?;
     let report = Report {

@@ -78,14 +78,7 @@ fn properties_to_proto(properties: &MessageProperties) -> proto::MessageProperti
         content_type: properties.content_type.as_ref().map(Utf8::to_bytes),
         response_topic: properties.response_topic.as_ref().map(TopicName::to_bytes),
         correlation_data: properties.correlation_data.clone(),
-        user_properties: properties
-            .user_properties
-            .iter()
-            .map(|(name, value)| proto::UserProperty {
-                name: name.to_bytes(),
-                value: value.to_bytes(),
-            })
-            .collect(),
+        user_properties: user_properties_to_proto(&properties.user_properties),
     }
 }
 
@@ -116,12 +109,22 @@ fn properties_from_proto(
                 )
             })
             .transpose()?,
-        user_properties: properties
-            .user_properties
-            .into_iter()
-            .map(user_property_from_proto)
-            .collect::<Result<_, _>>()?,
+        user_properties: user_properties_from_proto(properties.user_properties)?,
     })
+}
+
+pub(super) fn user_properties_to_proto(pairs: &[(Utf8, Utf8)]) -> Vec<proto::UserProperty> {
+    let encoded = pairs.iter().map(|(name, value)| proto::UserProperty {
+        name: name.to_bytes(),
+        value: value.to_bytes(),
+    });
+    encoded.collect()
+}
+
+pub(super) fn user_properties_from_proto(
+    pairs: Vec<proto::UserProperty>,
+) -> Result<Vec<(Utf8, Utf8)>, EncodingError> {
+    pairs.into_iter().map(user_property_from_proto).collect()
 }
 
 fn user_property_from_proto(property: proto::UserProperty) -> Result<(Utf8, Utf8), EncodingError> {

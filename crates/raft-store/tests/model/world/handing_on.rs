@@ -218,6 +218,7 @@ impl World {
             };
             let (shards, nodes, shared) = self.places(audience);
             let command = Command::PublishWill(command::PublishWill {
+                stamp: Vec::new(),
                 epoch,
                 retained_version,
                 targets: command::Targets {

@@ -99,6 +99,7 @@ fn a_purge_leaves_only_what_members_have() {
     let purged = world.apply(
         0,
         &Command::PurgeQueue {
+            epoch: None,
             client_id: client_id.clone(),
             before,
         },

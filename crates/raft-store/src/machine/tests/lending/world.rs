@@ -389,8 +389,15 @@ impl World {
         } else if let (Command::Connect(connect), true) = (connect, self.machine(0).is_lending()) {
             let state = &mut self.workers[worker];
             state.connection = Some((Epoch(self.connections), connect.holder));
-            (state.borrower, state.sessions) =
-                (Some(Borrower::new(Status::Connected)), state.sessions + 1);
+            let (mut borrower, qos) = (Borrower::new(Status::Connected), Qos::ExactlyOnce);
+            borrower.set_grant(
+                group(),
+                Some(Grant {
+                    qos,
+                    is_suspended: false,
+                }),
+            );
+            (state.borrower, state.sessions) = (Some(borrower), state.sessions + 1);
             self.report(worker);
         }
     }
@@ -398,19 +405,6 @@ impl World {
     fn report(&mut self, worker: usize) {
         let state = &mut self.workers[worker];
         let free = state.window - u16::try_from(state.unacknowledged.len()).unwrap();
-        let grants = || {
-            (
-                name(worker),
-                [(
-                    group(),
-                    Grant {
-                        qos: Qos::ExactlyOnce,
-                        is_suspended: false,
-                    },
-                )]
-                .into(),
-            )
-        };
         if let (Some((epoch, holder)), Some(borrower)) = (state.connection, &mut state.borrower) {
             let member = MemberId {
                 epoch: epoch.0,
@@ -418,7 +412,7 @@ impl World {
             };
             state.reports.extend(
                 borrower
-                    .report(free, grants)
+                    .report(free, &name(worker))
                     .map(|it| GroupCommand::Report(holder, member, it).into()),
             );
         }

@@ -530,8 +530,7 @@ fn cluster_command() -> BoxedStrategy<Command> {
             queue_limits().prop_map(Command::SetQueueLimits),
             (client_id(), any::<u64>())
                 .prop_map(|(client_id, from)| Command::ExpireMessages { client_id, from }),
-            (client_id(), any::<u64>())
-                .prop_map(|(client_id, before)| Command::PurgeQueue { client_id, before })
+            queue_command(),
         ],
         (client_id(), filter(), any::<u32>()).prop_map(|(client_id, filter, max)| {
             let epoch = Epoch(max.into());
@@ -606,6 +605,7 @@ fn placing_command() -> BoxedStrategy<Command> {
         (epoch(), any::<Option<u64>>(), targets, shared()).prop_map(
             |(epoch, retained_version, (shards, nodes), shared)| Command::PublishWill(
                 command::PublishWill {
+                    stamp: Vec::new(),
                     epoch,
                     retained_version,
                     targets: command::Targets {
@@ -1071,4 +1071,35 @@ fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
         (id.prop_map(StateKey::Segment), segment()),
     ]
     .boxed()
+}
+
+fn queue_command() -> impl Strategy<Value = Command> {
+    prop_oneof![
+        (client_id(), any::<u64>(), any::<Option<u64>>()).prop_map(|(client_id, before, epoch)| {
+            let epoch = epoch.map(Epoch);
+            Command::PurgeQueue {
+                client_id,
+                before,
+                epoch,
+            }
+        }),
+        (
+            client_id(),
+            filter(),
+            any::<Option<u64>>(),
+            any::<(u32, u64, u32)>()
+        )
+            .prop_map(
+                |(client_id, filter, expected, (messages_max, bytes_max, expiry_s))| {
+                    Command::DeclareSink(Box::new(command::DeclareSink {
+                        client_id,
+                        expected: expected.map(Epoch),
+                        filters: vec![filter],
+                        messages_max,
+                        bytes_max,
+                        session_expiry_interval_s: expiry_s,
+                    }))
+                }
+            )
+    ]
 }

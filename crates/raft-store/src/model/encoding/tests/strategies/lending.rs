@@ -55,7 +55,7 @@ fn report() -> BoxedStrategy<Report> {
             keep: Duration::from_millis(ms)
         }),
     ];
-    let grants = option::of((client_id(), btree_map(group(), grant(), 0..3)));
+    let grants = option::of((client_id(), btree_map(group(), option::of(grant()), 0..3)));
     let parts = (
         any::<[u64; 3]>(),
         status(),
@@ -170,6 +170,7 @@ fn member() -> impl Strategy<Value = Member> {
         group().prop_map(Focus::Draining)
     ];
     let seat = (grant(), any::<[u64; 2]>()).prop_map(|(grant, [turn, served])| Seat {
+        is_parked: turn < served,
         grant,
         turn,
         served,

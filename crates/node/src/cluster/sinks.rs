@@ -1,0 +1,177 @@
+//! What the cluster knows about sinks: their queues, the stamps of their messages, and their status.
+
+pub(crate) mod queue;
+
+use std::collections::BTreeMap;
+use std::time::{Instant, SystemTime};
+
+use codec::{ClientId, Message, Utf8};
+use parking_lot::Mutex;
+use raft_store::{Feature, ShardId, SinkQueue};
+
+use self::queue::Queue;
+use crate::api::UnknownFields;
+use crate::api::bridges::BridgeState;
+use crate::api::sinks::Sink;
+use crate::base::timestamp;
+use crate::cluster::broker::Broker;
+use crate::config::SinkConfig;
+use crate::delivery::stamp::{self, Stamp};
+use crate::metrics::causes::LossCause;
+use crate::metrics::count::{self, losses};
+
+#[derive(Clone, Debug, Default)]
+struct Status {
+    state: BridgeState,
+    since: Option<Instant>,
+    written: u64,
+    rejected: u64,
+    dropped: u64,
+    last_error: Option<String>,
+}
+
+/// The status of each sink on this node, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Sinks(Mutex<BTreeMap<String, Status>>);
+
+impl Sinks {
+    /// Sets the state, and the last error if there is a new one. The age of a failure continues when
+    /// its kind changes.
+    pub(crate) fn set_state(&self, name: &str, state: BridgeState, error: Option<String>) {
+        count::sinks::is_up(name, state == BridgeState::Connected);
+        let is_failure =
+            |it: &BridgeState| matches!(it, BridgeState::Stalled | BridgeState::Disconnected);
+        self.with_status(name, |status| {
+            let continues =
+                status.state == state || (is_failure(&status.state) && is_failure(&state));
+            status.since = status
+                .since
+                .filter(|_| continues)
+                .or_else(|| Some(Instant::now()));
+            status.state = state;
+            status.last_error = error.or_else(|| status.last_error.take());
+        });
+    }
+
+    /// Counts messages that the destination has accepted.
+    pub(crate) fn add_written(&self, name: &str, messages: u64) {
+        count::sinks::written(name, messages);
+        self.with_status(name, |it| it.written = it.written.saturating_add(messages));
+    }
+
+    /// Counts a message that has gone to the rejects table or the dead-letter topic.
+    pub(crate) fn add_rejected(&self, name: &str, reason: String) {
+        count::sinks::rejected(name);
+        self.with_status(name, |it| {
+            (it.rejected, it.last_error) = (it.rejected.saturating_add(1), Some(reason));
+        });
+    }
+
+    /// Counts messages that the sink has dropped.
+    pub(crate) fn add_dropped(&self, name: &str, cause: LossCause, messages: usize) {
+        let messages = u64::try_from(messages).unwrap_or(u64::MAX);
+        if messages > 0 {
+            count::dropped_many(cause, messages);
+            self.with_status(name, |it| it.dropped = it.dropped.saturating_add(messages));
+        }
+    }
+
+    fn with_status<T>(&self, name: &str, change: impl FnOnce(&mut Status) -> T) -> T {
+        change(self.0.lock().entry(name.to_owned()).or_default())
+    }
+}
+
+impl Broker {
+    /// Stamps a message that this node accepts, if it needs that. Only then is `user` called.
+    pub(crate) fn stamp(
+        &self,
+        message: &mut Message,
+        publisher: &ClientId,
+        user: impl FnOnce() -> Option<String>,
+    ) {
+        let stamp = self.stamp_of(message, publisher, user);
+        message.properties.user_properties.extend(stamp);
+    }
+
+    /// Returns the user properties that [`Self::stamp`] appends.
+    pub(crate) fn stamp_of(
+        &self,
+        message: &Message,
+        publisher: &ClientId,
+        user: impl FnOnce() -> Option<String>,
+    ) -> Vec<(Utf8, Utf8)> {
+        let is_taken = self
+            .config
+            .sinks
+            .iter()
+            .any(|it| it.matches(&message.topic));
+        // An earlier release would send the stamp to its clients.
+        let is_supported = || {
+            let zero = self.shards.shard(ShardId::ZERO);
+            zero.is_some_and(|it| Feature::Sinks.is_in(it.overview().cluster_version))
+        };
+        if (is_taken || stamp::is_stamped(message)) && is_supported() {
+            return Stamp::new(message.qos, publisher, user().as_deref()).into_properties();
+        }
+        Vec::new()
+    }
+}
+
+/// Describes the sinks in this node's configuration.
+pub(crate) fn report(broker: &Broker) -> Vec<Sink> {
+    let sinks = broker.config.sinks.iter();
+    sinks.filter_map(|it| describe(broker, it)).collect()
+}
+
+fn describe(broker: &Broker, sink: &SinkConfig) -> Option<Sink> {
+    let (queue, status) = (
+        Queue::of(broker, &sink.name)?,
+        broker.sinks.with_status(&sink.name, |it| it.clone()),
+    );
+    let stored = queue.stored();
+    let backlog = stored.as_ref().and_then(|it| it.view.stored);
+    Some(Sink {
+        name: sink.name.clone(),
+        node: (status.state != BridgeState::Inactive).then_some(broker.node.0),
+        state: status.state,
+        state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
+        url: sink.url.to_string(),
+        backlog: backlog.map_or(0, |it| it.queued.try_into().unwrap_or(u64::MAX)),
+        backlog_bytes: backlog.map_or(0, |it| it.queued_bytes),
+        queue_percent: stored.as_ref().and_then(percent_used).unwrap_or(0),
+        oldest_age_s: oldest_age_s(broker, &queue),
+        written: status.written,
+        rejected: status.rejected,
+        dropped: status
+            .dropped
+            .saturating_add(losses::of_client(queue.client_id.as_str()).dropped),
+        last_error: status.last_error,
+        other: UnknownFields::new(),
+    })
+}
+
+/// Returns how much of its nearest limit a queue uses.
+fn percent_used(queue: &SinkQueue) -> Option<u64> {
+    let (stored, limits) = (queue.view.stored?, queue.effective);
+    let percent = |used: u64, max: u64| used.saturating_mul(100).checked_div(max);
+    let messages = percent(
+        stored.queued.try_into().ok()?,
+        limits.queue_messages_max.into(),
+    );
+    messages.max(percent(stored.queued_bytes, limits.queue_bytes_max))
+}
+
+fn oldest_age_s(broker: &Broker, queue: &Queue<'_>) -> Option<u64> {
+    let (_, oldest) = queue
+        .shard
+        .with_machine(|it| it.deliveries_from(&queue.client_id, 0, 1)?.pop())?;
+    let stamp = queue
+        .shard
+        .message(oldest.body)
+        .and_then(|it| Stamp::take(&mut it.message.properties.clone()));
+    let now_ms = timestamp::millis(SystemTime::now());
+    Some(stamp.map_or_else(
+        || broker.ages.age_s(queue.shard.id(), oldest.body),
+        |it| now_ms.saturating_sub(it.unix_ms) / 1_000,
+    ))
+}

@@ -1,0 +1,137 @@
+//! Why a sink cannot write. No message has a secret or a payload.
+
+use std::error::Error as _;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use http::StatusCode;
+use tokio_postgres::error::SqlState;
+
+use crate::api::bridges::BridgeState;
+use crate::cluster::sinks::queue::QueueError;
+use crate::transport::trust::{self, TrustError};
+
+/// The longest `Retry-After` that is honored.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+/// The statuses that reject the content of a request. The others concern the URL, the credentials or the
+/// state of the server.
+const PERMANENT: [StatusCode; 4] = [
+    StatusCode::BAD_REQUEST,
+    StatusCode::PAYLOAD_TOO_LARGE,
+    StatusCode::UNSUPPORTED_MEDIA_TYPE,
+    StatusCode::UNPROCESSABLE_ENTITY,
+];
+/// The SQLSTATE classes that reject a row: invalid data, a constraint, a view's check option, a size
+/// limit, and an exception of a trigger.
+const ROW_CLASSES: [&str; 5] = ["22", "23", "44", "54", "P0"];
+
+/// A failed attempt.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SinkError {
+    #[error(transparent)]
+    Queue(#[from] QueueError),
+    #[error("cannot read message {0} of the queue")]
+    Unreadable(u64),
+    #[error("cannot read {key} {}: {source}", .path.display())]
+    File {
+        key: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error("no response within {0:?}: check the destination, or raise the sink's timeout")]
+    Timeout(Duration),
+    #[error("{}", describe_postgres(.0))]
+    Postgres(#[from] tokio_postgres::Error),
+    #[error("the database has closed the connection")]
+    Closed,
+    #[error("the checkpoint of the sink has been deleted, and is created again")]
+    NoCheckpoint,
+    #[error("cannot reach the webhook: {0}{advice}", advice = trust::advice(.0))]
+    Request(#[from] ureq::Error),
+    #[error("the webhook responded with status {status}{}", advise_http(*.status))]
+    Status {
+        status: StatusCode,
+        retry_after: Option<Duration>,
+    },
+    #[error("cannot publish to the dead_letter_topic: check the queues of its subscribers")]
+    DeadLetter,
+}
+
+impl SinkError {
+    /// Returns whether the destination will never accept one of the messages.
+    pub(super) fn is_rejection(&self) -> bool {
+        if let Self::Status { status, .. } = self {
+            return PERMANENT.contains(status);
+        }
+        self.sql_state()
+            .is_some_and(|it| ROW_CLASSES.iter().any(|class| it.code().starts_with(class)))
+    }
+
+    fn sql_state(&self) -> Option<&SqlState> {
+        let Self::Postgres(error) = self else {
+            return None;
+        };
+        error.code()
+    }
+
+    /// Returns the delay that the destination has requested.
+    pub(super) fn retry_after(&self) -> Duration {
+        let Self::Status { retry_after, .. } = self else {
+            return Duration::ZERO;
+        };
+        retry_after.unwrap_or_default().min(RETRY_AFTER_MAX)
+    }
+
+    pub(super) fn state(&self) -> BridgeState {
+        match self.sql_state().is_some() || matches!(self, Self::Status { .. }) {
+            true => BridgeState::Stalled,
+            false => BridgeState::Disconnected,
+        }
+    }
+}
+
+fn describe_postgres(error: &tokio_postgres::Error) -> String {
+    let Some(reported) = error.as_db_error() else {
+        let cause = error
+            .source()
+            .map(|it| format!(": {it}{}", trust::advice(it)));
+        let cause = cause.unwrap_or_default();
+        let advice = if cause.contains("password missing") {
+            "set password_file"
+        } else {
+            "check the sink's url, and that the database is running"
+        };
+        return format!("{error}{cause}; {advice}");
+    };
+    let code = reported.code().code();
+    if ROW_CLASSES.iter().any(|class| code.starts_with(class)) {
+        // Its text may quote the payload.
+        return format!("the database rejected a row with SQLSTATE {code}: see the rejects table");
+    }
+    let advice = match code {
+        "28000" | "28P01" => "; check the user in the url, password_file and pg_hba.conf",
+        "3D000" | "3F000" => "; create it, or correct the url and table",
+        "42501" => "; grant the user CREATE on the schema, or access to the sink's three tables",
+        "42703" | "42804" => {
+            "; give the table the documented columns, and set payload to the type of that column"
+        }
+        "25006" => "; connect to the primary",
+        _ => "",
+    };
+    format!("{} (SQLSTATE {code}){advice}", reported.message())
+}
+
+fn advise_http(status: StatusCode) -> &'static str {
+    match status.as_u16() {
+        300..=399 => ": redirects are not followed, so set url to their target",
+        401 | 403 => ": check header_files and hmac_secret_file",
+        404 | 405 | 410 => ": check the sink's url",
+        _ if PERMANENT.contains(&status) => {
+            ": correct the webhook; only dead_letter_topic lets later messages pass"
+        }
+        _ => "",
+    }
+}

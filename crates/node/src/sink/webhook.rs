@@ -1,0 +1,187 @@
+//! Posts messages to an HTTP endpoint, at least once and with a stable key.
+
+use std::io;
+use std::time::SystemTime;
+
+use codec::{Message, Qos, Utf8};
+use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue};
+use ring::hmac;
+use tokio::sync::oneshot;
+use ureq::Agent;
+
+use super::cloud_event;
+use super::destination::read_secret;
+use super::error::SinkError;
+use super::item::Item;
+use crate::admin::publish_own;
+use crate::base::retry_after::parse_retry_after;
+use crate::base::version::VERSION;
+use crate::cluster::broker::Broker;
+use crate::config::{HttpSink, SinkConfig};
+use crate::transport::trust::{self, CaSource, HttpLimits};
+
+/// The most bytes of a response that are read, so that its connection can be used again.
+const RESPONSE_BYTES_MAX: u64 = 64 << 10;
+
+/// The client of a sink's URL.
+pub(super) struct Webhook<'a> {
+    sink: &'a SinkConfig,
+    keys: &'a HttpSink,
+    stream: &'a str,
+    agent: Agent,
+    headers: HeaderMap,
+    secret: Option<hmac::Key>,
+}
+
+impl<'a> Webhook<'a> {
+    /// Reads the files of the sink. The first write connects.
+    pub(super) fn open(
+        sink: &'a SinkConfig,
+        keys: &'a HttpSink,
+        stream: &'a str,
+    ) -> Result<Self, SinkError> {
+        let ca = CaSource {
+            setting: "the sink's ca",
+            file: sink.ca.as_deref(),
+        };
+        let mut headers = HeaderMap::new();
+        for (name, path) in &keys.header_files {
+            let value = HeaderValue::try_from(read_secret("header_files", path)?.trim());
+            let mut value = value.map_err(|invalid| SinkError::File {
+                key: "header_files",
+                path: path.clone(),
+                source: io::Error::other(invalid),
+            })?;
+            value.set_sensitive(true);
+            headers.append(name, value);
+        }
+        let secret = keys
+            .hmac_secret_file
+            .as_deref()
+            .map(|it| read_secret("hmac_secret_file", it));
+        Ok(Self {
+            sink,
+            keys,
+            stream,
+            agent: trust::http_agent(sink.url.expose(), ca, HttpLimits::new(sink.timeout))?,
+            headers,
+            secret: secret
+                .transpose()?
+                .map(|it| hmac::Key::new(hmac::HMAC_SHA256, it.as_bytes())),
+        })
+    }
+
+    pub(super) fn batch_max(&self) -> usize {
+        self.keys.batch_max.into()
+    }
+
+    /// Sends one request.
+    pub(super) async fn write(&self, items: &[Item]) -> Result<(), SinkError> {
+        let ids = Vec::from_iter(items.iter().map(|it| cloud_event::id(self.stream, it)));
+        let events = ids
+            .iter()
+            .zip(items)
+            .map(|(id, it)| cloud_event::encode(&self.sink.name, id, it));
+        let (events, first) = (
+            Vec::from_iter(events).join(","),
+            ids.first().cloned().unwrap_or_default(),
+        );
+        let (content_type, key, body) = match self.batch_max() {
+            1 => ("application/cloudevents+json", first, events),
+            // A batch has consecutive positions.
+            _ => (
+                "application/cloudevents-batch+json",
+                format!("{first}+{}", items.len()),
+                format!("[{events}]"),
+            ),
+        };
+        let mut request = self.agent.post(self.sink.url.expose());
+        if !self.headers.contains_key(CONTENT_TYPE) {
+            request = request.header(CONTENT_TYPE, content_type);
+        }
+        if !self.headers.contains_key(USER_AGENT) {
+            request = request.header(USER_AGENT, format!("holdfast/{VERSION}"));
+        }
+        request = request.header("idempotency-key", key);
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
+        if let Some(secret) = &self.secret {
+            let tag = hmac::sign(secret, body.as_bytes());
+            let hex = String::from_iter(
+                tag.as_ref()
+                    .iter()
+                    .flat_map(|byte| [byte >> 4, byte & 15])
+                    .filter_map(|it| char::from_digit(it.into(), 16)),
+            );
+            request = request.header("holdfast-signature", format!("sha256={hex}"));
+        }
+        // The runtime would wait for a blocking task of its own when the node stops.
+        let (sender, receiver) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("sink".to_owned());
+        thread
+            .spawn(move || drop(sender.send(outcome(request.send(body)))))
+            .map_err(ureq::Error::Io)?;
+        receiver
+            .await
+            .map_err(|closed| ureq::Error::Io(io::Error::other(closed)))?
+    }
+
+    /// Publishes a rejected message to the dead-letter topic, or returns the error if there is none.
+    pub(super) async fn reject(
+        &self,
+        broker: &Broker,
+        item: &Item,
+        error: SinkError,
+    ) -> Result<(), SinkError> {
+        let (Some(topic), SinkError::Status { status, .. }) =
+            (&self.keys.dead_letter_topic, &error)
+        else {
+            return Err(error);
+        };
+        let mut letter = Message {
+            topic: topic.clone(),
+            qos: item.message.qos.max(Qos::AtLeastOnce),
+            retain: false,
+            ..item.message.clone()
+        };
+        let id = cloud_event::id(self.stream, item);
+        let added = [
+            ("holdfast-topic", item.message.topic.as_str()),
+            ("holdfast-sink", self.sink.name.as_str()),
+            ("holdfast-id", id.as_str()),
+            ("holdfast-reason", status.as_str()),
+        ];
+        let added = added
+            .into_iter()
+            .filter_map(|(name, value)| Utf8::try_from(name).ok().zip(Utf8::try_from(value).ok()));
+        letter.properties.user_properties.extend(added);
+        letter.properties.message_expiry_interval = None;
+        publish_own(broker, letter)
+            .await
+            .then_some(())
+            .ok_or(SinkError::DeadLetter)
+    }
+}
+
+/// Reads a response. The status decides, even if the body is unreadable.
+fn outcome(response: Result<http::Response<ureq::Body>, ureq::Error>) -> Result<(), SinkError> {
+    let mut response = response?;
+    response
+        .body_mut()
+        .with_config()
+        .limit(RESPONSE_BYTES_MAX)
+        .read_to_vec()
+        .ok();
+    let status = response.status();
+    let header = response
+        .headers()
+        .get(RETRY_AFTER)
+        .and_then(|it| it.to_str().ok());
+    let retry_after = header.and_then(|it| parse_retry_after(it, SystemTime::now()));
+    status.is_success().then_some(()).ok_or(SinkError::Status {
+        status,
+        retry_after,
+    })
+}

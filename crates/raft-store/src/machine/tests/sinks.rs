@@ -1,0 +1,104 @@
+//! The queue of a sink.
+
+use session::QueueOverflow;
+
+use super::*;
+use crate::model::command::{DeclareSink, Refusal};
+use crate::model::feature::Feature;
+use crate::model::paging::QueueLimits;
+
+const SINK: &str = "$sink/db";
+
+fn cluster(version: u32) -> Tested {
+    let mut tested = Tested::paged(2, 1_000);
+    tested.answer(&Command::RaiseVersion { version });
+    tested.answer(&Command::SetQueueLimits(QueueLimits {
+        messages_max: 100,
+        bytes_max: 10_000,
+        overflow: QueueOverflow::DropNewest,
+        disk_share_bytes: None,
+    }));
+    tested
+}
+
+fn declare(tested: &mut Tested, expected: Option<Epoch>, topic: &str, expiry_s: u32) -> Response {
+    tested.answer(&Command::DeclareSink(Box::new(DeclareSink {
+        client_id: client(SINK),
+        expected,
+        filters: vec![filter(topic)],
+        messages_max: 4,
+        bytes_max: u64::MAX,
+        session_expiry_interval_s: expiry_s,
+    })))
+}
+
+fn epoch(tested: &Tested) -> Option<Epoch> {
+    Some(tested.machine.sink_queue(&client(SINK))?.view.epoch)
+}
+
+fn purge(tested: &mut Tested, epoch: Option<Epoch>) -> Response {
+    let client_id = client(SINK);
+    tested.answer(&Command::PurgeQueue {
+        client_id,
+        before: 3,
+        epoch,
+    })
+}
+
+#[test]
+fn a_new_declaration_keeps_the_backlog_and_fences_the_earlier_one() {
+    let (mut tested, stale) = (
+        cluster(Feature::Sinks.version()),
+        Response::Refused(Refusal::StaleEpoch),
+    );
+    let publish = |tested: &mut Tested, topics: &[&str]| {
+        for topic in topics {
+            tested.publish(message(topic, "m", Qos::ExactlyOnce), None);
+        }
+        tested.machine.queued_positions(&client(SINK))
+    };
+    assert_eq!(declare(&mut tested, None, "a", u32::MAX), Response::Done);
+    assert_eq!(publish(&mut tested, &["a", "b", "a"]), Some(1..3));
+    let first = epoch(&tested);
+    assert_eq!(declare(&mut tested, None, "b", u32::MAX), stale);
+    assert_eq!(declare(&mut tested, first, "b", u32::MAX), Response::Done);
+    tested.restart();
+    assert_eq!(purge(&mut tested, first), stale);
+    assert_eq!(publish(&mut tested, &["a", "b"]), Some(1..4));
+    assert_eq!(publish(&mut tested, &["b", "b"]), Some(1..5));
+    let second = epoch(&tested);
+    purge(&mut tested, second);
+    assert_eq!(publish(&mut tested, &[]), Some(3..5));
+}
+
+#[test]
+fn only_the_last_declaration_sets_the_expiry() {
+    let mut tested = cluster(Feature::Sinks.version());
+    for (expiry_s, deadlines) in [(10, 1), (20, 1), (u32::MAX, 0)] {
+        let expected = epoch(&tested);
+        assert_eq!(
+            declare(&mut tested, expected, "a", expiry_s),
+            Response::Done
+        );
+        assert_eq!(tested.machine.deadlines.len(), deadlines);
+        assert_eq!(tested.machine.deadlines, tested.reload().deadlines);
+    }
+}
+
+#[test]
+fn a_sink_needs_its_version_and_takes_over_no_session_of_a_client() {
+    let mut tested = cluster(Feature::Sinks.version() - 1);
+    assert_eq!(
+        declare(&mut tested, None, "a", 1),
+        Response::Refused(Refusal::Malformed)
+    );
+    let foreign = tested.connect(SINK);
+    tested.disconnect(SINK, foreign, Ending::Normal);
+    tested.answer(&Command::RaiseVersion {
+        version: Feature::Sinks.version(),
+    });
+    assert_eq!(
+        declare(&mut tested, Some(foreign), "a", 1),
+        Response::Refused(Refusal::NotOwner)
+    );
+}

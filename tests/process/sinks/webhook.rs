@@ -1,0 +1,273 @@
+//! A sink posts CloudEvents, and repeats them unchanged.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::body::Bytes;
+use axum::extract::State;
+use codec::Qos;
+use http::{HeaderMap, StatusCode};
+use ring::hmac;
+use serde_json::{Value, json};
+use testkit::ports::Port;
+use testkit::{Cluster, wait_until};
+
+use super::{IN_TIME, V5, publish, wait_for_error, wait_for_status, wait_until_written, with_sink};
+use crate::harness::access::{Files, add_users, connected};
+use crate::harness::exchange::take;
+use crate::harness::operator::insist;
+use crate::harness::scene::{payloads, publisher};
+
+#[derive(Clone, Debug)]
+struct Request {
+    at: Instant,
+    headers: HeaderMap,
+    body: Bytes,
+    status: u16,
+}
+
+impl Request {
+    fn header(&self, name: &str) -> &str {
+        self.headers[name].to_str().unwrap()
+    }
+
+    fn events(&self) -> Vec<Value> {
+        match serde_json::from_slice(&self.body).unwrap() {
+            Value::Array(events) => events,
+            event => vec![event],
+        }
+    }
+}
+
+#[derive(Default)]
+struct Log {
+    requests: Vec<Request>,
+    /// The statuses of the next responses. Afterward, it is 422 for a body with `poison`, and otherwise 200.
+    script: VecDeque<u16>,
+}
+
+struct Webhook {
+    port: Port,
+    log: Arc<Mutex<Log>>,
+}
+
+async fn respond(
+    State(log): State<Arc<Mutex<Log>>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> impl axum::response::IntoResponse {
+    let mut log = log.lock().unwrap();
+    let is_poison = String::from_utf8_lossy(&body).contains("poison");
+    let status = log
+        .script
+        .pop_front()
+        .unwrap_or(if is_poison { 422 } else { 200 });
+    log.requests.push(Request {
+        at: Instant::now(),
+        headers,
+        body,
+        status,
+    });
+    let retry_after = if status == 429 { "3" } else { "0" };
+    (
+        StatusCode::from_u16(status).unwrap(),
+        [("retry-after", retry_after), ("location", "/elsewhere")],
+    )
+}
+
+impl Webhook {
+    async fn start(script: &[u16]) -> Self {
+        let (port, log) = (Port::reserve(), Arc::new(Mutex::new(Log::default())));
+        log.lock().unwrap().script.extend(script);
+        let router = axum::Router::new()
+            .fallback(respond)
+            .with_state(Arc::clone(&log));
+        let listener = tokio::net::TcpListener::bind(port.address()).await.unwrap();
+        tokio::spawn(async { axum::serve(listener, router).await });
+        Self { port, log }
+    }
+
+    fn sink(&self, keys: &str) -> String {
+        format!(
+            "[[sink]]\nname = \"hook\"\nurl = \"http://{}/in?token=swordfish\"\ntopics = [\"sensors/#\"]\n{keys}",
+            self.port.address()
+        )
+    }
+
+    fn requests(&self) -> Vec<Request> {
+        self.log.lock().unwrap().requests.clone()
+    }
+
+    fn accepted(&self) -> Vec<String> {
+        let accepted = self.requests().into_iter().filter(|it| it.status == 200);
+        let events = accepted.flat_map(|it| it.events());
+        events
+            .map(|it| it["data"].as_str().unwrap().to_owned())
+            .collect()
+    }
+}
+
+#[tokio::test]
+async fn a_signed_event_is_repeated_unchanged_after_the_requested_delay_and_never_redirected() {
+    let name =
+        "a_signed_event_is_repeated_unchanged_after_the_requested_delay_and_never_redirected";
+    let (webhook, files) = (Webhook::start(&[429, 307, 500]).await, Files::new());
+    files.write("token", "Bearer swordfish\n");
+    files.write("secret", "pencil\n");
+    let keys = format!(
+        "header_files = [\"Authorization {}\"]\n{}",
+        files.path("token").display(),
+        files.key("hmac_secret_file", "secret")
+    );
+    let cluster = Cluster::start(name, with_sink(1, &webhook.sink(&keys))).await;
+    add_users(cluster.admin(1), ["alice"]).await;
+    let options = testkit::ConnectOptions::transient("device", V5).credentials("alice", "pencil");
+    connected(&cluster, 1, &options)
+        .await
+        .publish_qos1(1, "sensors/a", r#"{"t":21.5}"#)
+        .await;
+    let status = wait_until_written(&cluster).await;
+    assert!(
+        !status.to_string().contains("swordfish") && !cluster.node_log(1).contains("swordfish")
+    );
+
+    let requests = webhook.requests();
+    let (first, event) = (&requests[0], &requests[0].events()[0]);
+    assert_eq!(requests.len(), 4);
+    assert!(requests[1].at - first.at >= Duration::from_secs(3));
+    assert!(
+        requests
+            .iter()
+            .all(|it| (&it.headers, &it.body) == (&first.headers, &first.body))
+    );
+    let shown = [
+        "specversion",
+        "id",
+        "subject",
+        "mqttclientid",
+        "mqttusername",
+        "data",
+    ]
+    .map(|key| event[key].clone());
+    assert_eq!(
+        json!(shown),
+        json!(["1.0", first.header("idempotency-key"), "sensors/a", "device", "alice", {"t": 21.5}])
+    );
+    assert_eq!(first.header("content-type"), "application/cloudevents+json");
+    assert_eq!(first.header("authorization"), "Bearer swordfish");
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"pencil"), &first.body);
+    let hex = tag
+        .as_ref()
+        .iter()
+        .map(|it| format!("{it:02x}"))
+        .collect::<Vec<_>>()
+        .concat();
+    assert_eq!(first.header("holdfast-signature"), format!("sha256={hex}"));
+}
+
+fn with_poison() -> Vec<String> {
+    let mut sent = payloads("n", 0..50);
+    sent.insert(20, "poison".to_owned());
+    sent
+}
+
+#[tokio::test]
+async fn only_the_rejected_message_of_a_batch_becomes_a_dead_letter() {
+    let webhook = Webhook::start(&[503]).await;
+    let sink = webhook.sink("batch_max = 16\ndead_letter_topic = \"dead\"");
+    let cluster = Cluster::start(
+        "only_the_rejected_message_of_a_batch_becomes_a_dead_letter",
+        with_sink(1, &sink),
+    )
+    .await;
+    let mut operator = publisher(&cluster, 1, "operator", V5).await;
+    operator.subscribe("dead", Qos::AtLeastOnce).await;
+    publish(&cluster, &with_poison()).await;
+    let letter = take(&mut operator, 1).await.remove(0);
+    let properties = BTreeMap::from_iter(
+        letter
+            .properties
+            .user_properties
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str())),
+    );
+    assert_eq!(
+        (
+            &*letter.payload,
+            properties["holdfast-topic"],
+            properties["holdfast-reason"]
+        ),
+        (&b"poison"[..], "sensors/a", "422")
+    );
+    assert_eq!(wait_until_written(&cluster).await["rejected"], 1);
+    assert_eq!(webhook.accepted(), payloads("n", 0..50));
+    let requests = webhook.requests();
+    assert_eq!(
+        (&requests[0].headers, &requests[0].body),
+        (&requests[1].headers, &requests[1].body)
+    );
+    assert_eq!(requests.iter().map(|it| it.events().len()).max(), Some(16));
+}
+
+#[tokio::test]
+async fn without_a_dead_letter_topic_a_rejected_message_is_kept_across_a_failover() {
+    let name = "without_a_dead_letter_topic_a_rejected_message_is_kept_across_a_failover";
+    let webhook = Webhook::start(&[]).await;
+    let mut cluster = Cluster::start(name, with_sink(3, &webhook.sink(""))).await;
+    publish(&cluster, &with_poison()).await;
+    wait_for_error(&cluster, "dead_letter_topic").await;
+    let status = wait_for_status(&cluster, "the earlier ones are done", |it| {
+        it["backlog"] == 31
+    })
+    .await;
+    let owner = status["node"].as_u64().unwrap().try_into().unwrap();
+    cluster.kill(owner);
+    let before = webhook.requests().len();
+    wait_until("another node retries", IN_TIME, async || {
+        webhook.requests().len() > before
+    })
+    .await;
+    let requests = webhook.requests().split_off(20);
+    assert!(
+        requests
+            .iter()
+            .all(|it| (&it.headers, &it.body) == (&requests[0].headers, &requests[0].body))
+    );
+
+    let node = cluster.running()[0];
+    insist(&cluster, node, "queue purge $sink/hook").await;
+    publisher(&cluster, node, "later", V5)
+        .await
+        .publish_qos1(1, "sensors/a", "n/20")
+        .await;
+    wait_until_written(&cluster).await;
+    assert_eq!(webhook.accepted(), payloads("n", 0..21));
+}
+
+#[tokio::test]
+async fn qos_0_messages_beyond_the_buffer_are_counted() {
+    let webhook = Webhook::start(&[429; 30]).await;
+    let cluster = Cluster::start(
+        "qos_0_messages_beyond_the_buffer_are_counted",
+        with_sink(1, &webhook.sink("batch_max = 2000")),
+    )
+    .await;
+    publish(&cluster, &payloads("queued", 0..1)).await;
+    wait_for_error(&cluster, "429").await;
+    let mut source = publisher(&cluster, 1, "flood", V5).await;
+    crate::harness::scene::publish_all(
+        &mut source,
+        Qos::AtMostOnce,
+        "sensors/a",
+        &payloads("n", 0..10_050),
+    )
+    .await;
+    wait_for_status(&cluster, "the excess is counted", |it| it["dropped"] == 50).await;
+    webhook.log.lock().unwrap().script.clear();
+    wait_for_status(&cluster, "the others are written", |it| {
+        it["written"] == 10_001
+    })
+    .await;
+    assert_eq!(webhook.accepted()[1..], payloads("n", 0..10_000));
+}
