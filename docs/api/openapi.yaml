@@ -1752,7 +1752,7 @@ paths:
             enum: [messages, bytes, age]
         - name: limit
           in: query
-          description: The length of each list; 10 by default.
+          description: The length of each list; 10 by default. `consumers` has up to this many connected clients, and as many offline sessions.
           schema:
             type: integer
             minimum: 1
@@ -3842,11 +3842,16 @@ components:
       properties:
         messages_per_s:
           type: integer
-          description: Over the last 5 to 10 seconds.
+          description: Over the last 5 to 10 seconds, rounded up.
         bytes_per_s:
           type: integer
           description: Payload bytes.
-      required: [messages_per_s, bytes_per_s]
+        messages_per_min:
+          type: integer
+          description: The same rate at a finer resolution.
+        bytes_per_min:
+          type: integer
+      required: [messages_per_s, bytes_per_s, messages_per_min, bytes_per_min]
     ClientRate:
       type: object
       properties:
@@ -3925,6 +3930,9 @@ components:
           type: string
         expires:
           type: [string, 'null']
+        warning:
+          type: string
+          description: Why the ban probably matches less than intended.
       required: [target, reason, by, created, expires]
     Group:
       type: object

@@ -6,13 +6,14 @@ use crate::repository::{Repository, place};
 /// Where a path of one machine begins.
 const MACHINE_PATHS: [&str; 4] = ["/work/", "/root/", "/home/", "/Users/"];
 /// Hosts that a URL may name: public documents, ourselves, and placeholders.
-const HOSTS: [&str; 14] = [
+const HOSTS: [&str; 16] = [
     "github.com",
     "rustup.rs",
     "www.apache.org",
     "docs.oasis-open.org",
     "docs.aws.amazon.com",
     "learn.microsoft.com",
+    "cloudevents.io",
     "127.0.0.1",
     "localhost",
     "example.com",
@@ -21,6 +22,7 @@ const HOSTS: [&str; 14] = [
     // The upstream of the nginx configuration.
     "holdfast",
     "HOST",
+    "USER",
     "x",
     "",
 ];

@@ -20,7 +20,11 @@ const ORDERS = [
   ["age", "Age of the oldest message"],
 ];
 
-export const rateCells = (rate) => [count(rate.messages_per_s), bytes(rate.bytes_per_s)];
+export function rateCells(rate) {
+  const messages = rate.messages_per_min / 60;
+  const isLow = messages > 0 && messages < 100;
+  return [isLow ? messages.toFixed(1) : count(rate.messages_per_s), bytes(rate.bytes_per_s)];
+}
 
 function Section({ label, ...table }) {
   return html`<h2>${label}</h2>

@@ -150,7 +150,6 @@ function sessionExpiry(session) {
 /** Returns the `[label, value]` pairs that apply to a client. */
 function properties({ user, node, connection, session, losses, last_end: end }, isCurrent) {
   const status = node ? `connected to node ${node} since ${connection?.since ?? "?"}` : "offline";
-  const lost = losses.dropped + losses.refused;
   return [
     ["User", user ?? "none"],
     ["Status", isCurrent ? status : "unknown, because this node has no quorum"],
@@ -176,7 +175,9 @@ function properties({ user, node, connection, session, losses, last_end: end }, 
       "Awaiting PUBREL",
       session?.awaiting_pubrel > 0 && plural(session.awaiting_pubrel, "incoming QoS 2 message"),
     ],
-    ["Lost messages", lost > 0 && `${count(lost)} (last reason: ${losses.last_reason})`],
+    ["Dropped deliveries", losses.dropped > 0 && count(losses.dropped)],
+    ["Rejected publishes", losses.refused > 0 && count(losses.refused)],
+    ["Last reason", losses.last_reason],
   ].filter(([, value]) => value);
 }
 

@@ -1,9 +1,28 @@
 // Hooks, formatters and components that the views share.
 
 import { query, request } from "./api.js";
-import { html, useEffect, useRef, useState } from "./preact-htm.js";
+import { html as rawHtml, useEffect, useRef, useState } from "./preact-htm.js";
 
-export { html, render, useEffect, useRef, useState } from "./preact-htm.js";
+export { render, useEffect, useRef, useState } from "./preact-htm.js";
+
+const escapeControl = (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, "0")}`;
+
+/** Escapes the bidirectional controls in all text, with which a name could reverse its sentence. */
+function printable(node) {
+  if (typeof node === "string") {
+    return node.replace(/\p{Bidi_Control}/gu, escapeControl);
+  }
+  if (Array.isArray(node)) {
+    return node.map(printable);
+  }
+  if (typeof node?.type === "string" && node.props.children) {
+    node.props.children = printable(node.props.children);
+  }
+  return node;
+}
+
+/** Renders a template. Attributes, such as the value of an input, keep their exact text. */
+export const html = (...template) => printable(rawHtml(...template));
 
 export const PAGE_SIZE = 50;
 /** Multiplies polling intervals while the browser tab is hidden. */

@@ -82,8 +82,8 @@ function Bans({ role }) {
     done=${list.refresh}
   />`;
   const head = ["Target", "Reason", "Expires", "Set by", ""];
-  const rows = bans.map(({ target, reason, expires, by }) => [
-    html`<code>${target}</code>`,
+  const rows = bans.map(({ target, reason, expires, by, warning }) => [
+    html`<code>${target}</code>${warning && html`<p class="warn">Warning: ${warning}.</p>`}`,
     reason,
     expires ? time(expires) : "never",
     by,

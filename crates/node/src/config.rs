@@ -40,7 +40,7 @@ mod sys_topics;
 pub(crate) mod units;
 pub(crate) mod value;
 
-pub(crate) use acl::{AclRule, Actions, Permission, RuleError, RuleText, WHO, Who, topic_warnings};
+pub(crate) use acl::{AclRule, Actions, Permission, RuleError, RuleText, WHO, Who, rule_warnings};
 pub(crate) use admin::AdminConfig;
 pub(crate) use auth::{
     AclDefault, AnonymousAccess, AuthConfig, FirstUser, JwtConfig, WideSubscriptions,

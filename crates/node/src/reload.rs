@@ -21,7 +21,7 @@ use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::config::logging;
 use crate::config::value::Origin;
-use crate::config::{AuthConfig, Config, Entry, Loaded, topic_warnings};
+use crate::config::{AuthConfig, Config, Entry, Loaded, rule_warnings};
 use crate::error::StartError;
 use crate::metrics::count;
 use crate::transport::TrustReload;
@@ -131,11 +131,8 @@ impl Reloader {
             self.apply(&loaded)?;
             // An invalid certificate is logged separately, and the previous one stays in use.
             drop(self.reload_tls());
-            let rules = loaded.config.acl.iter();
             Ok(ConfigReloaded {
-                warnings: rules
-                    .flat_map(|rule| topic_warnings(&rule.topics))
-                    .collect(),
+                warnings: rule_warnings(&[], &loaded.config.acl),
                 ..compare(&mut entries, loaded.entries)
             })
         });

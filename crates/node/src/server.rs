@@ -2,6 +2,7 @@
 
 mod members;
 mod otlp;
+mod ports;
 mod readiness;
 mod store;
 
@@ -21,10 +22,11 @@ use tonic::service::interceptor::InterceptedService;
 
 use self::members::{initial_members, members_of, warn_if_advertise_differs};
 pub(crate) use self::otlp::collector;
+pub(crate) use self::ports::peer_security;
+use self::ports::{bind_cluster, bind_listeners};
 pub(crate) use self::store::configured_store;
 use self::store::open_store;
 use crate::access::AccessPolicy;
-use crate::access::key_file;
 use crate::access::login_cache::Logins;
 use crate::admin::gauges;
 use crate::admin::query::QueryService;
@@ -460,47 +462,4 @@ fn broker(
         upgrade,
         fatal_error: OnceLock::new(),
     })
-}
-
-/// Returns the peer authentication method that `[cluster]` configures.
-///
-/// # Errors
-/// [`StartError`] if the secret cannot be read or is too short.
-pub(crate) fn peer_security(config: &Config, tls: &TlsStore) -> Result<PeerSecurity, StartError> {
-    let secret_file = config.cluster.secret_file.as_ref();
-    if let Some(tls) = tls.cluster() {
-        if secret_file.is_some() {
-            tracing::warn!("ignoring cluster.secret_file because cluster.tls is set");
-        }
-        return Ok(PeerSecurity::Tls(tls));
-    }
-    let Some(path) = secret_file else {
-        return Ok(PeerSecurity::Open);
-    };
-    let secret = key_file::peer_secret(path);
-    let secret =
-        secret.map_err(|problem| StartError::file("cluster.secret_file", path, problem))?;
-    Ok(PeerSecurity::Secret(secret))
-}
-
-async fn bind_listeners(config: &Config) -> Result<Vec<Listener>, StartError> {
-    let mut listeners = Vec::new();
-    for (index, listener) in config.listeners.iter().enumerate() {
-        let key = format!("listener.{index}.bind");
-        listeners.push(Listener::bind(key, listener.clone()).await?);
-    }
-    Ok(listeners)
-}
-
-/// Binds the cluster port. A single node has no peers, and does not open it.
-async fn bind_cluster(config: &Config) -> Result<Option<TcpListener>, StartError> {
-    if config.cluster.is_single_node() {
-        return Ok(None);
-    }
-    let address = config.cluster.listen;
-    let socket = TcpListener::bind(address)
-        .await
-        .map_err(|error| StartError::bind("cluster.listen", address, error))?;
-    tracing::info!(listener = "cluster", %address, "listening");
-    Ok(Some(socket))
 }

@@ -163,6 +163,13 @@ async function clients(page) {
   await click(page, "Delete session");
   await confirm(page, "Delete session");
   await sees(page, `client "${markup}" not found`);
+  await reversedName(page);
+}
+
+async function reversedName(page) {
+  await page.goto(`${url}/#/clients/${encodeURIComponent("a\u202eb")}`);
+  await sees(page, "a\\u202eb");
+  assert.ok(!(await page.locator("body").innerText()).includes("\u202e"));
 }
 
 async function members(page) {

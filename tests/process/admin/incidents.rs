@@ -125,6 +125,31 @@ async fn top_names_a_flood_and_slow_consumers_and_a_queue_can_be_purged() {
 }
 
 #[tokio::test]
+async fn larger_offline_queues_hide_no_connected_consumer() {
+    let name = "larger_offline_queues_hide_no_connected_consumer";
+    let cluster = Cluster::start(name, options()).await;
+    let mut connections = Vec::new();
+    for (id, topic) in [("old-1", "#"), ("old-2", "#"), ("slow", "new")] {
+        let mut client = connected(&cluster, 1, &ConnectOptions::persistent(id, V5)).await;
+        client.subscribe(topic, Qos::AtLeastOnce).await;
+        match id {
+            "slow" => connections.push(client),
+            _ => client.disconnect().await,
+        }
+    }
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    for topic in ["old", "new"] {
+        publish_all(&mut source, Qos::AtLeastOnce, topic, &payloads("m", 0..5)).await;
+    }
+    wait_until("top shows one of each kind", IN_TIME, async || {
+        let top = ask_json(cluster.admin(1), &["top", "--limit", "1"]).await;
+        let consumers = top["consumers"].as_array().unwrap();
+        consumers.len() == 2 && consumers[0]["queued"] == 10 && consumers[1]["client_id"] == "slow"
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn refusals_name_the_rule_or_the_ban_that_decided() {
     let name = "refusals_name_the_rule_or_the_ban_that_decided";
     let mut cluster = Cluster::start(name, options()).await;

@@ -223,6 +223,19 @@ async fn a_terminal_prompts_before_clients_lose_access_or_everything_is_allowed(
 }
 
 #[tokio::test]
+async fn a_ban_or_a_deny_rule_without_effect_gets_a_warning() {
+    let name = "a_ban_or_a_deny_rule_without_effect_gets_a_warning";
+    let cluster = cluster(name, 1, ANONYMOUS.to_owned()).await;
+    let ban = in_script(&cluster, "bans add client:dev-*").await;
+    assert_ran(&ban, 0, &["* is not a wildcard"]);
+    in_script(&cluster, "rules add --who all --allow publish #").await;
+    let deny = in_script(&cluster, "rules add --who user:a --deny publish s/#").await;
+    assert_ran(&deny, 0, &["move the deny rule before it"]);
+    let other = in_script(&cluster, "rules add --who user:a --deny subscribe t").await;
+    assert_eq!(other.error.matches("warning").count(), 0, "{}", other.error);
+}
+
+#[tokio::test]
 async fn a_script_is_warned_about_the_first_and_the_last_rule() {
     let name = "a_script_is_warned_about_the_first_and_the_last_rule";
     let mut cluster = cluster(name, 1, ANONYMOUS.to_owned()).await;

@@ -62,6 +62,10 @@ async fn names_are_escaped_in_text_and_json() {
     let mut client = connected(&cluster, 1, &options).await;
     client.subscribe(RAW, Qos::AtLeastOnce).await;
     retain(&cluster, RAW, "payload").await;
+    let group = format!("$share/{RAW}/t");
+    for command in ["show", "declare", "show", "remove"] {
+        assert_escaped(&ask(admin, &["groups", command, &group]).await);
+    }
     for command in [
         &["sessions", "list"][..],
         &["sessions", "show", RAW],

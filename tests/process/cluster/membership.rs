@@ -228,6 +228,13 @@ async fn changes_that_make_no_sense_are_refused_with_what_to_do() {
         "use a different id for the new node",
     )
     .await;
+    let taken = cluster.peer(2).replacen("2@", "8@", 1);
+    refused(&["add", &taken], "is the address of node 2").await;
+    refused(
+        &["add", "7@127.0.0.1:1", "8@127.0.0.1:1"],
+        "is the address of node 7",
+    )
+    .await;
     refused(&["remove", "9"], "node 9 is not a member").await;
     refused(&["promote", "9"], "node 9 is not a member").await;
     // One that never comes can be taken back, also while a member is dead.

@@ -22,6 +22,13 @@ enum Fault {
     CutConnection,
 }
 
+const FAULTS: [Fault; 4] = [
+    Fault::KillOwner,
+    Fault::PauseOwner,
+    Fault::CrashDatabase,
+    Fault::CutConnection,
+];
+
 async fn owner(cluster: &Cluster) -> NodeId {
     let status = wait_for_status(cluster, "a node writes", |it| it["state"] == "connected").await;
     status["node"].as_u64().unwrap().try_into().unwrap()
@@ -81,15 +88,9 @@ async fn each_message_becomes_one_row_in_order_while_owners_and_the_database_fai
         start_sender(&cluster, 1).await,
         start_sender(&cluster, 2).await,
     ];
-    let faults = [
-        Fault::KillOwner,
-        Fault::PauseOwner,
-        Fault::CrashDatabase,
-        Fault::CutConnection,
-    ];
     let (mut random, started) = (Random::from_environment(), Instant::now());
-    for (round, fault) in faults.iter().cycle().enumerate() {
-        if round >= 2 * faults.len() && started.elapsed() > Duration::from_secs(20) * scale() {
+    for (round, fault) in FAULTS.iter().cycle().enumerate() {
+        if round >= 2 * FAULTS.len() && started.elapsed() > Duration::from_secs(20) * scale() {
             break;
         }
         let owner = owner(&cluster).await;

@@ -63,6 +63,14 @@ impl Bans {
         Ok(())
     }
 
+    /// Returns a warning for each name that is probably meant as a pattern.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.clients
+            .iter()
+            .chain(&self.users)
+            .filter_map(|name| pattern_warning(name))
+    }
+
     /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.lines
@@ -83,6 +91,16 @@ impl Bans {
     pub(super) fn has_user(&self, user: &str) -> bool {
         self.users.contains(user)
     }
+}
+
+/// Returns a warning if a banned name is probably meant as a pattern.
+pub(crate) fn pattern_warning(name: &str) -> Option<String> {
+    name.contains('*').then(|| {
+        format!(
+            "the ban applies only to the exact name {name:?}, because * is not a wildcard in a ban: \
+             ban each name or their network, or add an ACL rule that denies the pattern"
+        )
+    })
 }
 
 fn network(text: &str) -> Result<IpNet, LineError> {

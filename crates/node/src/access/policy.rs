@@ -22,7 +22,7 @@ use crate::access::scram::Scram;
 use crate::access::scram_file::ScramUsers;
 use crate::access::users::{self, ClusterUser, Users};
 use crate::config::{
-    AclRule, AnonymousAccess, AuthConfig, IdentityFrom, ListenerConfig, topic_warnings,
+    AclRule, AnonymousAccess, AuthConfig, IdentityFrom, ListenerConfig, rule_warnings,
 };
 use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
@@ -274,12 +274,11 @@ impl AccessPolicy {
             rules = self.acl.rules.len(),
             "{message}"
         );
-        for warning in self
-            .configured_rules()
-            .iter()
-            .flat_map(|rule| topic_warnings(&rule.topics))
-        {
+        for warning in rule_warnings(&[], self.configured_rules()) {
             tracing::warn!(warning, "an ACL rule may match nothing");
+        }
+        for warning in self.bans.warnings() {
+            tracing::warn!(warning, "a ban may match nothing");
         }
     }
 }

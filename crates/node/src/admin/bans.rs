@@ -15,6 +15,7 @@ use super::request::{Json, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::sessions::PageParams;
 use super::{AdminState, cursor};
+use crate::access::bans::pattern_warning;
 use crate::access::cluster_bans::{self, Target, Terms};
 use crate::api::bans::{Ban, BanPage, BanRemoved, NewBan};
 use crate::api::users::Caller;
@@ -129,6 +130,10 @@ fn parse(text: &str) -> Result<Target, Problem> {
 fn describe((target, terms): (Target, Terms)) -> Ban {
     let time = |ms: u64| rfc_3339(SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
     Ban {
+        warning: match &target {
+            Target::Client(name) | Target::User(name) => pattern_warning(name),
+            Target::Network(_) => None,
+        },
         target: target.to_string(),
         reason: terms.reason,
         by: terms.by,

@@ -16,7 +16,7 @@ use crate::api::UnknownFields;
 use crate::api::rules::{NewRules, Rule, Rules, RulesPreview, RulesReplaced};
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
-use crate::config::{AclDefault, AclRule, RuleText, topic_warnings};
+use crate::config::{AclDefault, AclRule, RuleText, rule_warnings};
 
 /// The maximum request size. All rules are stored as a single value in the cluster's log.
 const RULES_BYTES_MAX: usize = 512 * 1024;
@@ -48,6 +48,7 @@ pub(super) async fn replace(
 ) -> Reply<RulesReplaced> {
     let broker = &state.cluster()?.broker;
     let new = Validated::read(request).await?;
+    let warnings = rule_warnings(broker.access().configured_rules(), &new.rules);
     let value = (!new.rules.is_empty()).then_some(&new.value);
     let replace = |settings: &Settings| {
         new.check_version(settings)?;
@@ -57,7 +58,7 @@ pub(super) async fn replace(
     tracing::info!(count = new.rules.len(), "ACL rules updated");
     ok(RulesReplaced {
         rules: new.rules.len(),
-        warnings: new.warnings(),
+        warnings,
     })
 }
 
@@ -69,11 +70,12 @@ pub(super) async fn preview(
 ) -> Reply<RulesPreview> {
     let cluster = state.cluster()?;
     let new = Validated::read(request).await?;
-    new.check_version(&cluster.broker.current_access().await?.users.settings)?;
+    let access = cluster.broker.current_access().await?;
+    new.check_version(&access.users.settings)?;
     let peers = cluster.preview_rules(&new.value).await;
     let responded = peers.iter().filter(|(_, part)| part.is_some());
     let scope = Scope::Except(responded.map(|(node, _)| *node).collect());
-    let warnings = new.warnings();
+    let warnings = rule_warnings(access.configured_rules(), &new.rules);
     let total = rules_preview::scan(&cluster.broker, new.rules, scope).await;
     let mut total = total.map_err(|busy| Problem::unavailable(busy.to_string()))?;
     for (node, part) in peers {
@@ -110,13 +112,6 @@ impl Validated {
                 .into(),
             version: body.version,
         })
-    }
-
-    fn warnings(&self) -> Vec<String> {
-        self.rules
-            .iter()
-            .flat_map(|rule| topic_warnings(&rule.topics))
-            .collect()
     }
 
     fn check_version(&self, settings: &Settings) -> Result<(), ChangeError> {

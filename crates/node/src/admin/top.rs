@@ -1,5 +1,6 @@
 //! `GET /top`: the busiest clients and topics, and the consumers that are furthest behind.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -65,8 +66,17 @@ pub(super) async fn top(
     keep_largest(&mut top.publishers, limit, |it| sort.of_rate(it.rate));
     keep_largest(&mut top.receivers, limit, |it| sort.of_rate(it.rate));
     keep_largest(&mut top.topics, limit, |it| sort.of_rate(it.rate));
-    keep_largest(&mut top.consumers, limit, |it| sort.of_consumer(it));
+    keep_furthest_behind(&mut top.consumers, limit, sort);
     ok(top)
+}
+
+/// Keeps `limit` connected and `limit` offline consumers, so that neither kind hides the other.
+fn keep_furthest_behind(consumers: &mut Vec<Consumer>, limit: usize, sort: Sort) {
+    let mut offline: Vec<Consumer> = consumers.extract_if(.., |it| it.node.is_none()).collect();
+    keep_largest(consumers, limit, |it| sort.of_consumer(it));
+    keep_largest(&mut offline, limit, |it| sort.of_consumer(it));
+    consumers.append(&mut offline);
+    consumers.sort_by_key(|it| Reverse(sort.of_consumer(it)));
 }
 
 /// Adds a backlog in the memory of a node. A persistent session has its QoS 0 messages there.
@@ -115,11 +125,11 @@ fn stored_consumers(broker: &Broker, sort: Sort, limit: usize) -> Vec<Consumer> 
             in_flight: stored.in_flight as u64,
             oldest_age_s: None,
         });
-        if consumers.len() >= kept.saturating_add(AGED_MAX) {
-            keep_largest(&mut consumers, kept, |it| sort.of_consumer(it));
+        if consumers.len() >= kept.saturating_mul(2).saturating_add(AGED_MAX) {
+            keep_furthest_behind(&mut consumers, kept, sort);
         }
     }
-    keep_largest(&mut consumers, kept, |it| sort.of_consumer(it));
+    keep_furthest_behind(&mut consumers, kept, sort);
     for consumer in &mut consumers {
         consumer.oldest_age_s = ClientId::new(&consumer.client_id)
             .ok()

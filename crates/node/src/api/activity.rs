@@ -8,14 +8,48 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Rate {
+    /// Rounded up.
     pub(crate) messages_per_s: u64,
     pub(crate) bytes_per_s: u64,
+    /// The same rates at a finer resolution. Earlier releases omit them.
+    #[serde(default)]
+    messages_per_min: u64,
+    #[serde(default)]
+    bytes_per_min: u64,
 }
 
 impl Rate {
+    pub(crate) fn per_minute(messages: u64, bytes: u64) -> Self {
+        Self {
+            messages_per_s: messages.div_ceil(60),
+            bytes_per_s: bytes.div_ceil(60),
+            messages_per_min: messages,
+            bytes_per_min: bytes,
+        }
+    }
+
+    pub(crate) fn messages_per_min(self) -> u64 {
+        finest(self.messages_per_min, self.messages_per_s)
+    }
+
+    pub(crate) fn bytes_per_min(self) -> u64 {
+        finest(self.bytes_per_min, self.bytes_per_s)
+    }
+
     pub(crate) fn add(&mut self, other: Self) {
-        self.messages_per_s = self.messages_per_s.saturating_add(other.messages_per_s);
-        self.bytes_per_s = self.bytes_per_s.saturating_add(other.bytes_per_s);
+        *self = Self::per_minute(
+            self.messages_per_min()
+                .saturating_add(other.messages_per_min()),
+            self.bytes_per_min().saturating_add(other.bytes_per_min()),
+        );
+    }
+}
+
+fn finest(per_min: u64, per_s: u64) -> u64 {
+    if per_min > 0 {
+        per_min
+    } else {
+        per_s.saturating_mul(60)
     }
 }
 

@@ -23,6 +23,9 @@ pub(crate) struct Ban {
     pub(crate) created: String,
     /// `None` if it is permanent.
     pub(crate) expires: Option<String>,
+    /// Why the ban probably matches less than intended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
 }
 
 /// The body of `POST /bans`.

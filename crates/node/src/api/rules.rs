@@ -57,7 +57,7 @@ pub(crate) struct NewRules<R = Rule> {
 pub(crate) struct RulesReplaced {
     /// The number of rules now stored.
     pub(crate) rules: usize,
-    /// Topics of the rules that probably match less than intended, each with the fix.
+    /// Rules that probably match less than intended, each with the fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }
@@ -92,7 +92,7 @@ pub(crate) struct RulesPreview {
     pub(crate) is_estimate: bool,
     /// The nodes that did not respond. Their clients are judged by their stored sessions only.
     pub(crate) unreachable_nodes: Vec<u16>,
-    /// Topics of the rules that probably match less than intended, each with the fix.
+    /// Rules that probably match less than intended, each with the fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }

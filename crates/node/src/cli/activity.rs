@@ -16,7 +16,7 @@ pub(super) struct TopArguments {
     /// Value to sort by, largest first.
     #[arg(long, value_name = "COLUMN", default_value = "messages")]
     sort: SortBy,
-    /// Maximum number of entries in each table.
+    /// Maximum number of entries in each table; connected and offline consumers count separately.
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     limit: u32,
 }
@@ -177,7 +177,12 @@ pub(super) fn refusals(
 
 /// Returns the cells for messages and bytes per second.
 pub(super) fn rate_cells(rate: Rate) -> [String; 2] {
-    [rate.messages_per_s.to_string(), size(rate.bytes_per_s)]
+    let tenths = rate.messages_per_min().saturating_add(3) / 6;
+    let messages = match tenths {
+        1..1_000 => format!("{}.{}", tenths / 10, tenths % 10),
+        _ => rate.messages_per_s.to_string(),
+    };
+    [messages, size(rate.bytes_per_s)]
 }
 
 fn listing<T>(

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::api::{ApiArguments, Document, query};
+use super::confirm::warn;
 use super::list::{List, ListArguments, Page, Remainder};
 use super::output::{OutputFormat, cell, print_result, printable};
 use super::{CliError, duration, example};
@@ -113,6 +114,7 @@ pub(super) fn bans(arguments: &BansArguments, format: OutputFormat) -> Result<()
                 &ban,
                 &format!("banned {} {end}", printable(&ban.target)),
             );
+            ban.warning.iter().for_each(|text| warn(text));
         }
         BansCommand::Remove { api, target } => {
             let path = format!("{PATH}{}", query(&[("target", Some(target.clone()))]));

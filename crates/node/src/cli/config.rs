@@ -93,11 +93,7 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             }
             peer_security(config, &TlsStore::load(config)?)?;
             collector(config)?;
-            for warning in config
-                .acl
-                .iter()
-                .flat_map(|rule| config::topic_warnings(&rule.topics))
-            {
+            for warning in config::rule_warnings(&[], &config.acl) {
                 warn(&warning);
             }
             let kind = if config.cluster.is_single_node() {

@@ -141,7 +141,7 @@ pub(crate) enum UsageError {
     InvalidListedUser { line: usize },
     #[error(
         "line {line} has a quote, a comma, a semicolon or a comment: list only the username, or add \
-         a user with such a name by `holdfast users add NAME`"
+         --literal to take each line as it is"
     )]
     AmbiguousListedUser { line: usize },
     #[error("duplicate username {name:?} on line {line}: list each user once")]

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::api::{ApiArguments, Document, query};
 use super::list::{List, ListArguments, Page, Remainder};
-use super::output::{OutputFormat, cell, print_result, table, yes_no};
+use super::output::{OutputFormat, cell, print_result, printable, table, yes_no};
 use super::{CliError, example};
 use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::config::parse_size;
@@ -125,7 +125,7 @@ pub(super) fn groups(arguments: &GroupsArguments, format: OutputFormat) -> Resul
         GroupsCommand::Show { api, filter } => {
             let page: Document<GroupPage> = api.api()?.get(&path_of(filter))?;
             let text = page.groups.first().map(describe);
-            let absent = || format!("{filter} has no members and is not declared");
+            let absent = || format!("{} has no members and is not declared", printable(filter));
             print_result(format, &page, &text.unwrap_or_else(absent));
         }
         GroupsCommand::Declare {
@@ -144,11 +144,15 @@ pub(super) fn groups(arguments: &GroupsArguments, format: OutputFormat) -> Resul
                 max_deliveries: *max_deliveries,
             };
             let changed: Document<GroupChanged> = api.api()?.post(PATH, &group)?;
-            print_result(format, &changed, &format!("declared {filter}"));
+            print_result(format, &changed, &format!("declared {}", printable(filter)));
         }
         GroupsCommand::Remove { api, filter } => {
             let changed: Document<GroupChanged> = api.api()?.delete(&path_of(filter))?;
-            print_result(format, &changed, &format!("{filter} is no longer declared"));
+            print_result(
+                format,
+                &changed,
+                &format!("{} is no longer declared", printable(filter)),
+            );
         }
     }
     Ok(())
@@ -179,7 +183,8 @@ fn describe(group: &Group) -> String {
     );
     let dead_letters = group.dead_letter_topic.as_ref().map(|topic| {
         format!(
-            "\ndead-letter topic: {topic}, max deliveries: {}",
+            "\ndead-letter topic: {}, max deliveries: {}",
+            printable(topic),
             cell(group.max_deliveries)
         )
     });

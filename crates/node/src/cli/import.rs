@@ -262,9 +262,8 @@ fn validate(written: &Path) -> Result<(), CliError> {
         ..Sources::default()
     };
     let rules = Loaded::load(&sources)?.config.acl;
-    let warnings = rules
-        .iter()
-        .flat_map(|rule| crate::config::topic_warnings(&rule.topics));
-    warnings.for_each(|warning| super::confirm::warn(&warning));
+    for warning in crate::config::rule_warnings(&[], &rules) {
+        super::confirm::warn(&warning);
+    }
     Ok(())
 }

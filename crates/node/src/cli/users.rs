@@ -1,6 +1,7 @@
 //! `holdfast users`: manages the MQTT users stored in the cluster.
 
 mod generate;
+mod name_list;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use raft_store::NodeId;
 use serde::Serialize;
 
 use self::generate::Names;
+use self::name_list::Syntax;
 use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::confirm::{ConfirmArguments, confirm, warn};
 use super::hash_password::password;
@@ -77,6 +79,9 @@ enum UsersCommand {
             conflicts_with = "name"
         )]
         from: Option<PathBuf>,
+        /// Take each nonempty line of `--from` as a username, including spaces, quotes, commas and `#`.
+        #[arg(long, requires = "from")]
+        literal: bool,
         /// Replace the passwords of existing users, instead of failing; without `--group`, their
         /// groups are kept.
         #[arg(long, requires = "generate")]
@@ -169,6 +174,7 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
             groups,
             generate,
             from,
+            literal,
             replace,
         } => {
             // The parser requires a name unless `--from` is given, which requires `--generate`.
@@ -176,8 +182,15 @@ pub(super) fn users(arguments: &UsersArguments, format: OutputFormat) -> Result<
             if !generate {
                 return add(&api.api()?, name, groups, format);
             }
+            let syntax = if *literal {
+                Syntax::Literal
+            } else {
+                Syntax::Checked
+            };
             let request = generate::Request {
-                names: from.as_deref().map_or(Names::One(name), Names::Listed),
+                names: from
+                    .as_deref()
+                    .map_or(Names::One(name), |file| Names::Listed(file, syntax)),
                 groups,
                 replace: *replace,
             };

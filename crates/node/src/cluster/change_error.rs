@@ -19,6 +19,11 @@ pub(crate) enum ChangeError {
          new node, or stop node {node} before moving it"
     )]
     MemberRunning { node: NodeId, address: String },
+    /// Another node is running at the address of the node to add, or is added with it.
+    #[error(
+        "{address} is the address of node {node}: give each node its own, or stop node {node} first"
+    )]
+    AddressInUse { node: NodeId, address: String },
     /// The change would exceed the maximum cluster size.
     #[error(
         "a cluster can have at most {max} nodes, because each stores all data: remove a node first"
@@ -143,6 +148,7 @@ impl ChangeError {
                 ChangeErrorKind::NotFound
             }
             Self::MemberRunning { .. }
+            | Self::AddressInUse { .. }
             | Self::TooManyMembers { .. }
             | Self::PeerNotListed { .. }
             | Self::LastMember { .. }

@@ -82,8 +82,25 @@ impl Broker {
         if table.members.len() == 1 {
             self.check_single_node(added)?;
         }
+        let is_up = |node: NodeId| {
+            node == self.node || (self.is_responding(node) && !self.reachability.is_failing(node))
+        };
         for peer in added {
             let (node, address) = (NodeId(peer.id), peer.address.to_string());
+            // A new node may replace a stopped one at its address.
+            let is_meant = |other: NodeId| {
+                added
+                    .iter()
+                    .any(|it| NodeId(it.id) == other && it.address == peer.address)
+            };
+            let owner = next.iter().find(|(other, it)| {
+                **other != node
+                    && it.address.eq_ignore_ascii_case(&address)
+                    && (is_up(**other) || is_meant(**other))
+            });
+            if let Some((&node, _)) = owner {
+                return Err(ChangeError::AddressInUse { node, address });
+            }
             let Some(known) = next.get_mut(&node) else {
                 let member = Member {
                     address,
@@ -93,9 +110,7 @@ impl Broker {
                 next.insert(node, member);
                 continue;
             };
-            let is_up = node == self.node
-                || (self.is_responding(node) && !self.reachability.is_failing(node));
-            if known.address != address && is_up {
+            if known.address != address && is_up(node) {
                 let address = known.address.clone();
                 return Err(ChangeError::MemberRunning { node, address });
             }

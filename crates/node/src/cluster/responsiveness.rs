@@ -34,6 +34,8 @@ const LAPSES_MIN: usize = 3;
 const LAPSE_PERIOD: Duration = Duration::from_mins(1);
 /// How long an unsteady node is impaired after a lapse.
 const LAPSE_HOLD: Duration = Duration::from_secs(10);
+/// How long a node declines leadership after any lapse.
+const STEADY_PERIOD: Duration = Duration::from_secs(20);
 /// How long a node stays distant or slow after it last was.
 const SLOW_HOLD: Duration = Duration::from_secs(3);
 /// The longest workable round trip, as a percentage of the upper election timeout or the lease. Both
@@ -122,6 +124,12 @@ impl Judge {
         self.is_distant() || self.slow_write().is_some() || self.lapses.len() == LAPSES_MIN
     }
 
+    fn has_lapsed(&self) -> bool {
+        self.lapses
+            .back()
+            .is_some_and(|at| self.last.now < *at + STEADY_PERIOD)
+    }
+
     /// Returns why this node is impaired, if it is.
     fn impairment(&self) -> Option<&'static str> {
         let now = self.last.now;
@@ -200,6 +208,7 @@ impl Broker {
         let was_reluctant = judge.is_reluctant();
         judge.observe(seen);
         let (is_reluctant, impairment) = (judge.is_reluctant(), judge.impairment());
+        self.shards.set_lapsed(judge.has_lapsed());
         drop(judge);
         if is_reluctant && !was_reluctant {
             let round_trip_ms = seen.round_trip.map(|round_trip| round_trip.as_millis());
@@ -288,6 +297,20 @@ mod tests {
         assert_eq!([verdict(4, 301), verdict(6, 70)], [(true, true); 2]);
         assert!((7..20).all(|second| verdict(second, 70) == (true, false)));
         assert_eq!(verdict(22, 1), (false, false));
+    }
+
+    #[test]
+    fn a_node_declines_leadership_until_it_has_been_steady() {
+        let mut judge = Judge::default();
+        let mut declines = |second, lease_losses| {
+            judge.observe(Observation {
+                lease_losses,
+                ..at(second, 1, 1)
+            });
+            judge.has_lapsed()
+        };
+        assert!(!declines(1, 0) && declines(2, 1) && declines(10, 2) && declines(29, 2));
+        assert!(!declines(30, 2));
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! `[[acl]]`: the topics that clients may publish and subscribe to.
 
+mod warnings;
+
 use std::fmt;
 use std::sync::Arc;
 
 use codec::{DecodeError, TopicFilter};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::warnings::rule_warnings;
 use super::error::{Problem, ValueError};
 use super::reader::{Reader, Section};
 use super::value::{Origin, Table, quote};
@@ -299,33 +302,6 @@ fn who(text: &str) -> Option<Who> {
         "group" => Some(Who::Group(name.to_owned())),
         _ => None,
     }
-}
-
-/// Returns a warning for each topic of an ACL rule that is valid, but probably matches less than its
-/// author meant.
-pub(crate) fn topic_warnings<T: AsRef<str>>(topics: &[T]) -> impl Iterator<Item = String> {
-    topics.iter().map(AsRef::as_ref).filter_map(|topic| {
-        let is_placeholder = |text: &str| topic.to_ascii_lowercase().contains(text);
-        let problem = if [
-            "${",
-            "$username",
-            "$clientid",
-            "{username}",
-            "{clientid}",
-            "{client_id}",
-        ]
-        .into_iter()
-        .any(is_placeholder)
-            || ["%U", "%C"].iter().any(|text| topic.contains(text))
-        {
-            "has text that is not substituted: use %u for the username and %c for the client ID"
-        } else if topic.trim() != topic {
-            "matches only topics that have the same space: remove it from the start or the end"
-        } else {
-            return None;
-        };
-        Some(format!("the ACL topic {} {problem}", quote(topic)))
-    })
 }
 
 /// Checks that `text` is a valid topic filter once `%u` and `%c` are replaced.

@@ -38,11 +38,9 @@ impl Count {
     /// Returns the rate if this is the count of the last full window and the current one.
     fn rate(self, now: Timestamp) -> Rate {
         let elapsed_ms = WINDOW_MS + now.as_millis() % WINDOW_MS;
-        let per_second = |count: u64| count.saturating_mul(1_000).div_ceil(elapsed_ms);
-        Rate {
-            messages_per_s: per_second(self.messages),
-            bytes_per_s: per_second(self.bytes),
-        }
+        let per_minute =
+            |count: u64| count.saturating_mul(60_000).saturating_add(elapsed_ms / 2) / elapsed_ms;
+        Rate::per_minute(per_minute(self.messages), per_minute(self.bytes))
     }
 }
 
@@ -210,6 +208,19 @@ mod tests {
         assert_eq!(meter.rate(at(25)), Rate::default());
         meter.add(at(60), 0);
         assert_eq!(meter.rate(at(60)).messages_per_s, 1);
+    }
+
+    #[test]
+    fn the_rates_of_slow_topics_add_up() {
+        let topics = Topics::default();
+        (0..92).for_each(|number| topics.add(at(6), &format!("t/{number}"), 1));
+        let mut sum = Rate::default();
+        topics
+            .rates(at(14))
+            .into_iter()
+            .for_each(|(_, rate)| sum.add(rate));
+        // 92 messages in 9 s.
+        assert_eq!((sum.messages_per_s, sum.bytes_per_s), (11, 11));
     }
 
     #[test]

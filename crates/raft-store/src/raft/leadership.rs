@@ -290,12 +290,18 @@ impl Shards {
     pub(crate) fn declines_leadership(&self) -> bool {
         self.declines_leadership.load(Ordering::Relaxed)
             || self.is_reluctant.load(Ordering::Relaxed)
+            || self.has_lapsed.load(Ordering::Relaxed)
             || !self.may_lead(self.own().0)
     }
 
     /// Sets whether this node should lead only while no other node can.
     pub fn set_reluctant(&self, is_reluctant: bool) {
         self.is_reluctant.store(is_reluctant, Ordering::Relaxed);
+    }
+
+    /// Sets whether this node should keep the shards that it leads, but get no others.
+    pub fn set_lapsed(&self, has_lapsed: bool) {
+        self.has_lapsed.store(has_lapsed, Ordering::Relaxed);
     }
 
     /// Excludes these nodes from leadership transfers, because they are partitioned, in either

@@ -82,6 +82,8 @@ pub struct Shards {
     pub(crate) declines_leadership: AtomicBool,
     /// Whether another node would be a better leader.
     pub(crate) is_reluctant: AtomicBool,
+    /// Whether this node has recently been unable to serve.
+    pub(crate) has_lapsed: AtomicBool,
     disk_space: Mutex<DiskSpace>,
 }
 
@@ -183,6 +185,7 @@ impl Shards {
             tasks: TaskTracker::new(),
             declines_leadership: AtomicBool::new(false),
             is_reluctant: AtomicBool::new(false),
+            has_lapsed: AtomicBool::new(false),
             disk_space: Mutex::default(),
         });
         this.spawn_tasks();

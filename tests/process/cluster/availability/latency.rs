@@ -234,6 +234,26 @@ async fn a_node_that_pauses_repeatedly_stays_unready_and_stops_leading() {
 }
 
 #[tokio::test]
+async fn a_leader_that_has_paused_leads_again_only_after_it_has_been_steady() {
+    let name = "a_leader_that_has_paused_leads_again_only_after_it_has_been_steady";
+    let mut cluster = Cluster::start(name, options()).await;
+    balance_leaders(&cluster).await;
+    cluster.suspend(1).await;
+    let_pass(Duration::from_millis(1_500)).await;
+    wait_for_leader(&cluster, |leader| leader != 1).await;
+    let woken = Instant::now();
+    cluster.wake(1);
+    cluster.wait_ready().await;
+    wait_for_leader(&cluster, |leader| leader != 1).await;
+    wait_for_leader(&cluster, |leader| leader == 1).await;
+    assert!(
+        woken.elapsed() >= Duration::from_secs(20),
+        "{:?}",
+        woken.elapsed()
+    );
+}
+
+#[tokio::test]
 async fn a_node_with_a_longer_lease_acknowledges_nothing_that_a_subscriber_misses() {
     let name = "a_node_with_a_longer_lease_acknowledges_nothing_that_a_subscriber_misses";
     let mut cluster = Cluster::start(name, options()).await;

@@ -74,8 +74,8 @@ pub(in crate::admin) struct Report {
 impl Sort {
     pub(in crate::admin) fn of_rate(self, rate: Rate) -> u64 {
         match self {
-            Self::Messages | Self::Age => rate.messages_per_s,
-            Self::Bytes => rate.bytes_per_s,
+            Self::Messages | Self::Age => rate.messages_per_min(),
+            Self::Bytes => rate.bytes_per_min(),
         }
     }
 

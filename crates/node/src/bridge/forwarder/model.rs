@@ -22,7 +22,7 @@ enum Step {
     /// The source reads a packet.
     SourceReads,
     Wait(Duration),
-    /// Both connections end, and the packets in transit are lost.
+    /// The two connections end, and the packets in transit are lost.
     Close,
     /// Another node takes over, which also lacks the suspicion.
     Failover,

@@ -13,7 +13,7 @@ use crate::cli::api::{Api, ApiArguments, Document};
 use crate::cli::confirm::{ConfirmArguments, confirm, warn};
 use crate::cli::output::{OutputFormat, counted, print_result, print_to_stderr, table};
 use crate::cli::shell::print_undo;
-use crate::config::topic_warnings;
+use crate::config::{AclRule, RuleText, rule_warnings};
 
 /// The options of the commands that change the ACL rules.
 #[derive(Debug, Args)]
@@ -53,12 +53,7 @@ impl ChangeArguments {
         for warning in change.warnings() {
             warn(warning);
         }
-        let added = change
-            .request
-            .rules
-            .iter()
-            .filter(|rule| !change.current.rules.contains(rule));
-        for warning in added.flat_map(|rule| topic_warnings(&rule.topics)) {
+        for warning in change.new_rule_warnings() {
             warn(&warning);
         }
         if self.dry_run {
@@ -103,6 +98,32 @@ impl Change {
             }
         }
         confirm("Apply this change?")
+    }
+
+    /// Returns the warnings about single rules that the current rules do not have already.
+    fn new_rule_warnings(&self) -> Vec<String> {
+        let parse = |rule: &Rule| {
+            let Rule {
+                who,
+                allow,
+                deny,
+                topics,
+                ..
+            } = rule.clone();
+            AclRule::parse(&RuleText {
+                who,
+                allow,
+                deny,
+                topics,
+            })
+            .ok()
+        };
+        let parsed = |rules: &[Rule]| Vec::from_iter(rules.iter().filter_map(parse));
+        let configured = parsed(&self.current.configured);
+        let known = rule_warnings(&configured, &parsed(&self.current.rules));
+        let mut warnings = rule_warnings(&configured, &parsed(&self.request.rules));
+        warnings.retain(|it| !known.contains(it));
+        warnings
     }
 
     /// Returns the warnings that follow from the rules alone.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
@@ -14,16 +14,15 @@ use std::time::{Duration, Instant};
 use raft_store::Feature;
 use serde::Deserialize;
 
+use super::name_list::{self, Syntax};
 use super::{PATH, all_users, described, find, is_earlier_release, merge_warnings, path};
 use crate::access::secrets::GeneratedSecret;
-use crate::access::users::ClusterUser;
 use crate::api::cluster::ClusterVersion;
 use crate::api::users::{NewUser, NewUsers, UserChange, UserChanged, UserPage, UsersAdded};
-use crate::base::text_file;
 use crate::cli::api::Api;
 use crate::cli::confirm::warn;
 use crate::cli::output::{OutputFormat, counted, print_to_stderr, printable, to_json};
-use crate::cli::{CliError, Failure, UsageError};
+use crate::cli::{CliError, Failure};
 
 /// Maximum number of users per request, which is one Raft log entry. With the longest names, the
 /// request is still within the size limit.
@@ -53,14 +52,14 @@ pub(super) struct Request<'a> {
 pub(super) enum Names<'a> {
     One(&'a str),
     /// A file with one name per line, or `-` for standard input.
-    Listed(&'a Path),
+    Listed(&'a Path, Syntax),
 }
 
 /// Adds users with generated secrets.
 pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Result<(), CliError> {
     let names = match request.names {
         Names::One(name) => vec![name.to_owned()],
-        Names::Listed(file) => parse_names(&read_list(file)?)?,
+        Names::Listed(file, syntax) => name_list::read(file, syntax)?,
     };
     check_output()?;
     check_version(api)?;
@@ -189,7 +188,7 @@ fn line(names: Names<'_>, name: &str, secret: &str, format: OutputFormat) -> Str
             to_json(&serde_json::json!({ "name": name, "secret": secret })) + "\n"
         }
         (OutputFormat::Text, Names::One(_)) => format!("{secret}\n"),
-        (OutputFormat::Text, Names::Listed(_)) => format!("{name}\t{secret}\n"),
+        (OutputFormat::Text, Names::Listed(..)) => format!("{name}\t{secret}\n"),
     }
 }
 
@@ -208,69 +207,4 @@ fn print_durably(text: &str) -> Result<(), CliError> {
         Ok(())
     };
     write().map_err(|error| CliError::io("write", "the secrets to standard output", error))
-}
-
-fn read_list(file: &Path) -> Result<String, CliError> {
-    if file != Path::new("-") {
-        return text_file::read(file).map_err(|error| CliError::read(file, error));
-    }
-    let read = || {
-        let mut bytes = Vec::new();
-        io::stdin().read_to_end(&mut bytes)?;
-        Ok(text_file::decode(&bytes)?)
-    };
-    read().map_err(|error| CliError::io("read", "standard input", error))
-}
-
-/// Validates the whole list, so that an invalid name does not fail the command halfway.
-fn parse_names(text: &str) -> Result<Vec<String>, UsageError> {
-    let (mut names, mut seen) = (Vec::new(), BTreeSet::new());
-    for (line, name) in text_file::lines(text) {
-        // A control character, such as a tab, would make the output ambiguous.
-        if ClusterUser::new_setting(name).is_none() || name.contains(char::is_control) {
-            return Err(UsageError::InvalidListedUser { line });
-        }
-        // Probably a spreadsheet export or an annotated list.
-        let is_quoted = name.starts_with(['\'', '‘']) || name.contains(['"', '“', '”']);
-        let has_columns = name.contains([',', ';']) || name.contains("  ");
-        if is_quoted
-            || has_columns
-            || name.contains("# ")
-            || text_file::without_comment(name) != name
-        {
-            return Err(UsageError::AmbiguousListedUser { line });
-        }
-        let is_new = seen.insert(name);
-        let name = name.to_owned();
-        if !is_new {
-            return Err(UsageError::DuplicateListedUser { line, name });
-        }
-        names.push(name);
-    }
-    if names.is_empty() {
-        return Err(UsageError::NoListedUsers);
-    }
-    Ok(names)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_is_validated_as_a_whole() {
-        assert_eq!(parse_names("# fleet\nb\n\n a \n").unwrap(), ["b", "a"]);
-        for (text, expected) in [
-            ("a\nb\tc\n", "line 2"),
-            (&"a".repeat(1_001), "line 1"),
-            ("a\nb\na\n", "duplicate username \"a\" on line 3"),
-            ("a\nmeter-1  # kitchen\n", "line 2 has"),
-            ("\"meter-1\"\n", "line 1 has"),
-            ("meter-1,Berlin\n", "line 1 has"),
-            ("# none\n", "no usernames"),
-        ] {
-            let error = parse_names(text).unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
-        }
-    }
 }

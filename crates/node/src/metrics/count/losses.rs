@@ -46,6 +46,18 @@ pub(crate) struct Loss<'a> {
     pub(crate) direction: Direction,
 }
 
+impl Loss<'_> {
+    /// Returns whether the client has sent what it must not. That is no reason for an alert.
+    fn is_refusal(&self) -> bool {
+        use LossCause::{Acl, PayloadFormat, Reserved, Topic, UserProperties};
+        matches!(self.direction, Direction::FromClient)
+            && matches!(
+                self.reason,
+                Acl | PayloadFormat | Reserved | Topic | UserProperties
+            )
+    }
+}
+
 impl Losses {
     /// Merges the counts of another node, which may have observed more. Losses that both nodes
     /// observed are counted once.
@@ -83,7 +95,8 @@ struct Entry {
     logged_at: Option<Instant>,
     /// The number of messages lost since that log line.
     unlogged: u64,
-    last: Instant,
+    /// The time of the last loss that was not a [refusal](Loss::is_refusal).
+    lost_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -114,7 +127,7 @@ impl Table {
                 user: loss.user.map(str::to_owned),
                 logged_at: None,
                 unlogged: 0,
-                last: now,
+                lost_at: None,
             };
             self.clients.insert(loss.client_id.to_owned(), entry);
         }
@@ -136,7 +149,9 @@ impl Table {
         last_topic.extend(loss.topic.chars().take(TOPIC_CHARS_MAX));
         let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         *last_at_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-        entry.last = now;
+        if !loss.is_refusal() {
+            entry.lost_at = Some(now);
+        }
         if !should_log {
             return None;
         }
@@ -173,7 +188,11 @@ impl Table {
     /// Returns the clients with the most losses, among those with a recent loss that this node is
     /// responsible for logging.
     fn worst(&self, now: Instant) -> Vec<(&String, &Entry)> {
-        let is_recent = |entry: &Entry| now.duration_since(entry.last) < RECENT;
+        let is_recent = |entry: &Entry| {
+            entry
+                .lost_at
+                .is_some_and(|at| now.duration_since(at) < RECENT)
+        };
         let mut worst: Vec<_> = self
             .clients
             .iter()
@@ -272,6 +291,24 @@ mod tests {
             topic,
             reason: LossCause::QueueFull,
             direction: Direction::ToClient,
+        }
+    }
+
+    #[test]
+    fn a_denied_publish_raises_no_alert_but_one_without_capacity_does() {
+        let (mut table, now) = (Table::default(), Instant::now());
+        for (reason, alerts) in [(LossCause::Acl, 0), (LossCause::QueueFull, 1)] {
+            let direction = Direction::FromClient;
+            table.record(
+                &Loss {
+                    reason,
+                    direction,
+                    ..loss("a", "t")
+                },
+                true,
+                now,
+            );
+            assert_eq!(table.worst(now).len(), alerts);
         }
     }
 
