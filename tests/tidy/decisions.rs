@@ -1,5 +1,7 @@
-//! Decision records are numbered without gaps, have the four standard sections, and are listed in
-//! the index. Record 0002 justifies every dependency.
+//! Decision records have unique numbers and the four standard sections, and are listed in the
+//! index. A deleted record leaves a gap. Record 0002 justifies every dependency.
+
+use std::collections::BTreeSet;
 
 use crate::repository::Repository;
 
@@ -33,15 +35,19 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let decisions = repository
         .files()
         .filter(|(path, _)| path.starts_with(DIRECTORY) && *path != INDEX);
-    for ((path, text), number) in decisions.zip(1..) {
-        let wanted = format!("{DIRECTORY}{number:04}-");
-        if !path.starts_with(&wanted) {
-            violations.push(format!("{path}: the next number is {number:04}"));
+    let mut numbers = BTreeSet::new();
+    for (path, text) in decisions {
+        let name = path.trim_start_matches(DIRECTORY);
+        let number = name.split('-').next().unwrap_or_default();
+        if number.len() != 4 || !number.bytes().all(|byte| byte.is_ascii_digit()) {
+            violations.push(format!("{path}: the name must start with four digits"));
         }
-        if !text.starts_with(&format!("# {number:04}: ")) {
+        if !numbers.insert(number) {
+            violations.push(format!("{path}: another record has the number {number}"));
+        }
+        if !text.starts_with(&format!("# {number}: ")) {
             violations.push(format!("{path}: does not start with its number and title"));
         }
-        let name = path.trim_start_matches(DIRECTORY);
         if !index.contains(&format!("]({name})")) {
             violations.push(format!("{path}: not listed in {INDEX}"));
         }
@@ -89,14 +95,17 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_a_missing_section_and_an_invalid_title_are_found() {
+    fn a_repeated_number_a_missing_section_and_an_invalid_title_are_found() {
         let (first, third) = (decision("0001"), decision("0003"));
         let second = decision("0002").replace(SECTIONS[2], "");
         let path = |name: &str| format!("{DIRECTORY}{name}.md");
-        let good = [(path("0001-a"), first.as_str())];
-        let bad = [
+        let good = [
             (path("0001-a"), first.as_str()),
             (path("0003-c"), third.as_str()),
+        ];
+        let bad = [
+            (path("0001-a"), first.as_str()),
+            (path("0001-c"), third.as_str()),
         ];
         let worse = [
             (path("0001-a"), first.as_str()),
@@ -107,7 +116,8 @@ mod tests {
                 .iter()
                 .map(|(path, text)| (path.as_str(), *text))
                 .collect();
-            files.push((INDEX, "[1](0001-a.md) [2](0002-b.md) [3](0003-c.md)"));
+            let index = "[1](0001-a.md) [1](0001-c.md) [2](0002-b.md) [3](0003-c.md)";
+            files.push((INDEX, index));
             let found = check(&Repository::of(&files));
             assert_eq!(found.len(), wanted, "{found:?}");
         }
