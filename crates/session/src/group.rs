@@ -20,6 +20,7 @@ mod entries;
 mod lender;
 mod lending;
 mod members;
+mod owners;
 mod protocol;
 mod queries;
 mod rows;

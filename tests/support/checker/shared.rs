@@ -10,7 +10,7 @@ use super::receiver::Delivery;
 use super::story::{Message, Session};
 use super::subscription::Filter;
 use super::verdict::{Rule, Verdict};
-use crate::recording::{End, Fault};
+use crate::recording::End;
 
 pub(super) fn check(story: &Story<'_>, deliveries: &[Delivery<'_>], verdict: &mut Verdict) {
     let mut by_message: BTreeMap<usize, Vec<&Delivery<'_>>> = BTreeMap::new();
@@ -145,8 +145,7 @@ fn is_puback(packet: &Packet, id: Option<PacketId>) -> bool {
 }
 
 /// Whether some member must have got it: it was acknowledged, a member was there all the time to
-/// the end, and no other may have taken it with it. QoS 1 goes to another member when a session ends,
-/// except that the messages of a transient one are only in memory.
+/// the end, and no other may have taken it with it. QoS 1 goes to another member when a session ends.
 fn is_due(story: &Story<'_>, group: &str, message: &Message<'_>, members: &[usize]) -> bool {
     let span = (message.first_sent(), story.end());
     let stays = |session: &Session<'_>, filter: &Filter| {
@@ -165,10 +164,7 @@ fn is_due(story: &Story<'_>, group: &str, message: &Message<'_>, members: &[usiz
         .any(|(session, filter)| stays(session, filter));
     let none_takes_it_along = members.iter().filter_map(of).all(|(session, filter)| {
         let passes_it_on = message.qos == Qos::AtLeastOnce
-            && match is_transient(story, session) {
-                true => !may_have_died(story, message, session),
-                false => session.ended.is_some(),
-            };
+            && (is_transient(story, session) || session.ended.is_some());
         let takes_qos0 = filter
             .possible(span.0, span.1)
             .flatten()
@@ -183,45 +179,6 @@ fn is_due(story: &Story<'_>, group: &str, message: &Message<'_>, members: &[usiz
         && !message.payload.is_empty()
         && one_stays
         && none_takes_it_along
-}
-
-/// Whether the nodes that had the message of a transient member can have lost it.
-///
-/// A node must have died, and the member's own node must have failed or closed its connection. There is
-/// one known fault besides: a message that a member has just given up may be lost with the node that is
-/// passing it on.
-fn may_have_died(story: &Story<'_>, message: &Message<'_>, session: &Session<'_>) -> bool {
-    let sent = story.at(message.first_sent());
-    let ended = story.at(session.ended.unwrap_or_else(|| story.end()));
-    let until = ended + story.settings.slack;
-    let occurs = |from: Duration, is_fault: &dyn Fn(&Fault) -> bool| {
-        let mut faults = story.faults.iter();
-        faults.any(|(record, fault)| is_fault(fault) && (from..=until).contains(&story.at(*record)))
-    };
-    let mut connections = session.connections.iter().map(|it| &story.connections[*it]);
-    let has_failed = connections.any(|connection| {
-        matches!(connection.end, Some((_, End::Closed | End::Unanswered)))
-            || occurs(sent, &|fault| match *fault {
-                Fault::Killed(node) | Fault::Terminated(node) | Fault::Stopped(node) => {
-                    node == connection.node
-                }
-                Fault::Cut(from, to) => [from, to].contains(&connection.node),
-                _ => false,
-            })
-    });
-    let last = session
-        .connections
-        .last()
-        .and_then(|it| story.connections[*it].end);
-    let left = last.map_or(ended, |(record, _)| story.at(record));
-    let has_died = occurs(sent, &|it| {
-        matches!(it, Fault::Killed(_) | Fault::Terminated(_))
-    });
-    if session.ended.is_none() {
-        // A member that never returned may have been closed without noticing.
-        return has_died && !story.is_complete(session);
-    }
-    (has_died && has_failed) || occurs(left.max(sent), &|it| matches!(it, Fault::Killed(_)))
 }
 
 fn is_transient(story: &Story<'_>, session: &Session<'_>) -> bool {

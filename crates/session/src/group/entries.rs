@@ -6,6 +6,7 @@ use codec::Timestamp;
 
 use super::lender::{Extent, Lender, Loss, Output, Step};
 use super::members::Roster;
+use super::owners::Owners;
 use super::protocol::{Group, Job, MemberId};
 use super::rows::{Death, Entry, Phase, Row};
 
@@ -15,9 +16,7 @@ pub(super) struct Entries {
     all: BTreeMap<u64, Entry>,
     /// The ready entries without a key.
     open: BTreeSet<u64>,
-    /// The ready entries with a key, and their owners.
-    keyed: BTreeMap<u64, Option<MemberId>>,
-    owned: BTreeSet<(MemberId, u64)>,
+    keyed: Owners,
     resting: BTreeSet<u64>,
     dead: BTreeSet<u64>,
     /// The number of loans by member, and by key and member.
@@ -77,11 +76,7 @@ impl Entries {
     }
 
     pub(super) fn oldest_waiting(&self) -> Option<u64> {
-        let firsts = [
-            self.open.first(),
-            self.keyed.keys().next(),
-            self.resting.first(),
-        ];
+        let firsts = [self.open.first(), self.keyed.first(), self.resting.first()];
         firsts.into_iter().flatten().min().copied()
     }
 
@@ -98,12 +93,9 @@ impl Entries {
             })
     }
 
-    /// Returns the owners of the ready entries, if no other member may take any.
+    /// Returns the owners of ready entries that are not parked, if no other member may take any.
     pub(super) fn sole_takers(&self) -> Option<impl Iterator<Item = MemberId>> {
-        let next =
-            |(after, _): &(MemberId, u64)| self.owned.range((*after, u64::MAX)..).next().copied();
-        let owners = std::iter::successors(self.owned.first().copied(), next);
-        self.open.is_empty().then_some(owners.map(|(id, _)| id))
+        self.open.is_empty().then(|| self.keyed.takers())
     }
 
     /// Returns the oldest ready entry that a member may take. Adds those that it passes to `examined`.
@@ -126,42 +118,25 @@ impl Entries {
                     && !holders.any(|it| *it != member && roster.keeps_keys(*it))
             })
         };
-        let mut owned = self
-            .owned
-            .range((member, 0)..=(member, u64::MAX))
-            .map(|(_, position)| *position);
         let firsts = [
-            owned.find(&mut is_eligible),
+            self.keyed.of(member).find(&mut is_eligible),
             self.open.iter().copied().find(is_eligible),
         ];
         firsts.into_iter().flatten().min()
     }
 
-    /// Updates the owners after a member has become more or less fit to own keys.
-    pub(super) fn reassign(&mut self, changed: MemberId, roster: &Roster) {
-        for (&position, owner) in &mut self.keyed {
-            let new = self
-                .all
-                .get(&position)
-                .and_then(|entry| match *owner == Some(changed) {
-                    true => roster.owner(entry),
-                    false => roster.best_of(entry, owner.iter().copied().chain([changed])),
-                });
-            if let Some(old) = std::mem::replace(owner, new) {
-                self.owned.remove(&(old, position));
-            }
-            self.owned.extend(new.map(|new| (new, position)));
+    /// Brings the owners up to date with a change of the roster.
+    pub(super) fn index_member(&mut self, changed: MemberId, moves_keys: bool, roster: &Roster) {
+        if moves_keys {
+            self.keyed.reassign(changed, &self.all, roster);
         }
+        self.keyed.index_taker(changed, roster);
     }
 
     fn insert(&mut self, position: u64, entry: Entry, roster: &Roster) {
         self.account(&entry, true);
         match entry.phase {
-            Phase::Ready if entry.job.key.is_some() => {
-                let owner = roster.owner(&entry);
-                self.keyed.insert(position, owner);
-                self.owned.extend(owner.map(|owner| (owner, position)));
-            }
+            Phase::Ready if entry.job.key.is_some() => self.keyed.insert(position, &entry, roster),
             Phase::Ready => self.open.extend([position]),
             Phase::Resting => self.resting.extend([position]),
             Phase::Dead(_) => self.dead.extend([position]),
@@ -170,12 +145,10 @@ impl Entries {
         self.all.insert(position, entry);
     }
 
-    fn remove(&mut self, position: u64) -> Option<Entry> {
+    fn remove(&mut self, position: u64, roster: &Roster) -> Option<Entry> {
         let entry = self.all.remove(&position)?;
         self.account(&entry, false);
-        if let Some(owner) = self.keyed.remove(&position).flatten() {
-            self.owned.remove(&(owner, position));
-        }
+        self.keyed.remove(position, &self.all, roster);
         for positions in [&mut self.open, &mut self.resting, &mut self.dead] {
             positions.remove(&position);
         }
@@ -237,7 +210,8 @@ impl Lender {
 
     /// Removes an entry from its group and from all indexes.
     fn take_entry(&mut self, group: &Group, position: u64, step: &mut Step<'_>) -> Option<Entry> {
-        let entry = self.groups.get_mut(group)?.entries.remove(position)?;
+        let state = self.groups.get_mut(group)?;
+        let entry = state.entries.remove(position, &state.roster)?;
         step.out
             .push(Output::Changed(Row::Entry(Group::clone(group), position)));
         if let Some(at) = entry.deadline() {

@@ -6,12 +6,10 @@ use std::time::Duration;
 use codec::{Qos, Timestamp};
 
 use super::lender::{Lender, Loss, Output, Queues, Step};
+use super::owners::LOOKAHEAD;
 use super::protocol::{Group, MemberId, Outcome};
 use super::rows::{Death, Entry, Focus, Phase, Row, Seat};
 
-/// The most ready entries for which a group takes more from its queue. Beyond it, a slow owner of keys, or
-/// the only member that may receive a topic, sets the pace.
-const LOOKAHEAD: usize = 1_024;
 /// A job that has failed this often is suspect, and is lent alone.
 const FAILURES_SUSPECT: u32 = 3;
 /// The rest after a suspect job has failed, which doubles with each failure.
@@ -23,6 +21,8 @@ const REST_MAX_BEFORE_DEATH: Duration = Duration::from_millis(500);
 const DECLINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A unit of work is one change, or this many entries and members that are only examined.
 const EXAMINED_PER_UNIT: u64 = 16;
+/// Comparing this many claims to a key costs as much as examining one entry.
+const CLAIMS_PER_EXAMINED: usize = 8;
 
 impl Entry {
     /// Returns whether the job is suspected of crashing the members that receive it.
@@ -146,9 +146,6 @@ impl Lender {
         };
         let mut examine = |member: MemberId| {
             *examined = examined.saturating_add(1);
-            if !state.roster.is_candidate(member) {
-                return None;
-            }
             if !self.is_hungry(member) {
                 return Some((member, None));
             }
@@ -159,6 +156,16 @@ impl Lender {
             Some(mut owners) => owners.find_map(&mut examine),
             None => state.roster.candidates().find_map(&mut examine),
         };
+        if let Some((_, Some(position))) = found
+            && state
+                .entries
+                .get(position)
+                .is_some_and(|it| it.job.key.is_some())
+        {
+            // The entry that takes its place needs an owner.
+            let cost = state.roster.active_len() / CLAIMS_PER_EXAMINED;
+            *examined = examined.saturating_add(cost.try_into().unwrap_or(u64::MAX));
+        }
         match found {
             Some((member, Some(position))) => self.offer(group, position, member, step),
             Some((member, None)) => self.set_parked(member, group, true, step),

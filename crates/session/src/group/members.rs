@@ -45,6 +45,24 @@ struct Active {
     rank: Option<(usize, u64)>,
 }
 
+/// The greatest claim to a key owns it (rendezvous hashing).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Claim {
+    is_fit: bool,
+    score: u64,
+    pub(super) member: MemberId,
+}
+
+impl Active {
+    fn claim(&self, member: MemberId, key: u32) -> Claim {
+        Claim {
+            is_fit: !self.is_stalled,
+            score: mix(self.hash ^ mix(key.into())),
+            member,
+        }
+    }
+}
+
 /// The members of one group. Derived from their rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Roster {
@@ -95,25 +113,23 @@ impl Roster {
         !self.active.is_empty() && self.active.keys().all(|id| entry.decliners.contains(id))
     }
 
-    /// Returns the owner of an entry with a key, by rendezvous hashing.
-    pub(super) fn owner(&self, entry: &Entry) -> Option<MemberId> {
-        self.best_of(entry, self.active.keys().copied())
+    /// Returns the claim of the owner of an entry with a key. O(members).
+    pub(super) fn best_claim(&self, entry: &Entry) -> Option<Claim> {
+        let key = entry.job.key?;
+        let claims = self.active.iter().map(|(id, it)| it.claim(*id, key));
+        claims
+            .filter(|it| !entry.decliners.contains(&it.member))
+            .max()
     }
 
-    /// Like [`Self::owner`], among some members.
-    pub(super) fn best_of(
-        &self,
-        entry: &Entry,
-        members: impl Iterator<Item = MemberId>,
-    ) -> Option<MemberId> {
-        let key = mix(entry.job.key?.into());
-        let scores = members
-            .filter(|id| !entry.decliners.contains(id))
-            .filter_map(|id| {
-                let active = self.active.get(&id)?;
-                Some((!active.is_stalled, mix(active.hash ^ key), id))
-            });
-        scores.max().map(|(.., id)| id)
+    /// Returns the claims of a member by key, if it is active.
+    pub(super) fn claims_of(&self, id: MemberId) -> Option<impl Fn(u32) -> Claim> {
+        let active = *self.active.get(&id)?;
+        Some(move |key| active.claim(id, key))
+    }
+
+    pub(super) fn active_len(&self) -> usize {
+        self.active.len()
     }
 
     /// Replaces what is known of a member. Returns whether that changes the owners of keys.
@@ -156,9 +172,8 @@ impl Lender {
             is_stalled: account.member.status == Status::Stalled,
             rank: (!seat.is_parked).then(|| (state.entries.lent_to(id), seat.turn)),
         });
-        if state.roster.set(id, seated.is_some(), active) {
-            state.entries.reassign(id, &state.roster);
-        }
+        let moves_keys = state.roster.set(id, seated.is_some(), active);
+        state.entries.index_member(id, moves_keys, &state.roster);
     }
 
     /// Returns whether a member may borrow now.

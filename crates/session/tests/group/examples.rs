@@ -154,6 +154,42 @@ fn keys_stay_with_their_owners_and_only_those_of_a_member_that_leaves_move() {
 }
 
 #[test]
+fn more_returned_jobs_than_the_lookahead_keep_their_order_by_key() {
+    let mut world = declared(3, 700, 0);
+    world.checks_rows = false;
+    publish(&mut world, 1_800, |number| keyed(number % 90));
+    assert!(counts(&world).iter().sum::<usize>() > 1_400);
+    (0..3).for_each(|worker| world.end(worker));
+    world.carry_all();
+    world.workers.iter_mut().for_each(|it| it.received.clear());
+    world.checks_rows = true;
+    for worker in 0..3 {
+        world.set_window(worker, 200);
+        world.subscribe(worker, 0, Qos::ExactlyOnce, false);
+    }
+    world.carry_all();
+    world.checks_rows = false;
+    world.drain();
+    assert_eq!(
+        (counts(&world).iter().sum::<usize>(), world.unfinished()),
+        (1_800, 0)
+    );
+    for (worker, key) in world
+        .workers
+        .iter()
+        .flat_map(|it| (0..90).map(move |key| (it, key)))
+    {
+        assert!(
+            worker
+                .received
+                .iter()
+                .filter(|job| *job % 90 == key)
+                .is_sorted()
+        );
+    }
+}
+
+#[test]
 fn a_hung_owner_stops_its_group_beyond_the_lookahead_until_it_is_stalled() {
     let mut world = declared(2, 1, 0);
     world.checks_rows = false;
