@@ -72,24 +72,45 @@ async fn run(broker: &Arc<Broker>, sink: &SinkConfig) {
     let Some(queue) = Queue::of(broker, &sink.name) else {
         return;
     };
-    let until_owner_is = async |wanted: bool| {
-        while is_owner(broker, &queue.client_id) != wanted {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
     loop {
         broker
             .sinks
             .set_state(&sink.name, BridgeState::Inactive, None);
-        until_owner_is(true).await;
+        until(|| is_owner(broker, &queue.client_id)).await;
+        // It outlasts a lapse of the lease, as the connection of a client does.
+        let buffer = Buffer::new(broker, sink);
+        tokio::select! {
+            _ = join(buffer.fill(), own_while_serving(broker, sink, &queue, &buffer)) => {}
+            () = until(|| !queue.shard.is_leader()) => tracing::info!(name = sink.name, "sink moved to another node"),
+        }
+    }
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Never returns.
+async fn own_while_serving(
+    broker: &Broker,
+    sink: &SinkConfig,
+    queue: &Queue<'_>,
+    buffer: &Buffer<'_>,
+) {
+    loop {
         broker
             .sinks
             .set_state(&sink.name, BridgeState::Disconnected, None);
-        let buffer = Buffer::new(broker, sink);
         tokio::select! {
-            _ = join(buffer.fill(), own(broker, sink, &queue, &buffer)) => {}
-            () = until_owner_is(false) => tracing::info!(name = sink.name, "sink moved to another node"),
+            () = own(broker, sink, queue, buffer) => {}
+            () = until(|| !is_owner(broker, &queue.client_id)) => {}
         }
+        broker
+            .sinks
+            .set_state(&sink.name, BridgeState::Inactive, None);
+        until(|| is_owner(broker, &queue.client_id)).await;
     }
 }
 
@@ -100,6 +121,9 @@ async fn own(broker: &Broker, sink: &SinkConfig, queue: &Queue<'_>, buffer: &Buf
         let history = broker.history().ok_or(QueueError::VersionTooLow);
         match declared.and_then(|declared| Ok((declared, history?.id))) {
             Ok((declared, cluster)) => {
+                broker
+                    .sinks
+                    .clear_error(&sink.name, &QueueError::VersionTooLow.to_string());
                 Writer::new(broker, sink, queue, buffer, declared, cluster)
                     .run()
                     .await

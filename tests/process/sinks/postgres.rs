@@ -168,6 +168,32 @@ async fn rows_that_the_database_rejects_block_nothing() {
     assert_eq!(rejects, ["1|22", "701|22", "702|23", "3000|22"]);
 }
 
+/// Rejects one payload with an SQLSTATE of its own, and is slow.
+const TRIGGER: &str = "CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF NEW.payload = 'm/7' THEN RAISE EXCEPTION 'no %', 'm/7' USING ERRCODE = '45000'; END IF;
+    PERFORM pg_sleep(0.01); RETURN NEW; END $$;
+    CREATE TRIGGER guard BEFORE INSERT ON mqtt_messages FOR EACH ROW EXECUTE FUNCTION guard()";
+
+#[tokio::test]
+async fn neither_the_error_of_a_trigger_nor_its_slowness_blocks_the_sink() {
+    let name = "neither_the_error_of_a_trigger_nor_its_slowness_blocks_the_sink";
+    let mut database = Postgres::with_database().await;
+    let sink = database.sink(database.address(), "sensors/#") + "timeout = \"1s\"";
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    wait_until_written(&cluster).await;
+    database.query(TRIGGER).await;
+    database.crash().await;
+    let mut sent = payloads("m", 0..300);
+    publish(&cluster, &sent).await;
+    database.start().await;
+    let status = wait_until_written(&cluster).await;
+    assert!(!status.to_string().contains("m/7"), "{status}");
+    sent.remove(7);
+    assert_eq!(written(&database).await, sent);
+    let rejects = database.query("SELECT position, error FROM mqtt_messages_rejects");
+    assert_eq!(rejects.await, ["8|45000: no m/7"]);
+}
+
 #[tokio::test]
 async fn errors_name_their_fix_and_no_secret_and_lose_nothing() {
     let database = Postgres::with_database().await;

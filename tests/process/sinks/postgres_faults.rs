@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use codec::Qos;
 use testkit::postgres::Postgres;
 use testkit::proxy::{Link, Mode, Proxy, Way};
-use testkit::{Cluster, ConnectOptions, NodeId, Random, Sender, SenderOptions, scale};
+use testkit::{Cluster, ConnectOptions, NodeId, Random, Sender, SenderOptions, scale, wait_until};
 
 use super::{
     IN_TIME, V5, publish, wait_for_rows, wait_for_status, wait_until_written, with_sink, written,
 };
 use crate::harness::operator::insist;
-use crate::harness::scene::payloads;
+use crate::harness::scene::{payloads, publisher};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -204,4 +204,37 @@ async fn no_new_message_is_skipped_after_the_data_directory_is_put_back() {
         wait_until_written(&cluster).await;
         assert!(written(&database).await.ends_with(&sent), "{count}");
     }
+}
+
+#[tokio::test]
+async fn a_row_that_the_encoding_cannot_hold_is_rejected_once_if_the_response_is_lost() {
+    let name = "a_row_that_the_encoding_cannot_hold_is_rejected_once_if_the_response_is_lost";
+    let database = Postgres::with_database().await;
+    database.query_in("postgres", "DROP DATABASE iot").await;
+    let create = "CREATE DATABASE iot OWNER holdfast ENCODING 'LATIN1' TEMPLATE template0";
+    database.query_in("postgres", create).await;
+    let sink = database.sink(database.address(), "sensors/#") + "timeout = \"1s\"";
+    let mut cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    wait_until_written(&cluster).await;
+    // The statement commits after its node has gone.
+    let slow = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM pg_sleep(0.9); RETURN NEW; END $$;
+        CREATE TRIGGER slow BEFORE INSERT ON mqtt_messages_rejects FOR EACH ROW EXECUTE FUNCTION slow()";
+    database.query(slow).await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    source.publish_qos1(1, "sensors/€", "m").await;
+    wait_until("the row is being rejected", IN_TIME, async || {
+        database
+            .count("pg_stat_activity WHERE wait_event = 'PgSleep'")
+            .await
+            + database.count("mqtt_messages_rejects").await
+            > 0
+    })
+    .await;
+    cluster.kill(1);
+    wait_for_rows(&database, "mqtt_messages_rejects", 1).await;
+    cluster.restart_all().await;
+    wait_until_written(&cluster).await;
+    assert_eq!(database.count("mqtt_messages_rejects").await, 1);
+    assert_eq!(database.count("mqtt_messages_checkpoints").await, 1);
 }

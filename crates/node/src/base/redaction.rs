@@ -6,6 +6,8 @@
 /// The placeholder that is shown instead of a secret.
 pub(crate) const HIDDEN: &str = "(not shown)";
 
+const TOKEN_BYTES_MIN: usize = 16;
+
 /// The words that mark a setting as secret, each with the number of typing errors to tolerate.
 const SECRET_WORDS: [(&str, usize); 6] = [
     ("password", 2),
@@ -16,7 +18,7 @@ const SECRET_WORDS: [(&str, usize); 6] = [
     ("psk", 0),
 ];
 
-/// Returns `url` without its username, password, query values and fragment.
+/// Returns `url` without its username, password, query values and fragment, and without tokens in its path.
 pub(crate) fn url(url: &str) -> String {
     let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let (scheme, rest) = match url.split_once("://") {
@@ -72,10 +74,27 @@ fn without_values(url: &str) -> String {
         return format!("{}#{HIDDEN}", without_values(before));
     }
     let Some((before, query)) = url.split_once('?') else {
-        return url.to_owned();
+        return without_tokens(url);
     };
     let parameters: Vec<String> = query.split('&').map(parameter).collect();
-    format!("{before}?{}", parameters.join("&"))
+    format!("{}?{}", without_tokens(before), parameters.join("&"))
+}
+
+/// Hides the path segments that look random, as in the URLs of many webhooks.
+fn without_tokens(url: &str) -> String {
+    let is_token = |segment: &str| {
+        segment.len() >= TOKEN_BYTES_MIN
+            && segment.contains(|it: char| it.is_ascii_digit() || it.is_ascii_uppercase())
+    };
+    let segments = url.split('/').enumerate();
+    let shown = segments.map(|(index, it)| {
+        if index > 0 && is_token(it) {
+            HIDDEN
+        } else {
+            it
+        }
+    });
+    Vec::from_iter(shown).join("/")
 }
 
 #[cfg(test)]
@@ -94,6 +113,10 @@ mod tests {
         for (text, expected) in [
             ("http://x:pw@x:1/a", "http://*@x:1/a"),
             ("http://x@x", "http://*@x"),
+            (
+                "https://x/hook/a1b2c3d4e5f6g7h8/v1?a=b",
+                "https://x/hook/*/v1?a=*",
+            ),
             ("http://x:p@w/1@x/a?b=c", "http://*@x/a?b=*"),
             ("http://x:p?w@x/a", "http://*"),
             ("http://x:p#w@x/a", "http://*"),

@@ -53,6 +53,11 @@ impl Sinks {
         });
     }
 
+    /// Forgets an error that says nothing about the destination.
+    pub(crate) fn clear_error(&self, name: &str, error: &str) {
+        self.with_status(name, |status| status.last_error.take_if(|it| it == error));
+    }
+
     /// Counts messages that the destination has accepted.
     pub(crate) fn add_written(&self, name: &str, messages: u64) {
         count::sinks::written(name, messages);
@@ -130,9 +135,12 @@ fn describe(broker: &Broker, sink: &SinkConfig) -> Option<Sink> {
     );
     let stored = queue.stored();
     let backlog = stored.as_ref().and_then(|it| it.view.stored);
+    let is_owner = status.state != BridgeState::Inactive;
+    // Every replica observes these drops.
+    let overflow = is_owner.then(|| losses::of_client(queue.client_id.as_str()).dropped);
     Some(Sink {
         name: sink.name.clone(),
-        node: (status.state != BridgeState::Inactive).then_some(broker.node.0),
+        node: is_owner.then_some(broker.node.0),
         state: status.state,
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
         url: sink.url.to_string(),
@@ -142,9 +150,7 @@ fn describe(broker: &Broker, sink: &SinkConfig) -> Option<Sink> {
         oldest_age_s: oldest_age_s(broker, &queue),
         written: status.written,
         rejected: status.rejected,
-        dropped: status
-            .dropped
-            .saturating_add(losses::of_client(queue.client_id.as_str()).dropped),
+        dropped: status.dropped.saturating_add(overflow.unwrap_or(0)),
         last_error: status.last_error,
         other: UnknownFields::new(),
     })

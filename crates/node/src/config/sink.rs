@@ -15,7 +15,7 @@ use crate::base::secret_url::SecretUrl;
 
 const URL: &str = "https://HOST/PATH, http://HOST/PATH or postgres://USER@HOST/DATABASE, optionally with ?sslmode=disable, require or verify-full";
 const FILTER: &str = "a topic filter that is not a shared subscription, such as \"sensors/#\"";
-const HEADER: &str = "\"NAME FILE\", such as \"Authorization /etc/holdfast/webhook-token\"";
+const HEADER: &str = "\"NAME FILE\" with a path that starts with / or ./, such as \"Authorization /etc/holdfast/webhook-token\"";
 const TABLE: &str = "TABLE or SCHEMA.TABLE, each up to 50 lower-case letters, digits or '_'";
 const DEFAULT_TABLE: &str = "mqtt_messages";
 const POSTGRES_KEYS: [&str; 3] = ["password_file", "table", "payload"];
@@ -267,7 +267,7 @@ fn filter(entry: &str) -> Result<TopicFilter, ValueError> {
 /// The error omits the entry, which may have the value instead of a file.
 fn header_file(entry: &str) -> Result<(HeaderName, PathBuf), ValueError> {
     let parsed = entry.split_once(' ').and_then(|(name, file)| {
-        let file = Some(file.trim()).filter(|it| it.contains('/'))?;
+        let file = Some(file.trim()).filter(|it| it.starts_with('/') || it.starts_with("./"))?;
         Some((name.parse().ok()?, PathBuf::from(file)))
     });
     parsed.ok_or_else(|| ValueError::expected(HEADER))

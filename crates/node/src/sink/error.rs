@@ -22,9 +22,12 @@ const PERMANENT: [StatusCode; 4] = [
     StatusCode::UNSUPPORTED_MEDIA_TYPE,
     StatusCode::UNPROCESSABLE_ENTITY,
 ];
-/// The SQLSTATE classes that reject a row: invalid data, a constraint, a view's check option, a size
-/// limit, and an exception of a trigger.
-const ROW_CLASSES: [&str; 5] = ["22", "23", "44", "54", "P0"];
+/// The SQLSTATE classes that concern the connection, the transaction, the privileges, the schema or the
+/// state of the server. Any other rejects a row: a trigger can raise whichever it likes.
+const RETRIED_CLASSES: [&str; 19] = [
+    "08", "0B", "0L", "0P", "25", "26", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "72",
+    "F0", "HV", "XX",
+];
 
 /// A failed attempt.
 #[derive(Debug, thiserror::Error)]
@@ -66,8 +69,12 @@ impl SinkError {
         if let Self::Status { status, .. } = self {
             return PERMANENT.contains(status);
         }
-        self.sql_state()
-            .is_some_and(|it| ROW_CLASSES.iter().any(|class| it.code().starts_with(class)))
+        self.sql_state().is_some_and(rejects_row)
+    }
+
+    /// Returns whether a smaller batch may succeed.
+    pub(super) fn is_too_slow(&self) -> bool {
+        matches!(self, Self::Timeout(_)) || self.sql_state() == Some(&SqlState::QUERY_CANCELED)
     }
 
     fn sql_state(&self) -> Option<&SqlState> {
@@ -93,6 +100,12 @@ impl SinkError {
     }
 }
 
+fn rejects_row(state: &SqlState) -> bool {
+    !RETRIED_CLASSES
+        .iter()
+        .any(|class| state.code().starts_with(class))
+}
+
 fn describe_postgres(error: &tokio_postgres::Error) -> String {
     let Some(reported) = error.as_db_error() else {
         let cause = error
@@ -107,9 +120,17 @@ fn describe_postgres(error: &tokio_postgres::Error) -> String {
         return format!("{error}{cause}; {advice}");
     };
     let code = reported.code().code();
-    if ROW_CLASSES.iter().any(|class| code.starts_with(class)) {
+    if rejects_row(reported.code()) {
         // Its text may quote the payload.
         return format!("the database rejected a row with SQLSTATE {code}: see the rejects table");
+    }
+    if let Some(place) = reported
+        .where_()
+        .and_then(|it| it.lines().rfind(|it| it.starts_with("PL/")))
+    {
+        return format!(
+            "a trigger failed with SQLSTATE {code} in {place}: see the log of the database"
+        );
     }
     let advice = match code {
         "28000" | "28P01" => "; check the user in the url, password_file and pg_hba.conf",

@@ -95,7 +95,8 @@ impl Database {
 
     /// Inserts messages, and returns how many were new.
     pub(super) async fn write(&self, items: &[Item]) -> Result<usize, SinkError> {
-        self.insert(&self.insert_messages, items, "").await
+        self.insert(&self.insert_messages, items, items.last(), "")
+            .await
     }
 
     /// Inserts a message into the rejects table, and returns whether it was new.
@@ -109,12 +110,17 @@ impl Database {
             .map(|it| format!("{}: {}", it.code().code(), it.message()))
             .unwrap_or_default();
         let inserted = match self
-            .insert(&self.insert_rejects, std::slice::from_ref(item), &reason)
+            .insert(
+                &self.insert_rejects,
+                std::slice::from_ref(item),
+                Some(item),
+                &reason,
+            )
             .await
         {
             // The encoding of the database lacks one of the characters.
             Err(error) if error.is_rejection() => {
-                self.insert(&self.insert_rejects, &[in_ascii(item)], &reason)
+                self.insert(&self.insert_rejects, &[in_ascii(item)], Some(item), &reason)
                     .await
             }
             result => result,
@@ -126,18 +132,18 @@ impl Database {
         self.closed.cancelled().await;
     }
 
+    /// `last` is the original of the last item, which becomes the checkpoint.
     async fn insert(
         &self,
         statement: &str,
         items: &[Item],
+        last: Option<&Item>,
         reason: &str,
     ) -> Result<usize, SinkError> {
         fn column<'a, T>(items: &'a [Item], value: impl Fn(&'a Item) -> T) -> Vec<T> {
             items.iter().map(value).collect()
         }
-        let last = items
-            .last()
-            .and_then(|it| Some((it.position?.cast_signed(), it.digest())));
+        let last = last.and_then(|it| Some((it.position?.cast_signed(), it.digest())));
         let (last, digest) = last.unwrap_or_default();
         let positions = column(items, |it| it.position.map(u64::cast_signed));
         let times = column(items, |it| Some(it.stamp.as_ref()?.unix_ms.cast_signed()));

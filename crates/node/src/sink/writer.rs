@@ -48,6 +48,8 @@ struct Attempts {
     /// The last position of the write that has failed, so that the retry has the same content.
     repeat_until: Option<u64>,
     has_failed: bool,
+    /// Half of the batch that has taken too long, until the queue is empty.
+    batch_max: Option<usize>,
 }
 
 /// Consecutive messages of the queue.
@@ -155,8 +157,10 @@ impl<'a> Writer<'a> {
         if let Some(checkpoint) = checkpoint {
             self.resume_at(checkpoint).await?;
         }
-        let max = destination.batch_max();
         loop {
+            let max = attempts
+                .batch_max
+                .unwrap_or_else(|| destination.batch_max());
             let page = block_in_place(|| self.read(max, attempts.repeat_until))?;
             let has_queued = !page.items.is_empty() || !page.expired.is_empty();
             self.broker
@@ -183,6 +187,7 @@ impl<'a> Writer<'a> {
             if has_queued || !live.is_empty() {
                 continue;
             }
+            attempts.batch_max = None;
             // Only a request shows that a webhook has recovered.
             if checkpoint.is_some() || !attempts.has_failed {
                 self.succeed(attempts);
@@ -323,7 +328,12 @@ impl<'a> Writer<'a> {
                         sinks.add_rejected(name, reason);
                     }
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    if error.is_too_slow() {
+                        attempts.batch_max = Some(part.len().div_ceil(2));
+                    }
+                    return Err(error);
+                }
             }
             *finished = finished.saturating_add(part.len());
             last.position.inspect(|position| self.advance(*position));
