@@ -1,7 +1,7 @@
 # Each target installs its own prerequisites.
 #   make run                 build and start a local three-node cluster (DEMO: extra flags)
 #   make dev                 build an incremental development binary, and print its path
-#   make package             build a Debian package and an archive with a static binary, in dist/
+#   make package             build a Debian package and an archive with a static binary, in dist/ (ARCH=arm64: in dist/arm64/)
 #   make check               test the pure crates and the state machine with debug assertions, and run tidy; no RocksDB
 #   make test                run `make check` and the storage, broker and cluster tests; no Docker, systemd, Prometheus or git history
 #   make test ONLY=name      run the tests whose names contain `name`, against the development binary
@@ -9,7 +9,7 @@
 #   make swarm MINUTES=10    run random workloads against the release build (SEEDS=3,14: those rounds; BOUNDS=real: no lowered bounds)
 #   make test-deploy         test containers, packages, alert rules, Kubernetes and systemd; requires root
 #   make test-full SCALE=10  run all tests with their long variants and every release, and randomized tests SCALE times as long
-#   make release-check       run `make test-full` and all mutants
+#   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants
 #   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   run each fuzz target (default: all) for FUZZ_SECONDS
 #   make bench               compare with Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
 #   make bench BENCH="--only fleet"   measure large fleets and backlogs, for docs/operations/sizing.md
@@ -25,6 +25,7 @@ FUZZ_SECONDS ?= 60
 TARGETS ?=
 # Only from the command line: a variable of that name in the environment must not shorten `make test`.
 ONLY :=
+ARCH :=
 RELEASES := previous
 MINUTES := 10
 SEEDS :=
@@ -47,8 +48,9 @@ dev:
 	@scripts/dev.sh sh -c 'echo "$$CARGO_TARGET_DIR/release/holdfast"'
 
 package:
-	@scripts/setup.sh run
-	@scripts/package.sh
+	$(if $(filter-out arm64,$(ARCH)),$(error invalid ARCH "$(ARCH)": expected arm64, or none for this host))
+	@scripts/setup.sh $(or $(ARCH),run)
+	@HOLDFAST_ARCH='$(ARCH)' scripts/package.sh
 
 check:
 	@scripts/setup.sh check

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 # See scripts/unity/c++.
 PATH="$PWD/scripts/unity:$PATH"
 
-build_directory="${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}"
+build_directory="${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}"
 # The number of C++ files in RocksDB and its bindings, used only for the progress report.
 files_all=343
 

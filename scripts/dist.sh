@@ -17,4 +17,4 @@ if [ "$profile" = dist ]; then
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 fi
 scripts/cargo.sh rustc --profile "$profile" "${broker[@]}" -- "$@"
-echo "$CARGO_TARGET_DIR/$profile/holdfast"
+echo "$CARGO_TARGET_DIR${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}/$profile/holdfast"

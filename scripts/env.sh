@@ -7,6 +7,9 @@ HOLDFAST_CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/holdfast"
 CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOLDFAST_CACHE/target}"
 export HOLDFAST_CACHE CARGO_TARGET_DIR
 export RUSTC_WORKSPACE_WRAPPER="${RUSTC_WORKSPACE_WRAPPER-$PWD/scripts/rustc.sh}"
+# jemalloc does not start if the kernel's pages are larger than its own, which default to those of the
+# build host. arm64 kernels use up to 64 KiB.
+export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE=16
 
 # The revision of a binary is the last commit that changed its sources, so other commits recompile nothing.
 if [ -z "${HOLDFAST_REVISION:-}" ] && [ -e .git ]; then

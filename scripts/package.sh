@@ -1,19 +1,26 @@
 #!/usr/bin/env bash
 # `package.sh [DIRECTORY]` builds a static binary, an archive and, if dpkg is installed, a Debian package.
 # The default directory is dist/. DEBFULLNAME and DEBEMAIL set the package's maintainer.
+# HOLDFAST_ARCH=arm64 cross-builds, by default into dist/arm64/.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 umask 022
 
-out="${1:-dist}"
+machine="$(uname -m)" architecture='' tools='' emulator=() out="${1:-dist}"
+if [ "${HOLDFAST_ARCH:-}" = arm64 ] && [ "$machine" != aarch64 ]; then
+    machine=aarch64 architecture=arm64 tools=aarch64-linux-gnu- emulator=(qemu-aarch64) out="${1:-dist/arm64}"
+    export CARGO_BUILD_TARGET=aarch64-unknown-linux-gnu
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER="${tools}gcc"
+    export BINDGEN_EXTRA_CLANG_ARGS_aarch64_unknown_linux_gnu=--sysroot=/usr/aarch64-linux-gnu
+fi
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
 
 # See docs/decisions/0055-one-binary-however-it-is-built.md.
 link_statically() {
-    local glibc libraries="$HOLDFAST_CACHE/static" resolver binary
+    local glibc libraries="$HOLDFAST_CACHE/${tools}static" resolver binary
     glibc="$(getconf GNU_LIBC_VERSION | cut -d ' ' -f 2)"
     if ! printf '%s\n' 2.34 "$glibc" | sort -V -C; then
         echo "package: glibc $glibc cannot resolve names in a static binary: build with 2.34 or newer (Debian 12)" >&2
@@ -21,14 +28,14 @@ link_statically() {
     fi
     mkdir -p "$libraries"
     # In its own directory, the static library is found before the shared one.
-    ln -sf "$(g++ -print-file-name=libstdc++.a)" "$libraries/"
+    ln -sf "$("${tools}g++" -print-file-name=libstdc++.a)" "$libraries/"
     # Cargo relinks when an argument changes, not when a file does, so the name includes a checksum.
     resolver="$libraries/resolver-$(cksum <deploy/package/resolver.c | cut -d ' ' -f 1).o"
-    gcc -O2 -fPIC -c deploy/package/resolver.c -o "$resolver"
+    "${tools}gcc" -O2 -fPIC -c deploy/package/resolver.c -o "$resolver"
     binary="$(scripts/dist.sh -C target-feature=+crt-static -C strip=debuginfo -L "native=$libraries" \
         -C "link-arg=$resolver")"
     install -m 0755 "$binary" "$out/holdfast"
-    if [ "${HOLDFAST_PROFILE:-}" = release ]; then
+    if [ "${HOLDFAST_PROFILE:-}" = release ] && [ -z "$tools" ]; then
         # Restore the dynamically linked binary, which the tests use.
         scripts/cargo.sh build --release --locked --bin holdfast
     fi
@@ -56,9 +63,9 @@ make_archive() {
     sed -e 's|"./holdfast-data"  |"/var/lib/holdfast"|' -e 's|^acl_default = "deny"  |# acl_default = "deny"|' \
         -e 's|, except for acl_default;|;|' crates/node/src/cli/example.toml >"$tree/holdfast.toml"
     for shell in bash zsh fish; do
-        "$out/holdfast" completions "$shell" >"$tree/completions/holdfast.$shell"
+        "${emulator[@]}" "$out/holdfast" completions "$shell" >"$tree/completions/holdfast.$shell"
     done
-    "$out/holdfast" man >"$tree/holdfast.1"
+    "${emulator[@]}" "$out/holdfast" man >"$tree/holdfast.1"
     notices | gzip -9n >"$tree/NOTICES.gz"
     tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$committed" -czf "$out/$name.tar.gz" "$name"
 }
@@ -80,7 +87,7 @@ make_debian_package() {
     install -m 0644 -t "$root/DEBIAN" deploy/package/debian/conffiles
     # The version includes the commit time, so that apt treats a later commit as an upgrade.
     sed -e "s|@VERSION@|$version+$(date -u -d "@$committed" +%Y%m%d%H%M%S)|" \
-        -e "s|@ARCHITECTURE@|$(dpkg --print-architecture)|" \
+        -e "s|@ARCHITECTURE@|${architecture:-$(dpkg --print-architecture)}|" \
         -e "s|@MAINTAINER@|${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-root@localhost}>|" \
         -e "s|@SIZE@|$(du -sk --apparent-size "$root" | cut -f 1)|" \
         deploy/package/debian/control >"$root/DEBIAN/control"
@@ -92,7 +99,7 @@ make_debian_package() {
 # Not exported: changing SOURCE_DATE_EPOCH makes Cargo recompile RocksDB.
 committed="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)"
-name="holdfast-$version-linux-$(uname -m)"
+name="holdfast-$version-linux-$machine"
 tree="$work/$name"
 
 link_statically

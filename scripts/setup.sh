@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what a make target needs: `setup.sh check|run|lint|test|upgrade|deploy|bench`. Uses apt (and
+# Installs what a make target needs: `setup.sh check|run|lint|test|upgrade|deploy|bench|arm64`. Uses apt (and
 # sudo, unless root); on other systems it lists what to install. Does nothing when nothing is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -90,8 +90,13 @@ if [ "$purpose" = deploy ]; then
     need "systemd-analyze, to check the units" systemd has systemd-analyze
     need "a Docker engine, for the container tests" docker.io has dockerd
     need "docker-compose 1.29, for the container tests" docker-compose has docker-compose
+    need "an image registry, to push to" docker-registry has docker-registry
     need "iptables, for the Docker engine" iptables has_iptables
     need "debootstrap, for a base image if none can be pulled" debootstrap has_debootstrap
+fi
+if [ "$purpose" = arm64 ] && [ "$(uname -m)" != aarch64 ]; then
+    need "a C++ compiler for arm64" g++-aarch64-linux-gnu has aarch64-linux-gnu-g++
+    need "QEMU, to run the arm64 binary" qemu-user has qemu-aarch64
 fi
 if [ "$purpose" = bench ]; then
     need "the mosquitto broker, to compare with" mosquitto has_mosquitto
@@ -121,7 +126,7 @@ if [ "${#missing_packages[@]}" -gt 0 ]; then
         exit 1
     fi
     # These packages start services on well-known ports. The tests start their own instances.
-    for service in mosquitto nats-server prometheus haproxy nginx postgresql; do
+    for service in mosquitto nats-server prometheus haproxy nginx postgresql docker-registry; do
         [[ " ${missing_packages[*]} " = *" $service "* ]] || continue
         if [ -d /run/systemd/system ]; then
             "${as_root[@]}" systemctl disable --quiet --now "$service.service" || true
@@ -151,4 +156,7 @@ found="$(echo "$found" | cut -d ' ' -f 2)"
 if [ "$(newest "$found" "$required")" != "$found" ]; then
     echo "setup: Rust $found is too old: $required or newer is needed. Install it with rustup (https://rustup.rs)." >&2
     exit 1
+fi
+if [ "$purpose" = arm64 ] && [ ! -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ]; then
+    rustup target add aarch64-unknown-linux-gnu
 fi

@@ -33,11 +33,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Recompiles RocksDB's CRC32C source file with SSE 4.2; the linker prefers it to the object in
-/// RocksDB's archive.
+/// Recompiles RocksDB's CRC32C source files for the CPU's instructions; the linker prefers them to the
+/// objects in RocksDB's archive.
 ///
 /// RocksDB checksums every byte of its write-ahead log, in software unless it is compiled for SSE
-/// 4.2. Flags in `.cargo/config.toml` would not apply to `cargo install --git`.
+/// 4.2 or the extensions of ARMv8, whose presence it checks at run time. Flags in `.cargo/config.toml` would not apply to `cargo install --git`.
 #[cfg(feature = "raft")]
 fn compile_checksums() -> Result<(), Box<dyn Error>> {
     use std::env::var;
@@ -46,7 +46,15 @@ fn compile_checksums() -> Result<(), Box<dyn Error>> {
     // scripts/dist.sh passes the library that another profile has built from the same sources.
     let is_foreign =
         var("ROCKSDB_LIB_DIR").is_ok_and(|path| !path.contains("/build/librocksdb-sys-"));
-    if !var("TARGET")?.starts_with("x86_64-unknown-linux") || is_foreign {
+    let (flag, files): (&str, &[&str]) = match var("CARGO_CFG_TARGET_ARCH")?.as_str() {
+        "x86_64" => ("-msse4.2", &["crc32c.cc"]),
+        "aarch64" => (
+            "-march=armv8-a+crc+crypto",
+            &["crc32c.cc", "crc32c_arm64.cc"],
+        ),
+        _ => return Ok(()),
+    };
+    if !var("TARGET")?.contains("-unknown-linux") || is_foreign {
         return Ok(());
     }
     let sources = Path::new(&var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?).join("rocksdb");
@@ -54,15 +62,16 @@ fn compile_checksums() -> Result<(), Box<dyn Error>> {
         .cpp(true)
         .std("c++20")
         .flags([
-            "-msse4.2",
+            flag,
             "-DNDEBUG",
             "-DOS_LINUX",
+            "-DROCKSDB_AUXV_GETAUXVAL_PRESENT",
             "-DROCKSDB_PLATFORM_POSIX",
         ])
         .warnings(false)
         .include(&sources)
         .include(sources.join("include"))
-        .file(sources.join("util/crc32c.cc"))
+        .files(files.iter().map(|it| sources.join("util").join(it)))
         .link_lib_modifier("+whole-archive")
         .try_compile("rocksdb_crc32c")?;
     Ok(())

@@ -4,10 +4,6 @@
 
 x-node: &node
   image: ${HOLDFAST_IMAGE:-holdfast:latest}
-  build:
-    context: ../..
-    dockerfile: deploy/docker/Dockerfile
-    target: ${HOLDFAST_BUILD_TARGET:-final}
   command: ["run", "--config", "/etc/holdfast/holdfast.toml"]
   restart: unless-stopped
   # Must exceed shutdown.drain_timeout (60 s), or `docker stop` interrupts the drain.
@@ -34,6 +30,11 @@ x-node: &node
 services:
   holdfast-1:
     <<: *node
+    # The other services use this image. Concurrent builds of one tag can fail.
+    build:
+      context: ../..
+      dockerfile: deploy/docker/Dockerfile
+      target: ${HOLDFAST_BUILD_TARGET:-final}
     hostname: holdfast-1
     environment: {HOLDFAST_NODE__ID: "1", HOLDFAST_TOKEN_FILE: /run/secrets/admin-tokens}
     ports:

@@ -1,9 +1,9 @@
 # The Holdfast image. Build it from the root of the checkout:
 #
-#   docker build -f deploy/docker/Dockerfile -t holdfast .
+#   docker build -f deploy/docker/Dockerfile -t holdfast -t holdfast:0.2.0 .
 #       compiles the broker and RocksDB in the container
 #
-#   mkdir -p dist && cp PATH/TO/holdfast dist/ && docker build -f deploy/docker/Dockerfile --target prebuilt -t holdfast .
+#   mkdir -p dist && cp PATH/TO/holdfast dist/ && docker build -f deploy/docker/Dockerfile --target prebuilt -t holdfast -t holdfast:0.2.0 .
 #       copies the binary of `make package`, or one built with glibc 2.36 or older
 #
 # To select the architecture, pass --build-arg ARCH=arm64v8/ or ARCH=amd64/ (either builder), or
@@ -14,6 +14,10 @@
 ARG ARCH=
 
 FROM ${ARCH}debian:bookworm-slim AS base
+# Bridges, sinks and identity providers are verified against these by default.
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends ca-certificates \
+ && rm -rf /var/lib/apt/lists/*
 # A new named volume inherits the owner and mode of the data directory.
 RUN groupadd --gid 10001 holdfast \
  && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/holdfast --shell /usr/sbin/nologin holdfast \
@@ -57,6 +61,8 @@ COPY tests ./tests
 COPY benches ./benches
 # The unity build of RocksDB. The wrapper requires a path that ends in /scripts/unity.
 COPY scripts/unity ./scripts/unity
+# See scripts/env.sh.
+ENV AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE=16
 # Printed by `holdfast version`: --build-arg REVISION="$(git rev-parse --short HEAD)"
 ARG REVISION=unknown
 RUN PATH="/src/scripts/unity:$PATH" HOLDFAST_REVISION="$REVISION" \

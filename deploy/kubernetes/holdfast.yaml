@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
 spec:
@@ -29,7 +29,7 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
 automountServiceAccountToken: false
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
   annotations:
@@ -87,7 +87,7 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
     app.kubernetes.io/component: headless
@@ -115,7 +115,7 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
 spec:
@@ -137,7 +137,7 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.2.0
   annotations:
@@ -196,7 +196,7 @@ spec:
               app.kubernetes.io/instance: holdfast
       containers:
         - name: holdfast
-          image: "holdfast:0.1.0"
+          image: "holdfast:0.2.0"
           imagePullPolicy: IfNotPresent
           args: ["run", "--config", "/etc/holdfast/config/holdfast.toml", "--node-id-from-hostname"]
           env:

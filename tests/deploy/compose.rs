@@ -9,7 +9,9 @@ use testkit::ports::Port;
 use testkit::wait_until;
 use tokio::process::Command;
 
-use crate::engine::{Engine, docker, docker_blocking, docker_text, output, write_for_containers};
+use crate::engine::{
+    Engine, build_context, docker, docker_blocking, docker_text, output, write_for_containers,
+};
 use crate::tools::{prepared, read, run, succeeded};
 
 pub(crate) const NODES: [u16; 3] = [1, 2, 3];
@@ -31,7 +33,9 @@ fn first_commands(section: &str) -> String {
 pub(crate) struct Compose<'a> {
     engine: &'a Engine,
     command: Vec<String>,
+    /// Two levels below `_checkout`, like deploy/compose.
     directory: TempDir,
+    _checkout: TempDir,
     pub(crate) project: String,
     mqtt: Vec<Port>,
     tls: Vec<Port>,
@@ -41,7 +45,9 @@ pub(crate) struct Compose<'a> {
 impl<'a> Compose<'a> {
     /// Copies deploy/compose, and creates the secrets with the commands of its README.
     pub(crate) fn new(engine: &'a Engine, command: &[String]) -> Self {
-        let directory = TempDir::new().expect("a temporary directory");
+        let checkout = build_context();
+        let directory =
+            TempDir::new_in(checkout.path().join("deploy")).expect("a temporary directory");
         for file in [
             "docker-compose.yml",
             "docker-compose.tls.yml",
@@ -67,6 +73,7 @@ impl<'a> Compose<'a> {
             command: command.to_vec(),
             project: format!("holdfast-test-{}", std::process::id()),
             directory,
+            _checkout: checkout,
             mqtt: NODES.map(|_| Port::reserve()).into(),
             tls: NODES.map(|_| Port::reserve()).into(),
             admin: NODES.map(|_| Port::reserve()).into(),
@@ -93,6 +100,7 @@ impl<'a> Compose<'a> {
             .stdin(Stdio::null());
         command
             .env("HOLDFAST_IMAGE", &self.engine.image)
+            .env("HOLDFAST_BUILD_TARGET", "prebuilt")
             .env("GRAFANA_PASSWORD", "x")
             .env("COMPOSE_FILE", "docker-compose.yml:docker-compose.tls.yml");
         for (place, node) in NODES.into_iter().enumerate() {
@@ -115,7 +123,12 @@ impl<'a> Compose<'a> {
 
     /// `up`, and waits until all are healthy.
     pub(crate) async fn up(&self) {
-        let up = self.run(&["up", "-d", "--no-build"]).await;
+        let build = if self.engine.is_given {
+            "--no-build"
+        } else {
+            "--build"
+        };
+        let up = self.run(&["up", "-d", build]).await;
         succeeded("up", &up);
         for node in NODES {
             self.wait_healthy(node).await;
@@ -135,6 +148,16 @@ impl<'a> Compose<'a> {
         command.args(["--cafile", "ca.pem", "-h", "localhost", "-p", &port]);
         command.args(["-q", "1", "-t", "demo/greeting", "-m", "hello"]);
         succeeded("mosquitto_pub", &command.output().expect("it runs"));
+        let mut verify = std::process::Command::new("openssl");
+        verify.current_dir(self.directory.path());
+        verify.args([
+            "verify",
+            "-x509_strict",
+            "-CAfile",
+            "ca.pem",
+            "config/tls/server.pem",
+        ]);
+        succeeded("openssl verify", &verify.output().expect("it runs"));
     }
 
     /// Replaces the configuration file by renaming, as editors do.

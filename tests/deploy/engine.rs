@@ -17,7 +17,7 @@ pub(crate) struct Engine {
     /// The image.
     pub(crate) image: String,
     /// The image existed before the test, and is kept.
-    is_given: bool,
+    pub(crate) is_given: bool,
     _turn: (MutexGuard<'static, ()>, RwLockReadGuard<'static, ()>),
 }
 
@@ -51,6 +51,21 @@ pub(crate) async fn docker_text(arguments: &[&str]) -> String {
         .to_owned()
 }
 
+/// Returns the parts of a checkout that the target `prebuilt` needs, with the binary under test.
+pub(crate) fn build_context() -> TempDir {
+    let context = TempDir::new().expect("a temporary directory");
+    let dockerfile = "deploy/docker/Dockerfile";
+    for (from, to) in [
+        (binary(), "dist/holdfast"),
+        (checkout(dockerfile), dockerfile),
+    ] {
+        let to = context.path().join(to);
+        std::fs::create_dir_all(to.parent().expect("it has one")).expect("it is writable");
+        std::fs::copy(from, to).expect("there is room");
+    }
+    context
+}
+
 impl Engine {
     /// Builds the image from the Dockerfile. Returns `None` if no engine is running.
     pub(crate) async fn start() -> Option<Self> {
@@ -67,9 +82,7 @@ impl Engine {
             });
         }
         let image = format!("holdfast:test-{}", std::process::id());
-        let context = TempDir::new().expect("a temporary directory");
-        std::fs::create_dir(context.path().join("dist")).expect("it is writable");
-        std::fs::copy(binary(), context.path().join("dist/holdfast")).expect("there is room");
+        let context = build_context();
         let mut build = docker(&[
             "build", "--quiet", "--target", "prebuilt", "--tag", &image, "--file",
         ]);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use testkit::{report, scale, skip, wait_until};
 
-use self::cluster::{IMAGE, Kubernetes, README, Tenancy, documented};
+use self::cluster::{Kubernetes, README, Tenancy, documented};
 use self::traffic::Traffic;
 use crate::manual;
 use crate::tools::{binary, checkout, run, succeeded};
@@ -290,7 +290,7 @@ async fn upgrade_from(name: &str, release: &str) {
     };
     println!("the old chart runs {}", previous.display());
     let images = [
-        (IMAGE, previous),
+        ("registry.example.com/holdfast:0.1.0", previous),
         ("registry.example.com/holdfast:next", binary()),
     ];
     let Some(kubernetes) = Kubernetes::enter_with(name, Tenancy::Shared, &images).await else {
@@ -318,7 +318,7 @@ async fn upgrade_from(name: &str, release: &str) {
 #[ignore = "make test-full"]
 async fn the_manifests_are_applied_without_helm() {
     let name = "the_manifests_are_applied_without_helm";
-    let images = [("holdfast:0.1.0", binary())];
+    let images = [(concat!("holdfast:", env!("CARGO_PKG_VERSION")), binary())];
     let Some(kubernetes) = Kubernetes::enter_with(name, Tenancy::Shared, &images).await else {
         return;
     };

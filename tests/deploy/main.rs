@@ -24,6 +24,7 @@ mod containers;
 mod damage;
 mod engine;
 mod files;
+mod image;
 mod incidents;
 mod kubernetes;
 mod manual;

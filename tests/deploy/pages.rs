@@ -34,7 +34,14 @@ fn an_encrypted_message_arrives_as_the_page_says() {
     std::os::unix::fs::symlink(binary(), programs.join("holdfast")).expect("it is writable");
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("timeout");
-    command.args(["60", "bash", "-ec", &format!("{commands}\nkill %1; wait")]);
+    command.args([
+        "60",
+        "bash",
+        "-ec",
+        &format!(
+            "{commands}\nopenssl verify -x509_strict -CAfile ca.pem server.pem\nkill %1; wait"
+        ),
+    ]);
     command.current_dir(directory.path()).process_group(0);
     command.env("PATH", format!("{}:{path}", programs.display()));
     command.env("HOLDFAST_ADMIN__BIND", "127.0.0.1:0");

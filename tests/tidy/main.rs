@@ -28,6 +28,7 @@ mod purity;
 mod repository;
 mod rust;
 mod statements;
+mod versions;
 mod vocabulary;
 
 use repository::Repository;
@@ -110,4 +111,9 @@ fn every_metric_is_recorded_and_documented() {
         metrics::update(&mut repository);
     }
     assert_none(&metrics::check(&repository));
+}
+
+#[test]
+fn everything_that_is_installed_has_one_version() {
+    assert_none(&versions::check(&Repository::read()));
 }

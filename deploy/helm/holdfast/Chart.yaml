@@ -3,7 +3,7 @@ name: holdfast
 description: A clustered MQTT broker that does not lose or duplicate messages when a node fails
 type: application
 version: 0.2.0
-appVersion: "0.1.0"
+appVersion: "0.2.0"
 kubeVersion: ">=1.25.0-0"
 keywords: [mqtt, broker, raft]
 annotations:

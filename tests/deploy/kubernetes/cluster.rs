@@ -19,7 +19,7 @@ use crate::tools::{MACHINE, binary, checkout, printed, succeeded};
 
 pub(super) const README: &str = "deploy/helm/holdfast/README.md";
 /// The image that the README installs.
-pub(super) const IMAGE: &str = "registry.example.com/holdfast:0.1.0";
+pub(super) const IMAGE: &str = concat!("registry.example.com/holdfast:", env!("CARGO_PKG_VERSION"));
 /// Set in the inner run.
 const INSIDE: &str = "HOLDFAST_TEST_INSIDE_KUBERNETES";
 const SCRIPT_TIMEOUT: &str = "420s";

@@ -11,7 +11,7 @@ pub(crate) struct Rate {
     /// Rounded up.
     pub(crate) messages_per_s: u64,
     pub(crate) bytes_per_s: u64,
-    /// The same rates at a finer resolution. Earlier releases omit them.
+    /// Rates per minute have a finer resolution. Earlier releases omit them.
     #[serde(default)]
     messages_per_min: u64,
     #[serde(default)]

@@ -1,5 +1,5 @@
 //! PURE. Shared subscriptions as work queues: the view from which a leader decides what to move, and
-//! the move of deliveries from a member to the unplaced queue (decision 0069).
+//! the move of deliveries from a member to the unplaced queue (decision 0017).
 
 use std::sync::Arc;
 

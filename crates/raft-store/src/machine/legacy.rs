@@ -1,4 +1,4 @@
-//! PURE. Below cluster version 8: assigns a shared message to a member in this shard (decision 0069).
+//! PURE. Below cluster version 8: assigns a shared message to a member in this shard (decision 0017).
 //!
 //! The group's strategy chooses the member, preferring connected ones and skipping those with a full
 //! queue. The round-robin counter and the strategy are replicated, so every replica chooses the same.

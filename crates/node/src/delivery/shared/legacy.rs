@@ -1,6 +1,6 @@
 //! Below cluster version 8: a QoS 1 or 2 message for a member with a clean session is *held* by the node
 //! that has sent it, until the member has acknowledged it. If the member or its node goes away first, the
-//! message is offered to another target (decision 0019).
+//! message is offered to another target (decision 0017).
 
 mod balance;
 pub(crate) mod held;

@@ -83,7 +83,7 @@ fn a_connection_in_time_cancels_and_a_late_one_does_not() {
     assert_eq!(due(&tested), [epoch]);
 }
 
-/// Clean Start ends the session, and with it the delay (decision 0015).
+/// Clean Start ends the session, and with it the delay (decision 0038).
 #[test]
 fn clean_start_during_the_delay_publishes_now() {
     let mut tested = Tested::new();
