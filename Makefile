@@ -11,7 +11,7 @@
 #   make test-full SCALE=10  run all tests with their long variants and every release, and randomized tests SCALE times as long
 #   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants
 #   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   run each fuzz target (default: all) for FUZZ_SECONDS
-#   make bench               compare with Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
+#   make bench               compare with the previous release, Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
 #   make bench BENCH="--only fleet"   measure large fleets and backlogs, for docs/operations/sizing.md
 #   make chaos               inject faults into the running Compose cluster (CHAOS_SECONDS=180; CHAOS: extra flags)
 #   make reliability         inject faults into a temporary cluster, for docs/reliability.md (RELIABILITY_SECONDS=900)

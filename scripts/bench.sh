@@ -1,27 +1,34 @@
 #!/usr/bin/env bash
-# Compares Holdfast with Mosquitto and NATS, and prints the table of docs/performance.md. Arguments are
+# Compares Holdfast with its previous release, Mosquitto and NATS, and prints the table of docs/performance.md. Arguments are
 # passed to `holdfast-bench` (--long, --only durable,live, --only fleet, --check, --help).
-# `--baseline` takes the commit of an earlier release as well as the path of a binary.
+# `--baseline` takes the commit of another release, the path of a binary, or `none`.
 # HOLDFAST_BIN selects a broker binary instead of building one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 if [ -z "${HOLDFAST_BIN:-}" ]; then
-    HOLDFAST_BIN="$(scripts/dist.sh)"
+    # Like the earlier releases, without link-time optimization.
+    HOLDFAST_BIN="$(HOLDFAST_PROFILE="${HOLDFAST_PROFILE:-release}" scripts/dist.sh)"
 fi
 export HOLDFAST_BIN
 scripts/cargo.sh build --release --locked --bin holdfast-bench --bin holdfast-load
 
 arguments=()
-previous=
-for argument in "$@"; do
-    if [ "$previous" = --baseline ] && [ ! -f "$argument" ]; then
-        argument="$(scripts/setup/previous_release.sh "$argument")"
-    fi
-    arguments+=("$argument")
-    previous="$argument"
+baseline="$HOLDFAST_PREVIOUS_RELEASE"
+while [ $# -gt 0 ]; do
+    case "$1" in
+        --baseline) baseline="${2:?--baseline needs a value}" && shift ;;
+        --baseline=*) baseline="${1#*=}" ;;
+        --help) baseline=none && arguments+=("$1") ;;
+        *) arguments+=("$1") ;;
+    esac
+    shift
 done
+if [ "$baseline" != none ]; then
+    [ -f "$baseline" ] || baseline="$(scripts/setup/previous_release.sh "$baseline")"
+    arguments+=(--baseline "$baseline")
+fi
 
 # Use a disk, not tmpfs: the cost of fsync is part of the result.
 dir="${HOLDFAST_BENCH_DIR:-$HOLDFAST_CACHE/bench}"

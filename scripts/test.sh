@@ -49,7 +49,7 @@ not_deploy=(--exclude suites/deploy)
 not_check=(--exclude raft-store/delivery --exclude raft-store/determinism --exclude raft-store/model --exclude raft-store/proposer)
 
 # The releases whose binaries are tested; tests/process/upgrade/rolling_upgrade.rs names the same.
-previous_release=a8921d5
+previous_release="$HOLDFAST_PREVIOUS_RELEASE"
 older_releases=(031b394 f5c8e6f 5d46e09)
 
 build_broker() {

@@ -1,4 +1,4 @@
-//! `make bench`: runs every workload against Holdfast and the reference brokers in turn.
+//! `make bench`: runs every workload against Holdfast, its previous release and the reference brokers in turn.
 
 mod contents;
 mod rates;
@@ -7,9 +7,10 @@ pub mod stages;
 pub mod sweep;
 
 use std::hint::black_box;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::ValueEnum as _;
 use codec::{ProtocolVersion, Qos};
 use serde::Serialize;
 
@@ -19,7 +20,7 @@ use crate::idle::{IdlePlan, IdleReport, run_idle};
 use crate::latency::LatencySummary;
 use crate::report::Report;
 use crate::run::run;
-use crate::table::{Limits, Row};
+use crate::table::{Limits, Row, Sample};
 use crate::workload::{Kill, Workload};
 use stages::StageTimes;
 use sweep::Point;
@@ -32,6 +33,8 @@ const TOUCHED_MIB: usize = 512;
 pub struct SuitePlan {
     /// The broker.
     pub binary: PathBuf,
+    /// The previous release.
+    pub baseline: Option<PathBuf>,
     /// For configuration, data and logs.
     pub dir: PathBuf,
     /// How often each pair is measured.
@@ -90,6 +93,9 @@ pub struct Suite {
     pub idle: Vec<IdleReport>,
     /// Runs in which a delivery was lost or, where that must not be, repeated.
     pub violations: Vec<String>,
+    /// The results of all rounds so far.
+    #[serde(skip)]
+    samples: Vec<Sample>,
 }
 
 impl Suite {
@@ -99,144 +105,161 @@ impl Suite {
     /// A broker does not start, or clients cannot connect.
     pub fn run(plan: &SuitePlan, say: &dyn Fn(&str)) -> Result<Self, LoadError> {
         let mut suite = Self::default();
-        let wanted = |part| plan.only.is_empty() || plan.only.contains(&part);
-        let bench = Bench { plan, say };
-        if wanted(Part::Durable) {
-            suite.durable(&bench)?;
+        let mut previous = Self::default();
+        let own = Bench {
+            plan,
+            say,
+            binary: &plan.binary,
+            earlier_runs: &[],
+        };
+        let wanted = |part: &&Part| plan.only.is_empty() || plan.only.contains(part);
+        for &part in Part::value_variants().iter().filter(wanted) {
+            let (rounds, is_compared) = match part {
+                Part::Durable | Part::Rates | Part::Live | Part::Contents | Part::Shapes => {
+                    (plan.rounds, true)
+                }
+                Part::Idle | Part::Failover => (1, true),
+                Part::Stages | Part::Sweep | Part::More => (1, false),
+            };
+            for _ in 0..rounds {
+                suite.round(part, &own)?;
+                if let Some(binary) = plan.baseline.as_deref().filter(|_| is_compared) {
+                    let say = &|line: &str| say(&format!("previous release: {line}"));
+                    previous.round(
+                        part,
+                        &Bench {
+                            plan,
+                            say,
+                            binary,
+                            earlier_runs: &suite.runs,
+                        },
+                    )?;
+                }
+            }
         }
-        if wanted(Part::Rates) {
-            suite.rates(&bench)?;
-        }
-        if wanted(Part::Live) {
-            suite.live(&bench)?;
-        }
-        if wanted(Part::Idle) {
-            suite.idle(&bench)?;
-        }
-        if wanted(Part::Failover) {
-            suite.failover(&bench)?;
-        }
-        if wanted(Part::Contents) {
-            suite.contents(&bench)?;
-        }
-        if wanted(Part::Shapes) {
-            suite.shapes(&bench)?;
-        }
-        if wanted(Part::Stages) {
-            suite.stages(&bench)?;
-        }
-        if wanted(Part::Sweep) {
-            suite.sweep(&bench)?;
-        }
-        if wanted(Part::More) {
-            suite.more(&bench)?;
-        }
+        suite.rows = Row::all(&suite.samples, &previous.samples);
         Ok(suite)
     }
 
-    fn durable(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
-        let mosquitto = bench.mosquitto()?;
-        let holdfast = bench.holdfast(3)?;
-        let (mut against_mosquitto, mut qos2, mut fsyncs) = (Vec::new(), Vec::new(), Vec::new());
-        for _ in 0..bench.plan.rounds {
-            let reference = self.measure(bench, &bench.durable("mosquitto", &mosquitto, 1))?;
-            let own = self.measure(bench, &bench.durable("holdfast", &holdfast, 1))?;
-            let reference_twice =
-                self.measure(bench, &bench.durable("mosquitto", &mosquitto, 2))?;
-            let twice = self.measure(bench, &bench.durable("holdfast", &holdfast, 2))?;
-            against_mosquitto.push((per_message(&own), per_message(&reference)));
-            qos2.push((per_message(&twice), per_message(&reference_twice)));
-            let per_node = own.broker.map(|broker| broker.fsyncs_per_1000_acknowledged);
-            fsyncs.push(per_node.unwrap_or_default().into_iter().fold(0.0, f64::max));
+    fn round(&mut self, part: Part, bench: &Bench<'_>) -> Result<(), LoadError> {
+        match part {
+            Part::Durable => self.durable(bench),
+            Part::Rates => self.rates(bench),
+            Part::Live => self.live(bench),
+            Part::Idle => self.idle(bench),
+            Part::Failover => self.failover(bench),
+            Part::Contents => self.contents(bench),
+            Part::Shapes => self.shapes(bench),
+            Part::Stages => self.stages(bench),
+            Part::Sweep => self.sweep(bench),
+            Part::More => self.more(bench),
         }
-        self.rows.push(Row::ratio(
-            "durable QoS 1, persistent subscribers on other nodes: CPU per message",
-            "us",
-            &against_mosquitto,
-            Limits {
+    }
+
+    /// Records a result, and that of a peer.
+    fn compare(
+        &mut self,
+        workload: &str,
+        unit: &'static str,
+        (holdfast, peer): (f64, f64),
+        limits: Limits,
+    ) {
+        let (workload, reference) = (workload.to_owned(), Some(peer));
+        self.samples.push(Sample {
+            workload,
+            unit,
+            holdfast,
+            reference,
+            limits,
+        });
+    }
+
+    /// Records a result without a peer.
+    fn record(&mut self, workload: &str, unit: &'static str, holdfast: f64, limits: Limits) {
+        let workload = workload.to_owned();
+        self.samples.push(Sample {
+            workload,
+            unit,
+            holdfast,
+            reference: None,
+            limits,
+        });
+    }
+
+    fn durable(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
+        let (mosquitto, holdfast) = (bench.mosquitto()?, bench.holdfast(3)?);
+        for qos in [1, 2] {
+            let peer = self.measure(bench, &bench.durable("mosquitto", &mosquitto, qos))?;
+            let own = self.measure(bench, &bench.durable("holdfast", &holdfast, qos))?;
+            let workload = format!("durable QoS {qos}, full rate: CPU per message");
+            let limits = Limits {
                 must: 0.9,
                 aim: 0.6,
-            },
-        ));
-        self.rows.push(Row::absolute(
-            "durable QoS 1: fsyncs per 1,000 acknowledged, busiest node, full rate",
-            "",
-            &fsyncs,
-            Limits {
-                must: 50.0,
-                aim: 10.0,
-            },
-        ));
-        self.rows.push(Row::ratio(
-            "durable QoS 2: CPU per message",
-            "us",
-            &qos2,
-            Limits {
-                must: 0.8,
-                aim: 0.6,
-            },
-        ));
+            };
+            self.compare(
+                &workload,
+                "us",
+                (per_message(&own), per_message(&peer)),
+                limits,
+            );
+            let per_node = own.broker.map(|broker| broker.fsyncs_per_1000_acknowledged);
+            let fsyncs = per_node.unwrap_or_default().into_iter().fold(0.0, f64::max);
+            if qos == 1 {
+                let workload =
+                    "durable QoS 1: fsyncs per 1,000 acknowledged, busiest node, full rate";
+                self.record(workload, "", fsyncs, Limits::latency(10.0));
+            }
+        }
         Ok(())
     }
 
     fn live(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
-        let mosquitto = bench.mosquitto()?;
-        let holdfast = bench.holdfast(1)?;
-        let limits = Limits {
-            must: 1.0,
-            aim: 0.25,
-        };
+        let (mosquitto, holdfast) = (bench.mosquitto()?, bench.holdfast(1)?);
+        let limits = Limits::cost(0.25);
         for qos in [0, 1] {
-            let mut rounds = Vec::new();
-            for _ in 0..bench.plan.rounds {
-                let reference = self.measure(bench, &bench.live("mosquitto", &mosquitto, qos))?;
-                let own = self.measure(bench, &bench.live("holdfast", &holdfast, qos))?;
-                rounds.push((per_message(&own), per_message(&reference)));
-            }
+            let peer = self.measure(bench, &bench.live("mosquitto", &mosquitto, qos))?;
+            let own = self.measure(bench, &bench.live("holdfast", &holdfast, qos))?;
             let workload = format!("live plane, one node, QoS {qos}: CPU per message");
-            self.rows.push(Row::ratio(&workload, "us", &rounds, limits));
+            self.compare(
+                &workload,
+                "us",
+                (per_message(&own), per_message(&peer)),
+                limits,
+            );
         }
-        let mut rounds = Vec::new();
-        for _ in 0..bench.plan.rounds {
-            let reference = self.measure(bench, &bench.fan_out("mosquitto", &mosquitto))?;
-            let own = self.measure(bench, &bench.fan_out("holdfast", &holdfast))?;
-            rounds.push((per_delivery(&own), per_delivery(&reference)));
-        }
+        let peer = self.measure(bench, &bench.fan_out("mosquitto", &mosquitto))?;
+        let own = self.measure(bench, &bench.fan_out("holdfast", &holdfast))?;
         let workload = "fan-out 1:100, QoS 1 live: CPU per delivery";
-        self.rows.push(Row::ratio(workload, "us", &rounds, limits));
+        self.compare(
+            workload,
+            "us",
+            (per_delivery(&own), per_delivery(&peer)),
+            limits,
+        );
         Ok(())
     }
 
     /// The first connections of a process bring memory along that is not theirs, so a hundred are
     /// opened before. Fresh brokers for each way of counting: what was given back is not measured.
     fn idle(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
-        for subscribe in [false, true] {
+        for (subscribe, with) in [
+            (false, "without subscription"),
+            (true, "with one subscription"),
+        ] {
             for (who, brokers) in [
                 ("holdfast", bench.holdfast(1)?),
                 ("mosquitto", bench.mosquitto()?),
             ] {
                 let report = idle(bench, &brokers, subscribe)?;
+                let kilobytes = report.bytes_per_connection / 1_000.0;
                 (bench.say)(&format!(
-                    "{who}, {} idle connections, subscribed: {subscribe}: {:.1} KB each",
-                    report.connections,
-                    report.bytes_per_connection / 1_000.0
+                    "{who}, {} idle connections {with}: {kilobytes:.1} KB each",
+                    report.connections
                 ));
                 self.idle.push(report);
                 if who == "holdfast" {
-                    let with = if subscribe {
-                        "with one subscription"
-                    } else {
-                        "without subscription"
-                    };
-                    self.rows.push(Row::absolute(
-                        &format!("resident memory per idle connection, one node, {with}"),
-                        "KB",
-                        &[report.bytes_per_connection / 1_000.0],
-                        Limits {
-                            must: 14.0,
-                            aim: 8.0,
-                        },
-                    ));
+                    let workload = format!("resident memory per idle connection, one node, {with}");
+                    self.record(&workload, "KB", kilobytes, Limits::cost(8.0));
                 }
             }
         }
@@ -244,7 +267,7 @@ impl Suite {
     }
 
     fn failover(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
-        let mut pauses_s = Vec::new();
+        let mut longest_ms = 0.0_f64;
         for kill in 0..bench.plan.kills {
             let holdfast = bench.holdfast(3)?;
             let qos = if kill % 2 == 0 { 1 } else { 2 };
@@ -258,17 +281,12 @@ impl Suite {
                 ..bench.durable("holdfast, kill -9 of a leader's node", &holdfast, qos)
             };
             let report = self.measure(bench, &workload)?;
-            pauses_s.push(report.publisher_pause_ms.max(report.subscriber_pause_ms) / 1_000.0);
+            longest_ms = longest_ms
+                .max(report.publisher_pause_ms)
+                .max(report.subscriber_pause_ms);
         }
-        self.rows.push(Row::worst(
-            "kill -9 of a leader's node at 1,000 msg/s: longest pause of any client",
-            "s",
-            &pauses_s,
-            Limits {
-                must: 3.0,
-                aim: 1.0,
-            },
-        ));
+        let workload = "kill -9 of a leader's node at 1,000 msg/s: longest pause of any client";
+        self.record(workload, "s", longest_ms / 1_000.0, Limits::latency(1.0));
         Ok(())
     }
 
@@ -296,6 +314,11 @@ impl Suite {
     }
 
     fn measure(&mut self, bench: &Bench<'_>, workload: &Workload) -> Result<Report, LoadError> {
+        let is_peer = |_: &&Report| workload.admins.is_empty();
+        let mut earlier = bench.earlier_runs.iter().filter(is_peer);
+        if let Some(report) = earlier.rfind(|it| it.name == workload.name) {
+            return Ok(report.clone());
+        }
         // When the host takes that memory back, all fsyncs stall for a tenth of a second. At a fixed rate
         // that would be the p99.
         if workload.rate_per_s.is_none() {
@@ -328,11 +351,14 @@ impl Suite {
 struct Bench<'a> {
     plan: &'a SuitePlan,
     say: &'a dyn Fn(&str),
+    binary: &'a Path,
+    /// The runs of the peers in this round, which are not repeated.
+    earlier_runs: &'a [Report],
 }
 
 impl Bench<'_> {
     fn holdfast(&self, nodes: u16) -> Result<Brokers, LoadError> {
-        Brokers::holdfast(&self.plan.binary, &self.plan.dir.join("holdfast"), nodes)
+        Brokers::holdfast(self.binary, &self.plan.dir.join("holdfast"), nodes)
     }
 
     fn mosquitto(&self) -> Result<Brokers, LoadError> {

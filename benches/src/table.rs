@@ -4,6 +4,41 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
+/// One measurement of one round. Less is better.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    /// What was done and what is counted.
+    pub workload: String,
+    /// Of `holdfast` and `reference`.
+    pub unit: &'static str,
+    /// The result of the binary.
+    pub holdfast: f64,
+    /// The result of a peer in the same round.
+    pub reference: Option<f64>,
+    /// What the result is judged by.
+    pub limits: Limits,
+}
+
+/// The limits of a line.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Limits {
+    /// The ratio to the previous release must be at most this.
+    pub must: f64,
+    /// The ratio to the peer, or else the result itself, should be at most this.
+    pub aim: f64,
+}
+
+/// The median of some rounds, and their range.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Spread {
+    /// The median.
+    pub median: f64,
+    /// The best round.
+    pub least: f64,
+    /// The worst round.
+    pub most: f64,
+}
+
 /// One line of the table.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
@@ -13,97 +48,80 @@ pub struct Row {
     pub unit: &'static str,
     /// Median of all rounds.
     pub holdfast: f64,
-    /// What it is compared with, if that is a measurement too; median of all rounds.
+    /// The median of the peer, if there is one.
     pub reference: Option<f64>,
-    /// What is judged: the median of the rounds' ratios, or `holdfast` itself.
-    pub figure: f64,
-    /// From the best to the worst round.
-    pub spread: (f64, f64),
-    /// Must be at most this.
-    pub must: f64,
-    /// Should be at most this.
-    pub aim: f64,
+    /// The ratios to the peer, or else the results themselves.
+    pub figure: Spread,
+    /// The ratios to the previous release, if it has run.
+    pub against_previous: Option<Spread>,
+    /// What the line is judged by.
+    #[serde(flatten)]
+    pub limits: Limits,
 }
 
-/// How a figure compares with its limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Grade {
-    /// At or below the aim.
-    Aim,
-    /// Above the aim, not above the limit.
-    Must,
-    /// Above the limit.
-    Missed,
+impl Limits {
+    /// No more CPU time or memory than the previous release, apart from the noise of a run.
+    #[must_use]
+    pub const fn cost(aim: f64) -> Self {
+        Self { must: 1.15, aim }
+    }
+
+    /// Like [`Self::cost`], for a latency, which varies more.
+    #[must_use]
+    pub const fn latency(aim: f64) -> Self {
+        Self { must: 1.5, aim }
+    }
 }
 
-/// The limits of a line.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Must be at most this.
-    pub must: f64,
-    /// Should be at most this.
-    pub aim: f64,
+impl Spread {
+    fn of(values: impl Iterator<Item = f64>) -> Self {
+        let values: Vec<f64> = values.collect();
+        Self {
+            median: median(&values),
+            least: values.iter().copied().fold(f64::INFINITY, f64::min),
+            most: values.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+        }
+    }
+
+    fn describe(self, unit: &str) -> String {
+        let [median, least, most] = [self.median, self.least, self.most].map(number);
+        format!("{median}{unit} ({least} to {most})")
+    }
 }
 
 impl Row {
-    /// Compares round by round: both were measured one after the other, under the same conditions.
+    /// Returns a line for each workload of `own`. Ratios are taken round by round, because the samples of a
+    /// round were measured under the same conditions.
     #[must_use]
-    pub fn ratio(
-        workload: &str,
-        unit: &'static str,
-        rounds: &[(f64, f64)],
-        limits: Limits,
-    ) -> Self {
-        let of = |pick: fn(&(f64, f64)) -> f64| rounds.iter().map(pick).collect::<Vec<_>>();
-        let ratios = of(|(own, reference)| own / reference);
-        Self {
-            workload: workload.to_owned(),
-            unit,
-            holdfast: median(&of(|round| round.0)),
-            reference: Some(median(&of(|round| round.1))),
-            figure: median(&ratios),
-            spread: spread(&ratios),
-            must: limits.must,
-            aim: limits.aim,
+    pub fn all(own: &[Sample], previous: &[Sample]) -> Vec<Self> {
+        let mut rows: Vec<Self> = Vec::new();
+        for first in own {
+            if rows.iter().any(|row| row.workload == first.workload) {
+                continue;
+            }
+            let is_same = |it: &&Sample| it.workload == first.workload;
+            let rounds = || own.iter().filter(is_same);
+            let pairs = rounds().zip(previous.iter().filter(is_same));
+            let references = Spread::of(rounds().filter_map(|it| it.reference));
+            rows.push(Self {
+                workload: first.workload.clone(),
+                unit: first.unit,
+                holdfast: Spread::of(rounds().map(|it| it.holdfast)).median,
+                reference: first.reference.map(|_| references.median),
+                figure: Spread::of(rounds().map(|it| it.holdfast / it.reference.unwrap_or(1.0))),
+                against_previous: (!previous.is_empty())
+                    .then(|| Spread::of(pairs.map(|(own, old)| own.holdfast / old.holdfast))),
+                limits: first.limits,
+            });
         }
+        rows
     }
 
-    /// Judges the figure itself.
+    /// Returns whether the ratio to the previous release exceeds its limit, or is no number.
     #[must_use]
-    pub fn absolute(workload: &str, unit: &'static str, rounds: &[f64], limits: Limits) -> Self {
-        Self {
-            workload: workload.to_owned(),
-            unit,
-            holdfast: median(rounds),
-            reference: None,
-            figure: median(rounds),
-            spread: spread(rounds),
-            must: limits.must,
-            aim: limits.aim,
-        }
-    }
-
-    /// As [`absolute`](Self::absolute), but the worst round counts.
-    #[must_use]
-    pub fn worst(workload: &str, unit: &'static str, rounds: &[f64], limits: Limits) -> Self {
-        let worst = spread(rounds).1;
-        Self {
-            holdfast: worst,
-            figure: worst,
-            ..Self::absolute(workload, unit, rounds, limits)
-        }
-    }
-
-    /// How the figure compares with its limits. A figure that is no number missed them.
-    #[must_use]
-    pub fn grade(&self) -> Grade {
-        if self.figure <= self.aim {
-            Grade::Aim
-        } else if self.figure <= self.must {
-            Grade::Must
-        } else {
-            Grade::Missed
-        }
+    pub fn has_missed(&self) -> bool {
+        self.against_previous
+            .is_some_and(|it| it.median.is_nan() || it.median > self.limits.must)
     }
 }
 
@@ -111,34 +129,30 @@ impl Row {
 #[must_use]
 pub fn markdown(rows: &[Row]) -> String {
     let mut text = String::from(
-        "| Workload | Holdfast | Reference | Result | Range | Limit | Target | Status |\n\
+        "| Workload | Holdfast | Reference | Result | Target | Against the previous release | Limit | Status |\n\
          |---|---:|---:|---:|---:|---:|---:|---|\n",
     );
     for row in rows {
-        let is_ratio = row.reference.is_some();
-        let times = if is_ratio { "x" } else { "" };
-        let reference = row.reference.map_or_else(String::new, |value| {
-            format!("{} {}", number(value), row.unit)
-        });
-        let verdict = match row.grade() {
-            Grade::Aim => "meets target",
-            Grade::Must => "within limit",
-            Grade::Missed => "**missed**",
+        let times = if row.reference.is_some() { "x" } else { "" };
+        let with_unit = |value: f64| format!("{} {}", number(value), row.unit);
+        let verdict = match row.against_previous {
+            None => "not compared",
+            Some(_) if row.has_missed() => "**missed**",
+            Some(_) => "within limit",
         };
         // Writing to a string does not fail.
         let _written = writeln!(
             text,
-            "| {} | {} {} | {} | {}{times} | {} to {} | {}{times} | {}{times} | {} |",
+            "| {} | {} | {} | {} | {}{times} | {} | {}x | {verdict} |",
             row.workload,
-            number(row.holdfast),
-            row.unit,
-            reference,
-            number(row.figure),
-            number(row.spread.0),
-            number(row.spread.1),
-            row.must,
-            row.aim,
-            verdict,
+            with_unit(row.holdfast),
+            row.reference.map(with_unit).unwrap_or_default(),
+            row.figure.describe(times),
+            row.limits.aim,
+            row.against_previous
+                .map(|it| it.describe("x"))
+                .unwrap_or_default(),
+            row.limits.must,
         );
     }
     text
@@ -168,20 +182,9 @@ pub fn median(values: &[f64]) -> f64 {
     }
 }
 
-fn spread(values: &[f64]) -> (f64, f64) {
-    let least = values.iter().copied().fold(f64::INFINITY, f64::min);
-    let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    (least, most)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const LIMITS: Limits = Limits {
-        must: 3.0,
-        aim: 1.25,
-    };
 
     #[test]
     fn the_median_is_the_middle_one() {
@@ -190,38 +193,35 @@ mod tests {
         assert!(median(&[]).is_nan());
     }
 
-    #[test]
-    fn ratios_are_taken_round_by_round() {
-        // The machine was twice as slow in the second round, for both.
-        let row = Row::ratio(
-            "x",
-            "us",
-            &[(20.0, 10.0), (40.0, 20.0), (90.0, 30.0)],
-            LIMITS,
-        );
-        assert!((row.figure - 2.0).abs() < 1e-9);
-        assert_eq!(row.grade(), Grade::Must);
+    fn samples(workload: &str, results: &[f64]) -> Vec<Sample> {
+        let sample = |holdfast: &f64| Sample {
+            workload: workload.to_owned(),
+            unit: "us",
+            holdfast: *holdfast,
+            reference: Some(10.0),
+            limits: Limits::cost(1.0),
+        };
+        results.iter().map(sample).collect()
     }
 
     #[test]
-    fn a_figure_that_is_missing_has_missed() {
-        let row = Row::absolute("x", "us", &[], LIMITS);
-        assert_eq!(row.grade(), Grade::Missed);
-        assert_eq!(
-            Row::absolute("x", "us", &[1.25], LIMITS).grade(),
-            Grade::Aim
-        );
-        assert_eq!(
-            Row::worst("x", "s", &[0.1, 3.1], LIMITS).grade(),
-            Grade::Missed
-        );
+    fn only_the_ratio_to_the_previous_release_is_judged_round_by_round() {
+        // The machine was slower in later rounds, for both.
+        let own = [samples("a", &[20.0, 40.0, 90.0]), samples("b", &[6.0])].concat();
+        let previous = [samples("b", &[5.0]), samples("a", &[20.0, 50.0, 30.0])].concat();
+        let text = markdown(&Row::all(&own, &previous));
+        for line in [
+            "| a | 40.0 us | 10.0 us | 4.00x (2.00 to 9.00) | 1x | 1.00x (0.80 to 3.00) | 1.15x | within limit |",
+            "| 1.20x (1.20 to 1.20) | 1.15x | **missed** |",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
     }
 
     #[test]
-    fn the_table_says_which_line_missed() {
-        let rows = [Row::ratio("a", "us", &[(40.0, 10.0)], LIMITS)];
-        let text = markdown(&rows);
-        assert!(text.contains("| a | 40.0 us | 10.0 us | 4.00x |"), "{text}");
-        assert!(text.contains("**missed**"), "{text}");
+    fn a_result_that_is_missing_has_missed_unless_nothing_is_compared() {
+        let own = samples("a", &[f64::NAN]);
+        assert!(Row::all(&own, &samples("a", &[1.0]))[0].has_missed());
+        assert!(!Row::all(&own, &[])[0].has_missed());
     }
 }

@@ -10,7 +10,7 @@ use benches::error::LoadError;
 use benches::fleet::{self, FleetPlan, FleetRow, Outcome};
 use benches::picture::draw;
 use benches::suite::{Part, Suite, SuitePlan, stages};
-use benches::table::{Grade, markdown};
+use benches::table::{Row, markdown};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
 use codec::ProtocolVersion;
@@ -29,7 +29,7 @@ struct Arguments {
     /// Working directory for the brokers; its contents are deleted.
     #[arg(long)]
     dir: PathBuf,
-    /// Run five 10 s rounds (about 40 minutes) instead of three 3 s rounds (about 10 minutes).
+    /// Run five 10 s rounds instead of three 3 s rounds.
     #[arg(long)]
     long: bool,
     /// Parts to run (default: all except the fleet rows).
@@ -38,7 +38,7 @@ struct Arguments {
     /// Factor for the sizes of the fleet rows, such as 0.1.
     #[arg(long, default_value = "1", value_parser = scale)]
     scale: f64,
-    /// Path of another holdfast binary, on which each fleet row also runs.
+    /// Path of the previous release, which runs in alternating rounds, and beside each fleet row.
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// Protocol version; the fleet rows always use 5.0.
@@ -50,8 +50,8 @@ struct Arguments {
     /// Output file for the rate sweep chart, as SVG.
     #[arg(long)]
     picture: Option<PathBuf>,
-    /// Fail if a workload misses its limit.
-    #[arg(long)]
+    /// Fail if a ratio to the baseline, or a fleet row, misses its limit.
+    #[arg(long, requires = "baseline")]
     check: bool,
 }
 
@@ -114,6 +114,7 @@ impl Arguments {
         let long = self.long;
         SuitePlan {
             binary: self.binary.clone(),
+            baseline: self.baseline.clone(),
             dir: self.dir.clone(),
             rounds: if long { 5 } else { 3 },
             warm_up: Duration::from_secs(if long { 2 } else { 1 }),
@@ -171,8 +172,7 @@ fn execute(arguments: &Arguments) -> Result<bool, LoadError> {
         draw(&suite.sweep, path)?;
         say(&format!("picture: {}", path.display()));
     }
-    let missed = suite.rows.iter().any(|row| row.grade() == Grade::Missed)
-        || fleet.iter().any(Outcome::has_missed);
+    let missed = suite.rows.iter().any(Row::has_missed) || fleet.iter().any(Outcome::has_missed);
     let failed = !suite.violations.is_empty() || fleet.iter().any(Outcome::has_failed);
     Ok(!(failed || (arguments.check && missed)))
 }

@@ -6,7 +6,7 @@ use super::{Bench, Suite, p99_ms, per_message};
 use crate::broker::Brokers;
 use crate::error::LoadError;
 use crate::queue::run_queue;
-use crate::table::{Limits, Row};
+use crate::table::Limits;
 use crate::workload::Workload;
 
 const LARGE_BYTES: usize = 4_096;
@@ -25,57 +25,35 @@ impl Suite {
     pub(super) fn contents(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
         let mosquitto = bench.mosquitto()?;
         let holdfast = bench.holdfast(3)?;
-        let mut rounds = Vec::new();
-        for _ in 0..bench.plan.rounds {
-            let reference = self.contents_of(bench, "mosquitto", &mosquitto)?;
-            rounds.push((self.contents_of(bench, "holdfast", &holdfast)?, reference));
-        }
-        let own =
-            |of: fn(&Figures) -> f64| rounds.iter().map(|(own, _)| of(own)).collect::<Vec<_>>();
-        let both = |of: fn(&Figures) -> f64| {
-            let pairs = rounds
-                .iter()
-                .map(|(own, reference)| (of(own), of(reference)));
-            pairs.collect::<Vec<_>>()
-        };
-        let (large, large_ms) = (both(|of| of.large_cpu_us), own(|of| of.large_ms));
-        let (retained, queued) = (both(|of| of.retained_us), both(|of| of.filling_cpu_us));
-        self.rows.push(Row::ratio(
-            "durable QoS 1, 4 KiB, full rate: CPU per message",
+        let peer = self.contents_of(bench, "mosquitto", &mosquitto)?;
+        let own = self.contents_of(bench, "holdfast", &holdfast)?;
+        let both = |of: fn(&Figures) -> f64| (of(&own), of(&peer));
+        let workload = "durable QoS 1, 4 KiB, full rate: CPU per message";
+        self.compare(
+            workload,
             "us",
-            &large,
+            both(|it| it.large_cpu_us),
             Limits {
-                must: 2.5,
+                must: 1.0,
                 aim: 1.5,
             },
-        ));
-        self.rows.push(Row::absolute(
-            "durable QoS 1, 4 KiB, full rate: p99 from publisher to subscriber",
-            "ms",
-            &large_ms,
-            Limits {
-                must: 50.0,
-                aim: 20.0,
-            },
-        ));
-        self.rows.push(Row::ratio(
-            "retained QoS 1 over one connection, window 20: time per message",
+        );
+        let workload = "durable QoS 1, 4 KiB, full rate: p99 from publisher to subscriber";
+        self.record(workload, "ms", own.large_ms, Limits::latency(20.0));
+        let workload = "retained QoS 1 over one connection, window 20: time per message";
+        self.compare(
+            workload,
             "us",
-            &retained,
-            Limits {
-                must: 2.0,
-                aim: 1.0,
-            },
-        ));
-        self.rows.push(Row::ratio(
-            "queuing for offline clients: CPU per message",
+            both(|it| it.retained_us),
+            Limits::latency(1.0),
+        );
+        let workload = "queuing for offline clients: CPU per message";
+        self.compare(
+            workload,
             "us",
-            &queued,
-            Limits {
-                must: 2.5,
-                aim: 1.5,
-            },
-        ));
+            both(|it| it.filling_cpu_us),
+            Limits::cost(1.5),
+        );
         Ok(())
     }
 

@@ -9,33 +9,11 @@ use crate::broker::{Brokers, create_empty};
 use crate::error::LoadError;
 use crate::process::cpu_us;
 use crate::report::Report;
-use crate::table::{Limits, Row};
+use crate::table::Limits;
 use crate::workload::Workload;
 
-/// Messages per second, and what CPU per message may be, against NATS.
-const RATES: [(f64, Limits); 3] = [
-    (100.0, LOW),
-    (300.0, LOW),
-    (
-        1_000.0,
-        Limits {
-            must: 0.4,
-            aim: 0.2,
-        },
-    ),
-];
-const LOW: Limits = Limits {
-    must: 0.5,
-    aim: 0.25,
-};
-const TWO_NODES: Limits = Limits {
-    must: 0.55,
-    aim: 0.25,
-};
-const IDLE: Limits = Limits {
-    must: 5.0,
-    aim: 2.0,
-};
+/// Messages per second, and the target for the CPU per message, against NATS.
+const RATES: [(f64, f64); 3] = [(100.0, 0.25), (300.0, 0.25), (1_000.0, 0.2)];
 
 /// How long a cluster without clients is watched: CPU time is counted in hundredths of a second.
 const IDLE_FOR: Duration = Duration::from_secs(10);
@@ -56,67 +34,50 @@ impl Suite {
         let directories = bench.plan.dir.join("rates");
         create_empty(&directories)?;
         rustix::fs::sync();
-        let mut rounds = Vec::new();
-        let mut qos2 = Vec::new();
-        let (mut idle, mut two_nodes) = (Vec::new(), Vec::new());
-        for round in 0..bench.plan.rounds {
-            let dir = directories.join(round.to_string());
-            let holdfast = Brokers::holdfast(&bench.plan.binary, &dir.join("holdfast"), 3)?;
-            idle.push(idle_percent(&holdfast)?);
-            let own = self.at_rates(bench, "holdfast", &holdfast, bench.plan.version)?;
-            let exactly_once = Workload {
-                rate_per_s: Some(1_000.0),
-                ..bench.durable("holdfast, 1000 msg/s", &holdfast, 2)
-            };
-            let exactly_once = self.measure(bench, &exactly_once)?;
-            qos2.push((p99_ms(&exactly_once), own.last().map_or(f64::NAN, p99_ms)));
-            let own_two = self.on_two_nodes(bench, "holdfast", &holdfast, bench.plan.version)?;
-            drop(holdfast);
-            let nats = Brokers::nats(&dir.join("nats"), 3)?;
-            rounds.push((
-                own,
-                self.at_rates(bench, "nats", &nats, ProtocolVersion::V311)?,
-            ));
-            two_nodes.push((
-                own_two,
-                self.on_two_nodes(bench, "nats", &nats, ProtocolVersion::V311)?,
-            ));
-        }
-        let compare = |of: fn(&Report) -> f64, index: usize| {
-            let of = |reports: &[Report]| reports.get(index).map_or(f64::NAN, of);
-            let pairs = rounds.iter().map(|(own, nats)| (of(own), of(nats)));
-            pairs.collect::<Vec<_>>()
+        let holdfast = Brokers::holdfast(bench.binary, &directories.join("holdfast"), 3)?;
+        let idle = idle_percent(&holdfast)?;
+        let own = self.at_rates(bench, "holdfast", &holdfast, bench.plan.version)?;
+        let exactly_once = Workload {
+            rate_per_s: Some(1_000.0),
+            ..bench.durable("holdfast, 1000 msg/s", &holdfast, 2)
         };
-        for (index, (rate, limits)) in RATES.into_iter().enumerate() {
+        let exactly_once = self.measure(bench, &exactly_once)?;
+        let own_two = self.on_two_nodes(bench, "holdfast", &holdfast, bench.plan.version)?;
+        drop(holdfast);
+        let nats = Brokers::nats(&directories.join("nats"), 3)?;
+        let peer = self.at_rates(bench, "nats", &nats, ProtocolVersion::V311)?;
+        let peer_two = self.on_two_nodes(bench, "nats", &nats, ProtocolVersion::V311)?;
+        for ((rate, aim), (own, peer)) in RATES.into_iter().zip(own.iter().zip(&peer)) {
             let workload = format!("durable QoS 1 at {rate} msg/s: CPU per message, against NATS");
-            let cpu = compare(per_message, index);
-            self.rows.push(Row::ratio(&workload, "us", &cpu, limits));
+            self.compare(
+                &workload,
+                "us",
+                (per_message(own), per_message(peer)),
+                Limits::cost(aim),
+            );
         }
         let workload =
             "durable QoS 1 at 1000 msg/s from one node to another: CPU per message, against NATS";
-        self.rows
-            .push(Row::ratio(workload, "us", &two_nodes, TWO_NODES));
-        let latency = compare(p99_ms, RATES.len() - 1);
-        self.rows.push(Row::ratio(
-            "durable QoS 1 at 1000 msg/s: p99 from publisher to subscriber, against NATS",
+        self.compare(workload, "us", (own_two, peer_two), Limits::cost(0.25));
+        let last_p99_ms = |reports: &[Report]| reports.last().map_or(f64::NAN, p99_ms);
+        let workload =
+            "durable QoS 1 at 1000 msg/s: p99 from publisher to subscriber, against NATS";
+        self.compare(
+            workload,
             "ms",
-            &latency,
-            Limits {
-                must: 1.0,
-                aim: 0.4,
-            },
-        ));
-        self.rows.push(Row::ratio(
-            "durable QoS 2 at 1000 msg/s: p99 from publisher to subscriber, against durable QoS 1",
+            (last_p99_ms(&own), last_p99_ms(&peer)),
+            Limits::latency(0.4),
+        );
+        let workload =
+            "durable QoS 2 at 1000 msg/s: p99 from publisher to subscriber, against durable QoS 1";
+        self.compare(
+            workload,
             "ms",
-            &qos2,
-            Limits {
-                must: 2.0,
-                aim: 1.5,
-            },
-        ));
+            (p99_ms(&exactly_once), last_p99_ms(&own)),
+            Limits::latency(1.5),
+        );
         let workload = "three idle nodes: total CPU, as a share of one core";
-        self.rows.push(Row::absolute(workload, "%", &idle, IDLE));
+        self.record(workload, "%", idle, Limits::cost(2.0));
         Ok(())
     }
 
@@ -146,7 +107,7 @@ impl Suite {
         brokers: &Brokers,
         version: ProtocolVersion,
     ) -> Result<Vec<Report>, LoadError> {
-        let run = |(rate, _): (f64, Limits)| {
+        let run = |(rate, _): (f64, f64)| {
             self.measure(
                 bench,
                 &Workload {

@@ -4,7 +4,7 @@ use super::{Bench, Suite, p99_ms, per_delivery};
 use crate::broker::Brokers;
 use crate::error::LoadError;
 use crate::payload::STAMP_BYTES;
-use crate::table::{Limits, Row};
+use crate::table::Limits;
 use crate::workload::Workload;
 
 /// Many clients, each of which publishes rarely.
@@ -15,7 +15,7 @@ struct Shape {
     topics: u32,
     shared: bool,
     rate_per_s: f64,
-    /// CPU per delivery, against Mosquitto.
+    /// Of the CPU per delivery.
     cpu: Limits,
     p99_ms: Limits,
 }
@@ -29,11 +29,11 @@ const SHAPES: [Shape; 3] = [
         shared: false,
         rate_per_s: 5_000.0,
         cpu: Limits {
-            must: 3.0,
+            must: 0.8,
             aim: 2.0,
         },
         p99_ms: Limits {
-            must: 15.0,
+            must: 0.5,
             aim: 5.0,
         },
     },
@@ -45,13 +45,10 @@ const SHAPES: [Shape; 3] = [
         shared: false,
         rate_per_s: 10.0,
         cpu: Limits {
-            must: 3.0,
-            aim: 2.0,
+            must: 0.85,
+            aim: 1.0,
         },
-        p99_ms: Limits {
-            must: 50.0,
-            aim: 20.0,
-        },
+        p99_ms: Limits::latency(20.0),
     },
     Shape {
         name: "shared fan-in, 5,000 publishers at 1 msg/s to 50 members",
@@ -60,14 +57,8 @@ const SHAPES: [Shape; 3] = [
         topics: 1,
         shared: true,
         rate_per_s: 5_000.0,
-        cpu: Limits {
-            must: 3.0,
-            aim: 2.0,
-        },
-        p99_ms: Limits {
-            must: 15.0,
-            aim: 5.0,
-        },
+        cpu: Limits::cost(2.0),
+        p99_ms: Limits::latency(5.0),
     },
 ];
 
@@ -90,22 +81,20 @@ impl Suite {
     /// Each run has new brokers, so that it finds no sessions of an earlier one.
     pub(super) fn shapes(&mut self, bench: &Bench<'_>) -> Result<(), LoadError> {
         for shape in &SHAPES {
-            let (mut cpu, mut latency) = (Vec::new(), Vec::new());
-            for _ in 0..bench.plan.rounds {
-                let mosquitto = bench.mosquitto()?;
-                let reference =
-                    self.measure(bench, &shape.workload(bench, "mosquitto", &mosquitto))?;
-                drop(mosquitto);
-                let holdfast = bench.holdfast(3)?;
-                let own = self.measure(bench, &shape.workload(bench, "holdfast", &holdfast))?;
-                cpu.push((per_delivery(&own), per_delivery(&reference)));
-                latency.push(p99_ms(&own));
-            }
+            let mosquitto = bench.mosquitto()?;
+            let peer = self.measure(bench, &shape.workload(bench, "mosquitto", &mosquitto))?;
+            drop(mosquitto);
+            let holdfast = bench.holdfast(3)?;
+            let own = self.measure(bench, &shape.workload(bench, "holdfast", &holdfast))?;
             let name = format!("{}: CPU per delivery", shape.name);
-            self.rows.push(Row::ratio(&name, "us", &cpu, shape.cpu));
+            self.compare(
+                &name,
+                "us",
+                (per_delivery(&own), per_delivery(&peer)),
+                shape.cpu,
+            );
             let name = format!("{}: p99 from publisher to subscriber", shape.name);
-            self.rows
-                .push(Row::absolute(&name, "ms", &latency, shape.p99_ms));
+            self.record(&name, "ms", p99_ms(&own), shape.p99_ms);
         }
         Ok(())
     }
