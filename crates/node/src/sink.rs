@@ -8,6 +8,7 @@
 //! - A stream and a position never identify two messages, so a destination can ignore a repetition.
 
 mod at_most_once;
+mod batch_limit;
 mod cloud_event;
 mod destination;
 mod error;

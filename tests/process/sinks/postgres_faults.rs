@@ -8,7 +8,8 @@ use testkit::proxy::{Link, Mode, Proxy, Way};
 use testkit::{Cluster, ConnectOptions, NodeId, Random, Sender, SenderOptions, scale, wait_until};
 
 use super::{
-    IN_TIME, V5, publish, wait_for_rows, wait_for_status, wait_until_written, with_sink, written,
+    IN_TIME, V5, publish, wait_for_error, wait_for_rows, wait_for_status, wait_until_written,
+    with_sink, written,
 };
 use crate::harness::operator::insist;
 use crate::harness::scene::{payloads, publisher};
@@ -237,4 +238,23 @@ async fn a_row_that_the_encoding_cannot_hold_is_rejected_once_if_the_response_is
     wait_until_written(&cluster).await;
     assert_eq!(database.count("mqtt_messages_rejects").await, 1);
     assert_eq!(database.count("mqtt_messages_checkpoints").await, 1);
+}
+
+#[tokio::test]
+async fn batches_grow_again_after_one_row_has_timed_out() {
+    let name = "batches_grow_again_after_one_row_has_timed_out";
+    let (database, link) = (Postgres::with_database().await, Link::default());
+    let proxy = Proxy::start(database.address(), &link);
+    let sink = database.sink(proxy.address(), "sensors/#") + "timeout = \"1s\"";
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    wait_until_written(&cluster).await;
+    link.set(Way::There, Mode::Stall);
+    publish(&cluster, &payloads("first", 0..1)).await;
+    wait_for_error(&cluster, "no response within").await;
+    publish(&cluster, &payloads("m", 0..1_000)).await;
+    link.heal();
+    wait_until_written(&cluster).await;
+    assert_eq!(database.count("mqtt_messages").await, 1_001);
+    let commits = "(SELECT DISTINCT xmin::text FROM mqtt_messages) AS commits";
+    assert!(database.count(commits).await < 100);
 }

@@ -122,7 +122,9 @@ fn describe_postgres(error: &tokio_postgres::Error) -> String {
     let code = reported.code().code();
     if rejects_row(reported.code()) {
         // Its text may quote the payload.
-        return format!("the database rejected a row with SQLSTATE {code}: see the rejects table");
+        return format!(
+            "the database rejected a statement with SQLSTATE {code}: see the rejects table, or else its log"
+        );
     }
     if let Some(place) = reported
         .where_()

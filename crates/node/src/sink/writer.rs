@@ -8,9 +8,10 @@ use raft_store::storage::history::ClusterId;
 use raft_store::{Command, Machine};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::at_most_once::Buffer;
+use super::batch_limit::BatchLimit;
 use super::destination::Destination;
 use super::error::SinkError;
 use super::item::{Checkpoint, Item};
@@ -48,8 +49,7 @@ struct Attempts {
     /// The last position of the write that has failed, so that the retry has the same content.
     repeat_until: Option<u64>,
     has_failed: bool,
-    /// Half of the batch that has taken too long, until the queue is empty.
-    batch_max: Option<usize>,
+    batch_limit: BatchLimit,
 }
 
 /// Consecutive messages of the queue.
@@ -158,9 +158,7 @@ impl<'a> Writer<'a> {
             self.resume_at(checkpoint).await?;
         }
         loop {
-            let max = attempts
-                .batch_max
-                .unwrap_or_else(|| destination.batch_max());
+            let max = attempts.batch_limit.within(destination.batch_max());
             let page = block_in_place(|| self.read(max, attempts.repeat_until))?;
             let has_queued = !page.items.is_empty() || !page.expired.is_empty();
             self.broker
@@ -187,7 +185,6 @@ impl<'a> Writer<'a> {
             if has_queued || !live.is_empty() {
                 continue;
             }
-            attempts.batch_max = None;
             // Only a request shows that a webhook has recovered.
             if checkpoint.is_some() || !attempts.has_failed {
                 self.succeed(attempts);
@@ -311,8 +308,14 @@ impl<'a> Writer<'a> {
             && let Some(last) = part.last()
         {
             attempts.repeat_until = last.position.or(attempts.repeat_until);
+            let started = Instant::now();
             match destination.write(self.sink, part).await {
-                Ok(written) => sinks.add_written(name, written.try_into().unwrap_or(u64::MAX)),
+                Ok(written) => {
+                    attempts
+                        .batch_limit
+                        .raise(part.len(), started.elapsed(), self.sink.timeout);
+                    sinks.add_written(name, written.try_into().unwrap_or(u64::MAX));
+                }
                 Err(error) if error.is_rejection() && part.len() > 1 => {
                     let (first, second) = part.split_at(part.len() / 2);
                     parts.extend([second, first]);
@@ -330,7 +333,7 @@ impl<'a> Writer<'a> {
                 }
                 Err(error) => {
                     if error.is_too_slow() {
-                        attempts.batch_max = Some(part.len().div_ceil(2));
+                        attempts.batch_limit.halve(part.len());
                     }
                     return Err(error);
                 }
