@@ -21,7 +21,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause that follows a check.
 const REST: Rest = Rest {
-    factor: 200,
+    factor: 1_000,
     max: Duration::from_secs(10),
 };
 /// The number of connections that are examined before yielding to other tasks.

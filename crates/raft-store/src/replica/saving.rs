@@ -21,22 +21,30 @@ const SAVE_AFTER_ENTRIES: u64 = 4096;
 const SAVE_AFTER_BYTES: u64 = 8 << 20;
 /// Applying waits for the save in progress once this much is unsaved.
 const UNSAVED_BYTES_MAX: u64 = 2 * SAVE_AFTER_BYTES;
-/// A replica that applies little is saved at least this often.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between saves grows with the rows of the last one. Many quiet clients change the same rows
+/// again and again, and each save takes a core for milliseconds.
+const SAVE_INTERVAL_PER_ROW: Duration = Duration::from_millis(2);
+const SAVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// What was applied since the last save.
 pub(super) struct Unsaved {
     pub(super) entries: u64,
     pub(super) bytes: u64,
-    pub(super) since: Instant,
+    due_at: Instant,
 }
 
 impl Unsaved {
     pub(super) fn nothing() -> Self {
+        Self::after_save(0, Instant::now())
+    }
+
+    fn after_save(rows: usize, now: Instant) -> Self {
+        let interval = SAVE_INTERVAL_PER_ROW.saturating_mul(rows.try_into().unwrap_or(u32::MAX));
         Self {
             entries: 0,
             bytes: 0,
-            since: Instant::now(),
+            due_at: now + interval.clamp(SAVE_INTERVAL_MIN, SAVE_INTERVAL_MAX),
         }
     }
 }
@@ -50,7 +58,7 @@ impl State {
         self.unsaved.entries > 0
             && (self.unsaved.entries >= SAVE_AFTER_ENTRIES
                 || self.unsaved_bytes() >= SAVE_AFTER_BYTES
-                || self.unsaved.since.elapsed() >= SAVE_INTERVAL)
+                || self.unsaved.due_at <= Instant::now())
     }
 
     /// Takes the changes since the last call; `None` before the first entry, and after a failure
@@ -60,7 +68,8 @@ impl State {
             return None;
         }
         let applied = self.applied?;
-        self.unsaved = Unsaved::nothing();
+        let changes = self.machine.take_changes();
+        self.unsaved = Unsaved::after_save(changes.len(), Instant::now());
         let lineage = lineage.lock().clone();
         Some(PendingChanges {
             state: AppliedState {
@@ -72,7 +81,7 @@ impl State {
                 leaders: lineage.leaders().to_vec(),
                 marks: lineage.marks().clone(),
             },
-            changes: self.machine.take_changes(),
+            changes,
         })
     }
 }
@@ -192,5 +201,20 @@ impl Replica {
 
     pub(super) fn saving(&self) -> MutexGuard<'_, Option<PendingChanges>> {
         self.saving.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_save_postpones_the_next_one_within_bounds() {
+        let now = Instant::now();
+        let wait_s = |rows| (Unsaved::after_save(rows, now).due_at - now).as_secs();
+        assert_eq!(
+            [0, 500, 2_000, 5_000, usize::MAX].map(wait_s),
+            [1, 1, 4, 10, 10]
+        );
     }
 }
