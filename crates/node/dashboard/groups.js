@@ -82,8 +82,10 @@ function Actions({ group, done }) {
   const remove = html`<${Action}
     name="Remove"
     danger
-    confirmation=${`Remove the declaration of ${group.filter}? Once it has no members, its ` +
-    `remaining messages are dropped. It has ${plural(group.messages, "message")} now.`}
+    confirmation=${
+      `Remove the declaration of ${group.filter}? Once it has no members, its ` +
+      `remaining messages are dropped. It has ${plural(group.messages, "message")} now.`
+    }
     run=${() => request("DELETE", `groups?${query({ filter: group.filter })}`)}
     done=${done}
   />`;

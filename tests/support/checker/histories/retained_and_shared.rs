@@ -154,7 +154,7 @@ fn a_shared_message_goes_to_one_member() {
 }
 
 #[test]
-fn what_a_transient_member_had_may_die_only_with_its_node_or_in_transit() {
+fn what_a_transient_member_had_survives_the_death_of_any_node() {
     let two = "a< PUBLISH t q1 \"two\" id=1\na> PUBACK id=1\n";
     let unread = "b< PUBLISH t q1 \"two\" id=1\n";
     let lost = SHARED.replacen(two, "", 1).replacen(unread, "", 1);
@@ -162,12 +162,12 @@ fn what_a_transient_member_had_may_die_only_with_its_node_or_in_transit() {
     for lost in [
         ending("b! drop\n"),
         ending("node1! kill node=1\ntime! wait 1s\nb! drop\n"),
+        ending("node2! kill node=2\ntime! wait 1s\nb! drop\n"),
+        ending("b! drop\nnode3! kill node=3\n"),
     ] {
         let found = super::judge(&lost);
         assert!(found.violations.iter().any(|one| one.rule == Rule::Shared));
     }
-    correct(&ending("node2! kill node=2\ntime! wait 1s\nb! drop\n"));
-    correct(&ending("b! drop\nnode3! kill node=3\n"));
 }
 
 #[test]
