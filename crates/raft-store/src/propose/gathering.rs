@@ -12,7 +12,10 @@ use tokio::time::Instant;
 const IDLE_DIVISOR: u32 = 4;
 /// The shortest wait is the resolution of the timer.
 const WAIT_MIN: Duration = Duration::from_millis(1);
-const WAIT_MAX: Duration = Duration::from_millis(4);
+/// Longer than a commit on busy cores, where a shorter wait ends before the batch could leave.
+const WAIT_MAX: Duration = Duration::from_millis(8);
+/// Only the messages that are expected within this time justify a wait.
+const HORIZON: Duration = Duration::from_millis(4);
 /// The mean interval moves by this fraction of the difference to each new one.
 const SMOOTHING_DIVISOR: u32 = 8;
 
@@ -32,14 +35,14 @@ impl Gathering {
 
     /// Records a message, and returns how much of its allowance it should wait.
     pub(super) fn wait(&mut self, allowance: Duration, now: Instant) -> Duration {
-        let mean = self.last.map_or(WAIT_MAX, |(last, mean)| {
+        let mean = self.last.map_or(HORIZON, |(last, mean)| {
             let interval = now.saturating_duration_since(last);
             let sum = interval.saturating_add(mean * (SMOOTHING_DIVISOR - 1));
-            (sum / SMOOTHING_DIVISOR).min(WAIT_MAX)
+            (sum / SMOOTHING_DIVISOR).min(HORIZON)
         });
         self.last = Some((now, mean));
         // Wait if one and a half further messages are expected.
-        if 3 * mean < 2 * allowance {
+        if 3 * mean < 2 * allowance.min(HORIZON) {
             allowance
         } else {
             Duration::ZERO
@@ -58,6 +61,8 @@ mod tests {
         assert_eq!(Gathering::allowance(Duration::ZERO), None);
         assert_eq!(Gathering::allowance(3 * MS), None);
         assert_eq!(Gathering::allowance(8 * MS), Some(2 * MS));
+        assert_eq!(Gathering::allowance(28 * MS), Some(7 * MS));
+        assert_eq!(Gathering::allowance(36 * MS), Some(8 * MS));
         assert_eq!(Gathering::allowance(Duration::MAX), Some(WAIT_MAX));
     }
 
@@ -74,6 +79,7 @@ mod tests {
         assert_eq!(last_wait(2, MS), Duration::ZERO);
         assert_eq!(last_wait(50, MS), WAIT_MAX);
         assert_eq!(last_wait(1, 100 * MS), Duration::ZERO);
+        assert_eq!(last_wait(50, 5 * MS / 2), WAIT_MAX);
         assert_eq!(last_wait(50, 3 * MS), Duration::ZERO);
     }
 }
