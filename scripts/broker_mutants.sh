@@ -25,11 +25,15 @@ mkdir "$logs"
 list="$(python3 scripts/broker_mutants.py list "$@")"
 python3 scripts/broker_mutants.py copy "$copy"
 
-# Copy the compiled dependencies once, to avoid rebuilding RocksDB.
-if [ ! -d "$target" ] && [ -d "$CARGO_TARGET_DIR/release" ]; then
-    mkdir "$target.new"
-    cp -a --reflink=auto "$CARGO_TARGET_DIR/release" "$target.new/"
-    mv "$target.new" "$target"
+# Borrow the compiled dependencies, to avoid rebuilding RocksDB. They take several gigabytes.
+trap 'rm -rf "$target"' EXIT
+rm -rf "$target"
+mkdir -p "$target/release/deps"
+if [ -d "$CARGO_TARGET_DIR/release/deps" ]; then
+    cp -a --reflink=auto "$CARGO_TARGET_DIR"/release/{.fingerprint,build} "$target/release/"
+    find "$CARGO_TARGET_DIR/release/deps" -type f \( -name 'lib*' -o -name '*.d' \) \
+        -regextype egrep ! -regex '.*/lib(codec|session|router|raft_store|node|benches|suites|testkit)-[^/]*' \
+        -exec cp -a --reflink=auto -t "$target/release/deps" {} +
 fi
 (cd "$copy" && CARGO_TARGET_DIR="$target" scripts/cargo.sh build --release --locked -p node --bin holdfast)
 mutants="$target/release/holdfast"

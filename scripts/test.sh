@@ -24,6 +24,15 @@ engine=
 trap '[ -z "$engine" ] || scripts/engine.sh stop; rm -rf "$work"' EXIT
 export HOLDFAST_TEST_RESULTS="${HOLDFAST_TEST_RESULTS:-$work/results}"
 
+# Nodes stop accepting data when their disk has less than 1 GiB free (storage.min_free_disk).
+require_disk_space() {
+    local free_mib needed_mib=2048
+    free_mib="$(df --output=avail -BM "$work" | tr -dc 0-9)"
+    [ "$free_mib" -lt "$needed_mib" ] || return 0
+    echo "test: $(dirname "$work") has $free_mib MiB free, but the tests need $needed_mib MiB; free some space or set TMPDIR" >&2
+    exit 1
+}
+
 run() { scripts/run_tests.py run ${full:+--include-ignored} "$@"; }
 
 # unavailable WHAT: CI fails; elsewhere the tests that need WHAT are skipped.
@@ -54,6 +63,7 @@ older_releases=(031b394 f5c8e6f 5d46e09)
 
 build_broker() {
     scripts/cargo.sh build --release --locked --bin holdfast
+    require_disk_space
     export HOLDFAST_TEST_BINARY="${HOLDFAST_TEST_BINARY:-$CARGO_TARGET_DIR/release/holdfast}"
 }
 
