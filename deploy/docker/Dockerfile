@@ -29,7 +29,7 @@ RUN groupadd --gid 10001 holdfast \
 RUN printf '%s\n' '[[listener]]' 'name = "tcp"' 'kind = "mqtt"' 'bind = "0.0.0.0:1883"' '' '[auth]' 'anonymous = false' \
     > /etc/holdfast/holdfast.toml
 LABEL org.opencontainers.image.title="Holdfast" \
-      org.opencontainers.image.description="A clustered MQTT broker that does not lose or duplicate messages when a node fails" \
+      org.opencontainers.image.description="A clustered MQTT broker whose persistent sessions survive the failure of a node" \
       org.opencontainers.image.licenses="Apache-2.0"
 USER 10001:10001
 WORKDIR /var/lib/holdfast

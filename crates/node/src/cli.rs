@@ -54,7 +54,7 @@ const EXAMPLE_PREFIX: &str = "Example: ";
 /// The short form of [`error::EXIT_CODES`].
 const EXIT_CODES_LINE: &str = "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration, 3 unreachable, 4 no quorum.";
 
-/// A clustered MQTT broker that neither loses nor duplicates messages when a node fails.
+/// A clustered MQTT broker whose persistent sessions survive the failure of a node.
 ///
 /// Without a command, `holdfast` runs a single durable node on 127.0.0.1:1883.
 #[derive(Debug, Parser)]

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: holdfast
-description: A clustered MQTT broker that does not lose or duplicate messages when a node fails
+description: A clustered MQTT broker whose persistent sessions survive the failure of a node
 type: application
 version: 0.2.0
 appVersion: "0.2.0"

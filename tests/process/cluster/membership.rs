@@ -230,6 +230,8 @@ async fn changes_that_make_no_sense_are_refused_with_what_to_do() {
     .await;
     let taken = cluster.peer(2).replacen("2@", "8@", 1);
     refused(&["add", &taken], "is the address of node 2").await;
+    let again = ask(cluster.admin(1), &["members", "add", &cluster.peer(2)]).await;
+    assert_eq!(again.trim(), "node 2 is a member");
     refused(
         &["add", "7@127.0.0.1:1", "8@127.0.0.1:1"],
         "is the address of node 7",
