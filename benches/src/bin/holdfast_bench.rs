@@ -51,7 +51,7 @@ struct Arguments {
     #[arg(long)]
     picture: Option<PathBuf>,
     /// Fail if a ratio to the baseline, or a fleet row, misses its limit.
-    #[arg(long, requires = "baseline")]
+    #[arg(long)]
     check: bool,
 }
 
@@ -93,6 +93,11 @@ impl Arguments {
         names
             .filter_map(|name| T::from_str(name, false).ok())
             .collect()
+    }
+
+    /// Returns whether anything other than fleet rows is selected.
+    fn runs_suite(&self) -> bool {
+        self.only.is_empty() || !self.selected::<Part>().is_empty()
     }
 
     fn fleet_plan(&self) -> FleetPlan {
@@ -137,13 +142,16 @@ fn say(line: &str) {
 
 /// Whether all went well.
 fn execute(arguments: &Arguments) -> Result<bool, LoadError> {
+    if arguments.check && arguments.baseline.is_none() && arguments.runs_suite() {
+        let fix = "--check needs --baseline, unless --only selects nothing but fleet rows";
+        return Err(LoadError::Usage(fix.to_owned()));
+    }
     end_with_this_process()?;
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     say(&format!("load before: {}", load.trim()));
-    let plan = arguments.plan();
     let mut suite = Suite::default();
-    if arguments.only.is_empty() || !plan.only.is_empty() {
-        suite = Suite::run(&plan, &say)?;
+    if arguments.runs_suite() {
+        suite = Suite::run(&arguments.plan(), &say)?;
         say("");
         say(&markdown(&suite.rows));
     }
