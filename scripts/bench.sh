@@ -26,7 +26,7 @@ while [ $# -gt 0 ]; do
     shift
 done
 if [ "$baseline" != none ]; then
-    [ -f "$baseline" ] || baseline="$(scripts/setup/previous_release.sh "$baseline")"
+    [ -f "$baseline" ] || baseline="$(scripts/setup/previous_release.sh --optimized "$baseline")"
     arguments+=(--baseline "$baseline")
 fi
 

@@ -1,12 +1,20 @@
 #!/usr/bin/env bash
 # `previous_release.sh COMMIT` prints the path of the broker binary of an earlier release. The first call builds
-# it from the repository's history, which takes a few minutes.
+# it from the repository's history, which takes a few minutes. Tests use a build with little optimization;
+# `previous_release.sh --optimized COMMIT` compiles it like this checkout's release build, for benchmarks.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
-commit="${1:?usage: previous_release.sh COMMIT}"
-directory="$HOLDFAST_CACHE/previous/$commit"
+kind=previous
+flags="-C opt-level=1 -C lto=off -C debuginfo=0"
+if [ "${1:-}" = --optimized ]; then
+    kind=baselines
+    flags="-C debuginfo=0"
+    shift
+fi
+commit="${1:?usage: previous_release.sh [--optimized] COMMIT}"
+directory="$HOLDFAST_CACHE/$kind/$commit"
 source="$directory/source"
 
 has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
@@ -32,10 +40,10 @@ export_source() {
 }
 
 # Shares the build directory, and so the compiled dependencies, with this checkout. The separate wrapper
-# keeps the workspace artifacts of the two apart, and builds those of the release with little optimization.
+# keeps the workspace artifacts of the two apart.
 build() {
     local wrapper="$source/rustc-wrapper.sh"
-    printf '%s\n' '#!/bin/sh' 'exec "$@" -C opt-level=1 -C lto=off -C debuginfo=0' >"$wrapper"
+    printf '%s\n' '#!/bin/sh' "exec \"\$@\" $flags" >"$wrapper"
     chmod +x "$wrapper"
     echo "previous: building release $commit"
     (

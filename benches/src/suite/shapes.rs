@@ -1,11 +1,16 @@
 //! The three shapes of the Open MQTT Benchmark Suite, scaled to two cores, with persistent sessions.
 
+use std::time::Duration;
+
 use super::{Bench, Suite, p99_ms, per_delivery};
 use crate::broker::Brokers;
 use crate::error::LoadError;
 use crate::payload::STAMP_BYTES;
 use crate::table::Limits;
 use crate::workload::Workload;
+
+/// The longest time between two saves of a node's state, so that every run includes one.
+const DURATION_MIN: Duration = Duration::from_secs(10);
 
 /// Many clients, each of which publishes rarely.
 struct Shape {
@@ -64,6 +69,7 @@ const SHAPES: [Shape; 3] = [
 
 impl Shape {
     fn workload(&self, bench: &Bench<'_>, who: &str, brokers: &Brokers) -> Workload {
+        let durable = bench.durable(who, brokers, 1);
         Workload {
             name: format!("{who}, {}", self.name),
             publishers: self.publishers,
@@ -72,7 +78,8 @@ impl Shape {
             shared: self.shared,
             rate_per_s: Some(self.rate_per_s),
             payload_bytes: STAMP_BYTES,
-            ..bench.durable(who, brokers, 1)
+            duration: durable.duration.max(DURATION_MIN),
+            ..durable
         }
     }
 }
