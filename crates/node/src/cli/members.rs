@@ -133,18 +133,21 @@ fn add(api: &Api, members: &[String], wait_s: u32, format: OutputFormat) -> Resu
             .next()
             .and_then(|id| id.parse().ok())
             .unwrap_or(0);
-        // An existing member must keep its data directory.
-        let (membership, text) =
-            if wait_s == 0 && membership(api, node)? != Some(Membership::Member) {
-                let text = format!(
-                    "node {node} is joining: start it with an empty data directory, and run \
+        if wait_s > 0 {
+            wait_for(api, node, Some(&Membership::Member), wait_s)?;
+        }
+        // An existing member must keep its data directory. The change has succeeded, even if this
+        // query fails.
+        let is_member = wait_s > 0 || matches!(membership(api, node), Ok(Some(Membership::Member)));
+        let (membership, text) = if is_member {
+            (Membership::Member, format!("node {node} is a member"))
+        } else {
+            let text = format!(
+                "node {node} is joining: start it with an empty data directory, and run \
                  `holdfast members list` to see its progress"
-                );
-                (Membership::Joining, text)
-            } else {
-                wait_for(api, node, Some(&Membership::Member), wait_s)?;
-                (Membership::Member, format!("node {node} is a member"))
-            };
+            );
+            (Membership::Joining, text)
+        };
         print_result(format, &MemberReport { node, membership }, &text);
     }
     Ok(())
