@@ -30,6 +30,7 @@ use crate::transport::identify::Introduction;
 use crate::transport::local_history::LocalHistory;
 
 mod config;
+mod flush_schedule;
 mod housekeeping;
 mod identify_response;
 mod reclaimer;

@@ -9,20 +9,13 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::raft::leadership::LeaderBalancer;
 use crate::raft::shard::Shard;
 use crate::raft::shards::Shards;
+use crate::raft::shards::flush_schedule::Unflushed;
 use crate::raft::shards::reclaimer::Reclaimer;
 use crate::replica::clock::kept::ClockFile;
 use crate::storage::retention::{LogPosition, Retention};
 
 /// Interval between housekeeping runs.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the state tables are made durable. A restart replays the entries since the last flush;
-/// each flush writes small files that must be compacted later.
-const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
-/// The tables are also flushed after this many bytes of entries, over all shards, so that the
-/// replay at startup takes seconds at most.
-const FLUSH_AFTER_BYTES: u64 = 64 << 20;
-/// Replaces [`FLUSH_INTERVAL`] while disk space is tight, because only flushed deletions free space.
-const TIGHT_FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the periodic maintenance of a node's shards until they stop.
 pub(super) struct Housekeeping {
@@ -115,18 +108,19 @@ impl Housekeeping {
             .iter()
             .map(|shard| shard.replica().applied_bytes());
         let applied: u64 = applied.sum();
-        let interval = match self.shards.disk_space.lock().tight_free_bytes {
-            Some(_) => TIGHT_FLUSH_INTERVAL,
-            None => FLUSH_INTERVAL,
+        let state = &self.shards.state;
+        let is_disk_tight = self.shards.disk_space.lock().tight_free_bytes.is_some();
+        let unflushed = Unflushed {
+            age: self.flushed_at.elapsed(),
+            bytes: applied.saturating_sub(self.flushed_bytes),
+            state_bytes: state.disk_bytes(),
+            is_disk_tight,
         };
-        let due = self.flushed_at.elapsed() >= interval
-            || applied.saturating_sub(self.flushed_bytes) >= FLUSH_AFTER_BYTES;
-        if !due {
+        if !unflushed.is_due() {
             return;
         }
         self.flushed_at = Instant::now();
         self.flushed_bytes = applied;
-        let state = &self.shards.state;
         if let Err(error) = state.flush() {
             // The tables remain at an older state. A failed disk also fails the log writer.
             tracing::error!(
