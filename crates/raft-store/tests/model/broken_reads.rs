@@ -92,6 +92,8 @@ struct Race {
     sent: VecDeque<(Message, u64)>,
     subscribed: BTreeSet<&'static str>,
     reader: Option<Reader>,
+    /// The committed position of each unfinished read.
+    positions: BTreeMap<TopicFilter, RetainedRest>,
     /// What the session was given, by position.
     given: BTreeMap<u64, (TopicName, u64, Bytes)>,
 }
@@ -125,6 +127,7 @@ impl Race {
             sent: VecDeque::new(),
             subscribed: BTreeSet::new(),
             reader: None,
+            positions: BTreeMap::new(),
             given: BTreeMap::new(),
         };
         race.tell_session(&Command::RaiseVersion { version: 4 });
@@ -267,6 +270,7 @@ impl Race {
         let read = filters
             .into_iter()
             .map(|filter| (filter, RetainedRest::default()));
+        self.positions.extend(read.clone());
         let reader = self.reader.as_mut().unwrap();
         reader.reads.push_back(read.collect());
     }
@@ -345,6 +349,15 @@ impl Race {
         if let Some(command) = reader.and_then(|reader| reader.proposed.pop_front()) {
             let (answer, _) = self.tell_session(&command);
             assert_eq!(answer, Response::RetainedDelivered { dropped: 0 });
+            let Command::DeliverRetained(page) = command else {
+                panic!("{command:?}");
+            };
+            for (filter, rest) in page.rests {
+                match rest {
+                    Some(rest) => self.positions.insert(filter, rest),
+                    None => self.positions.remove(&filter),
+                };
+            }
         }
     }
 
@@ -397,6 +410,8 @@ impl Race {
         let Response::Connected { epoch, .. } = answer else {
             panic!("{answer:?}");
         };
+        // With so few topics, the tracked versions would hide a read that starts over.
+        assert_eq!(left, Vec::from_iter(self.positions.clone()));
         let reads = (!left.is_empty()).then(|| VecDeque::from(left));
         self.reader = Some(Reader {
             epoch,
