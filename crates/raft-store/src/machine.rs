@@ -18,6 +18,7 @@
 //! |---|---|
 //! | `incarnations` | node incarnations and fences |
 //! | `sessions`, `import` | sessions from CONNECT to expiry; imported sessions |
+//! | `session_table` | finding the record of a client |
 //! | `epoch_times` | when the recent connections were opened |
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
 //! | `publish`, `shared` | delivery and acknowledgements; the members of shared subscriptions |
@@ -88,6 +89,7 @@ mod retained_read;
 mod retained_store;
 mod routes;
 mod segments;
+mod session_table;
 mod sessions;
 mod settings;
 mod shared;
@@ -136,6 +138,7 @@ use outbox::Outbox;
 use retained_read::RetainedRead;
 use retained_store::RetainedMessages;
 use segments::Segments;
+use session_table::SessionTable;
 use shared::SharedMembers;
 use steps::WorkBudget;
 use wills::Wills;
@@ -162,8 +165,7 @@ pub struct Machine {
     strategies: router::Strategies,
     nodes: BTreeMap<NodeId, NodeRecord>,
     taken: BTreeMap<ShardId, TakenFrom>,
-    // Boxed, because about half of the slots in a B-tree are empty.
-    sessions: BTreeMap<ClientId, Box<SessionRecord>>,
+    sessions: SessionTable<SessionRecord>,
     /// Unshared subscriptions. Derived from `sessions`.
     router: SubscriptionIndex<ClientId>,
     shared: SharedMembers,
@@ -267,7 +269,7 @@ impl Machine {
             strategies: router::Strategies::default(),
             nodes: BTreeMap::new(),
             taken: BTreeMap::new(),
-            sessions: BTreeMap::new(),
+            sessions: SessionTable::new(),
             router: SubscriptionIndex::default(),
             shared: SharedMembers::default(),
             lending: Lending::default(),

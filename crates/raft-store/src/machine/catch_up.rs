@@ -82,7 +82,7 @@ impl Machine {
                 effects.push(Effect::Close { holder, reason });
             }
         }
-        for (client_id, record) in &self.sessions {
+        for (client_id, record) in self.sessions.iter() {
             self.catch_up_session(client_id, record, &old, &mut effects);
         }
         self.catch_up_outbox(&mut effects);

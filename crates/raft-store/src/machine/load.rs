@@ -350,7 +350,7 @@ impl Machine {
             self.deadlines.insert((deadline, client_id.clone()));
         }
         record.mark_saved();
-        self.sessions.insert(client_id, Box::new(record));
+        self.sessions.insert(client_id, record);
         Ok(())
     }
 

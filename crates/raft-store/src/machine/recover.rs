@@ -82,7 +82,7 @@ impl Machine {
     /// In-flight messages are queued again and get new ids, and Session Present 0 makes the client
     /// discard its own state.
     fn forget_handshakes(&mut self) {
-        let clients: Vec<_> = self.sessions.keys().cloned().collect();
+        let clients: Vec<_> = self.sessions.iter().map(|(id, _)| id.clone()).collect();
         for client_id in clients {
             let Some(record) = self.sessions.get_mut(&client_id) else {
                 continue;

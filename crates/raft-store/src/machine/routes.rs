@@ -72,7 +72,7 @@ impl Machine {
     /// Passes every route of this state to `visit`, once per reference.
     pub(super) fn visit_routes(&self, mut visit: impl FnMut(TopicFilter, RouteTarget)) {
         let mut added = Vec::new();
-        for (client_id, record) in &self.sessions {
+        for (client_id, record) in self.sessions.iter() {
             let sessions = record.session.iter();
             for (filter, subscription) in sessions.flat_map(|session| session.subscriptions()) {
                 let granted = subscription.options.qos;

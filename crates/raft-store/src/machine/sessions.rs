@@ -116,7 +116,7 @@ impl Machine {
             is_restored: false,
             is_changed: false,
         };
-        self.sessions.insert(client_id.clone(), Box::new(record));
+        self.sessions.insert(client_id.clone(), record);
         self.set_borrower_status(&client_id, Status::Connected);
         effects.push(resumed);
         let input = Input::Connect {
@@ -465,8 +465,7 @@ impl Machine {
     /// Returns the copy of a client ID that its record has, so that all indexes share one
     /// allocation.
     pub(super) fn stored_client_id(&self, client_id: &ClientId) -> ClientId {
-        let stored = self.sessions.get_key_value(client_id);
-        stored.map_or(client_id, |(stored, _)| stored).clone()
+        self.sessions.key(client_id).unwrap_or(client_id).clone()
     }
 
     /// Removes a record that has no connection, session or former connections.

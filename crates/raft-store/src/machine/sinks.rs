@@ -82,9 +82,12 @@ impl Machine {
             return Response::Refused(Refusal::NotOwner);
         }
         let epoch = self.open_epoch(None);
-        let record = self.sessions.entry(client_id.clone());
-        let record = record.or_insert_with(|| Box::new(SessionRecord::of_queue()));
-        (record.epoch, record.owner) = (epoch, Utf8::try_from(OWNER).ok());
+        if !self.sessions.contains_key(client_id) {
+            (self.sessions).insert(client_id.clone(), SessionRecord::of_queue());
+        }
+        if let Some(record) = self.sessions.get_mut(client_id) {
+            (record.epoch, record.owner) = (epoch, Utf8::try_from(OWNER).ok());
+        }
         let limits = (sink.messages_max, sink.bytes_max);
         self.set_own_limits(client_id, limits, sink.session_expiry_interval_s);
         for (filter, _) in self.subscriptions_of(client_id).unwrap_or_default() {

@@ -134,7 +134,7 @@ impl Machine {
         if self.paging.is_none() {
             return;
         }
-        for (client_id, record) in &self.sessions {
+        for (client_id, record) in self.sessions.iter() {
             if record.is_unpaged() {
                 self.unpaged.insert(client_id.clone());
             }

@@ -228,7 +228,7 @@ impl Machine {
                 .keys()
                 .map(|client_id| StateKey::Fence(client_id.clone())),
         );
-        for (client_id, record) in &self.sessions {
+        for (client_id, record) in self.sessions.iter() {
             keys.insert(StateKey::Session(client_id.clone()));
             let Some(session) = &record.session else {
                 continue;

@@ -86,7 +86,7 @@ impl Machine {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut tally = SessionTally::default();
         let mut last = None;
-        let page = self.sessions.range::<ClientId, _>((from, Bound::Unbounded));
+        let page = self.sessions.iter_from(from);
         for (count, (client_id, record)) in (1..).zip(page.take(max)) {
             tally.add(record);
             if count == max {

@@ -165,9 +165,7 @@ impl Machine {
         after: Option<&ClientId>,
     ) -> impl Iterator<Item = (&ClientId, &SessionRecord)> + use<'_> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.sessions
-            .range::<ClientId, _>((start, Bound::Unbounded))
-            .map(|(client_id, record)| (client_id, &**record))
+        self.sessions.iter_from(start)
     }
 
     fn view(&self, client_id: &ClientId, record: &SessionRecord) -> SessionView {

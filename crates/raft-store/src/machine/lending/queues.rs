@@ -11,6 +11,7 @@ use session::{Body, Delivery, QueueOverflow};
 use crate::machine::groups::group_of_queue;
 use crate::machine::publish::Offered;
 use crate::machine::segments::Segments;
+use crate::machine::session_table::SessionTable;
 use crate::machine::shared::SharedReach;
 use crate::machine::{Machine, SessionRecord, group_queue_id, is_group_queue};
 use crate::model::command::Effect;
@@ -37,7 +38,7 @@ pub(in crate::machine) enum Bounded {
 /// The queues during one call of the lender.
 pub(super) struct Backlogs<'a> {
     pub(super) queues: &'a BTreeMap<Group, GroupQueue>,
-    pub(super) sessions: &'a mut BTreeMap<ClientId, Box<SessionRecord>>,
+    pub(super) sessions: &'a mut SessionTable<SessionRecord>,
     pub(super) segments: &'a mut Segments,
     pub(super) changes: &'a mut BTreeSet<StateKey>,
 }
@@ -90,7 +91,7 @@ impl Machine {
         };
         if !self.sessions.contains_key(&client_id) {
             self.sessions
-                .insert(client_id.clone(), Box::new(SessionRecord::of_queue()));
+                .insert(client_id.clone(), SessionRecord::of_queue());
             self.set_own_limits(&client_id, (u32::MAX, u64::MAX), u32::MAX);
         }
         let queue = GroupQueue {
