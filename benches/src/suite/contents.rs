@@ -10,8 +10,8 @@ use crate::table::Limits;
 use crate::workload::Workload;
 
 const LARGE_BYTES: usize = 4_096;
-/// For each client that is away.
-const QUEUED: u64 = 2_000;
+/// For each client that is away: enough for the run to include several saves of the state.
+const QUEUED: u64 = 10_000;
 
 /// Of one broker in one round.
 struct Figures {
