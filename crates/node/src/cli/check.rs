@@ -92,6 +92,11 @@ pub(super) fn check(arguments: &CheckArguments, format: OutputFormat) -> Result<
         "FIRST INDEX",
         "LAST INDEX",
     ];
+    let is_behind = |shard: &ShardReport| shard.applied_index < shard.log_last_index;
+    let note = match shards.iter().any(is_behind) {
+        true => "\nThe counts omit the log entries after APPLIED, which the next start replays.",
+        false => "",
+    };
     let report = Report {
         ok: true,
         cluster: &identity.cluster,
@@ -99,7 +104,7 @@ pub(super) fn check(arguments: &CheckArguments, format: OutputFormat) -> Result<
         shards,
     };
     let text = format!(
-        "ok: node {} of cluster {}\n{}",
+        "ok: node {} of cluster {}\n{}{note}",
         report.node,
         report.cluster,
         table(&headings, &rows)
