@@ -35,16 +35,12 @@ impl Schedule {
     }
 }
 
-/// The number of retained messages includes these topics, so an update can change it.
+/// The number of retained messages includes these topics, so an update can change it. Load averages
+/// decay for an hour after the last message.
 fn changes_when_idle(topic: &str) -> bool {
-    let parts = [
-        "/uptime",
-        "/load/",
-        "/messages/",
-        "/bytes/",
-        "/retained messages/",
-    ];
-    parts.iter().any(|part| topic.contains(part)) && !topic.contains("/publish/")
+    let parts = ["/uptime", "/messages/", "/bytes/", "/retained messages/"];
+    let is_traffic = parts.iter().any(|part| topic.contains(part));
+    topic.contains("/load/") || (is_traffic && !topic.contains("/publish/"))
 }
 
 #[cfg(test)]
@@ -58,6 +54,7 @@ mod tests {
             "$SYS/broker/bytes/sent",
             "$SYS/broker/retained messages/count",
             "$SYS/broker/load/connections/1min",
+            "$SYS/broker/load/publish/received/15min",
         ];
         let mut schedule = Schedule::default();
         let mut is_due = |second, opened, more: &[&'static str], read: &str| {
