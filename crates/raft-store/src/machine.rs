@@ -19,7 +19,7 @@
 //! | `incarnations` | node incarnations and fences |
 //! | `sessions`, `import` | sessions from CONNECT to expiry; imported sessions |
 //! | `session_table` | finding the record of a client |
-//! | `epoch_times` | when the recent connections were opened |
+//! | `epoch_times`, `idle` | when the recent connections were opened; when the time is logged |
 //! | `subscriptions`, `routes` | SUBSCRIBE and UNSUBSCRIBE; the resulting routes |
 //! | `publish`, `shared` | delivery and acknowledgements; the members of shared subscriptions |
 //! | `lending`, `legacy` | shared subscriptions as queues that lend their messages; their earlier assignment |
@@ -69,6 +69,7 @@ mod fan_out;
 mod groups;
 mod growth;
 mod handover;
+mod idle;
 mod import;
 mod incarnations;
 mod internal_queues;
@@ -133,6 +134,7 @@ use bodies::Bodies;
 use epoch_times::EpochTimes;
 use fan_out::FanOuts;
 use handover::TakenFrom;
+use idle::Idle;
 use lending::Lending;
 use outbox::Outbox;
 use retained_read::RetainedRead;
@@ -150,6 +152,7 @@ pub struct Machine {
     /// Index of the last applied entry; 0 after a load.
     index: u64,
     time: Timestamp,
+    idle: Idle,
     next_epoch: u64,
     epoch_times: EpochTimes,
     next_version: u64,
@@ -258,6 +261,7 @@ impl Machine {
             shard,
             index: 0,
             time: Timestamp::ZERO,
+            idle: Idle::default(),
             next_epoch: 1,
             epoch_times: EpochTimes::default(),
             next_version: 1,
@@ -340,17 +344,6 @@ impl Machine {
         self.time
     }
 
-    /// Returns whether any session expiry, message expiry or will is waiting for shard time to
-    /// advance.
-    #[must_use]
-    pub fn waits_for_time(&self) -> bool {
-        !self.deadlines.is_empty()
-            || self.wills.has_due()
-            || self.bodies.has_expiring()
-            || self.retained.has_expiring()
-            || self.lending_deadline().is_some()
-    }
-
     /// Decides whether a batch is new, a duplicate, or from an incarnation that has ended.
     fn admit(&mut self, batch: &Batch, effects: &mut Vec<Effect>) -> Admission {
         let (node, incarnation) = match batch.proposer {
@@ -422,6 +415,7 @@ impl Machine {
         command: Command,
         effects: &mut Vec<Effect>,
     ) -> Response {
+        self.note_activity(&command);
         match command {
             // `admit` has already done the work.
             Command::Hello => Response::Done,

@@ -32,6 +32,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -284,6 +285,16 @@ impl Replica {
     /// Returns the bytes of the entries applied since startup.
     pub(crate) fn applied_bytes(&self) -> u64 {
         self.state().applied_bytes
+    }
+
+    /// See [`crate::Shard::count_served`].
+    pub(crate) fn count_served(&self, time: Duration) {
+        self.clock.count_served(time);
+        let now = self.clock.time();
+        // A busy state machine is about to get the time of an entry.
+        if let Some(mut state) = self.state.try_lock() {
+            state.machine.estimate_time(now);
+        }
     }
 
     /// Returns the last applied entry and the membership, for openraft.

@@ -164,6 +164,41 @@ async fn a_queued_message_counts_its_expiry_down_across_failover_and_full_restar
     check_intervals(&cluster, far, &after_restart, published, uncounted).await;
 }
 
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn a_long_idle_time_takes_few_entries_and_a_failover_loses_none_of_it() {
+    let name = "a_long_idle_time_takes_few_entries_and_a_failover_loses_none_of_it";
+    let mut cluster = Cluster::start(name, sharded()).await;
+    let sleepers = sleepers(&cluster, 1, "idle").await;
+    let from = Instant::now();
+    let mut source = publisher(&cluster, 2, "e-idle-source", ProtocolVersion::V5).await;
+    for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        let sent = Sent::new(EXPIRY_TOPIC, format!("long-{}", qos.as_u8()), qos);
+        sent.expires_after_s(LONG_S).publish(&mut source, 1).await;
+    }
+    source.disconnect().await;
+    let to = Instant::now();
+    let_pass(Duration::from_secs(220)).await;
+    let applied = async || {
+        cluster
+            .metric(1, "holdfast_raft_applied_index", ("shard", "0"))
+            .await
+    };
+    let before = applied().await;
+    wait_until("the time is logged", 2 * IN_TIME, async || {
+        applied().await > before
+    })
+    .await;
+    let logged = applied().await;
+    let_pass(TAKEOVER_GAP_MAX + Duration::from_secs(6)).await;
+    assert!(applied().await <= logged, "the time was logged again");
+    let leader = cluster.leaders().await[&0];
+    cluster.kill(leader);
+    cluster.leaders().await;
+    let (node, slack) = (cluster.others(leader)[0], Duration::from_secs(1));
+    check_intervals(&cluster, node, &sleepers, Published { from, to }, slack).await;
+}
+
 /// After a power loss the time since boot begins anew: what was kept of it must not be believed,
 /// and the log says how late it was.
 #[tokio::test]

@@ -25,10 +25,6 @@ use crate::metrics::CLUSTER_VERSION;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// At most this much of the time between two rounds counts as silence of a peer.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How far shard time may run ahead of the log while a deadline is pending. A new leader adds only
-/// the unlogged time that it observed itself, up to ten seconds. This value is below that limit so
-/// that a failover loses no time, and no lower because each update costs an entry.
-const TIME_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs the duties for the shards that this node currently leads, until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
@@ -43,6 +39,9 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         // An excluded node must not write to its data directory.
         if broker.histories.is_excluded() {
             continue;
+        }
+        if broker.serving().is_some() {
+            (broker.shards.iter()).for_each(|shard| shard.count_served(waited));
         }
         let leads_zero = broker.leads(ShardId::ZERO);
         if leads_zero && !led_zero {
@@ -107,9 +106,7 @@ async fn log_time(broker: &Broker, shard: ShardId) {
         return;
     };
     let now = replica.leader_time();
-    let is_due = replica.with_machine(|machine| {
-        now >= machine.time().plus(TIME_LOG_INTERVAL) && machine.waits_for_time()
-    });
+    let is_due = replica.with_machine(|machine| machine.is_time_due(now));
     if is_due && broker.serving().is_some() {
         propose_as_leader(broker, shard, &[Command::Barrier]).await;
     }

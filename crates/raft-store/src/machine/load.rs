@@ -150,7 +150,7 @@ impl Machine {
                     next_rotation,
                 },
             ) => {
-                self.time = time;
+                (self.time, self.idle.since) = (time, time);
                 self.next_epoch = next_epoch;
                 self.bodies = Bodies::starting_at(next_body);
                 self.set_tables(&loading.tables);

@@ -169,11 +169,12 @@ impl Machine {
     }
 
     fn view(&self, client_id: &ClientId, record: &SessionRecord) -> SessionView {
+        let now_ms = self.estimated_time().as_millis();
         let stored = record.session.as_deref().map(|session| StoredSession {
             session_expiry_interval_s: session.session_expiry_interval_s(),
             expires_in_ms: session
                 .next_deadline()
-                .map(|deadline| deadline.as_millis().saturating_sub(self.time.as_millis())),
+                .map(|deadline| deadline.as_millis().saturating_sub(now_ms)),
             subscriptions: session.subscription_count(),
             in_flight: session.inflight_len(),
             queued: usize::try_from(record.counted_len()).unwrap_or(usize::MAX),

@@ -393,4 +393,10 @@ impl Shard {
     pub fn leader_time(&self) -> codec::Timestamp {
         self.replica().clock.time()
     }
+
+    /// Records that this node has served clients for a further `time`, which then counts even if the
+    /// leader fails before it logs the time.
+    pub fn count_served(&self, time: Duration) {
+        self.replica().count_served(time);
+    }
 }

@@ -25,9 +25,9 @@ use kept::KeptClock;
 
 use crate::storage::type_config::LeaderId;
 
-/// The most time that a new leader adds beyond the last applied entry. A replica that was
-/// partitioned or suspended for hours must not expire sessions whose clients could not reach it:
-/// late is safer than early.
+/// The most time that a new leader adds beyond the last applied entry and the time for which it has
+/// served clients since. A replica that was partitioned or suspended for hours must not expire sessions
+/// whose clients could not reach it: late is safer than early.
 pub const TAKEOVER_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the time since the host booted, including time suspended.
@@ -52,6 +52,8 @@ struct Anchor {
     leader: Option<LeaderId>,
     /// The last time that was applied.
     applied: Timestamp,
+    /// How long this node has served clients since then.
+    served: Duration,
     /// The leader id under which this node last offered a time. A term may have two successive
     /// leaders.
     offered: Option<LeaderId>,
@@ -64,15 +66,18 @@ struct Anchor {
 }
 
 impl Anchor {
-    /// Returns shard time. After a takeover or a resume, it exceeds the last applied time by at
-    /// most [`TAKEOVER_GAP_MAX`].
+    /// Returns shard time. After a takeover or a resume, it is at most [`Self::latest`].
     fn time(&self, now: Duration) -> Timestamp {
         let time = self.unbounded_time(now);
         if self.resumed || self.opening {
-            time.min(self.applied.plus(TAKEOVER_GAP_MAX))
+            time.min(self.latest())
         } else {
             time
         }
+    }
+
+    fn latest(&self) -> Timestamp {
+        self.applied.plus(self.served).plus(TAKEOVER_GAP_MAX)
     }
 
     fn unbounded_time(&self, now: Duration) -> Timestamp {
@@ -91,6 +96,12 @@ impl ShardClock {
     /// loaded from the tables.
     pub(crate) fn observe(&self, applied: Timestamp, leader: Option<LeaderId>) {
         self.observe_at(applied, leader, since_boot());
+    }
+
+    /// Records that this node has served clients for a further `time`.
+    pub(crate) fn count_served(&self, time: Duration) {
+        let mut anchor = self.lock();
+        anchor.served = anchor.served.saturating_add(time);
     }
 
     /// Resumes the clock of an earlier process. `applied_by` is the leader of the last entry in the
@@ -122,11 +133,11 @@ impl ShardClock {
 
     fn observe_at(&self, applied: Timestamp, leader: Option<LeaderId>, now: Duration) {
         let mut anchor = self.lock();
-        let before = anchor.applied;
-        anchor.applied = before.max(applied);
+        let latest = anchor.latest();
+        anchor.applied = anchor.applied.max(applied);
+        anchor.served = Duration::ZERO;
         if anchor.opening && anchor.offered == leader {
             // All entries of earlier leaders are applied: from here on, the clock runs freely.
-            let latest = before.plus(TAKEOVER_GAP_MAX);
             let time = anchor.unbounded_time(now).min(latest).max(applied);
             anchor.set(time, now);
             anchor.leader = leader;
@@ -244,6 +255,27 @@ mod tests {
         assert_eq!(clock.leader_time_at(leader(2), seconds(3600)), at(110));
         clock.observe_at(at(110), leader(2), seconds(3600));
         assert_eq!(clock.leader_time_at(leader(2), seconds(7200)), at(3710));
+    }
+
+    #[test]
+    fn a_takeover_also_adds_the_time_served_since_the_last_entry() {
+        let clock = ShardClock::default();
+        clock.observe_at(at(50), leader(1), seconds(0));
+        clock.count_served(seconds(50));
+        clock.observe_at(at(100), leader(1), seconds(50));
+        clock.count_served(seconds(200));
+        assert_eq!(clock.leader_time_at(leader(2), seconds(252)), at(302));
+        // It was then cut off for an hour.
+        assert_eq!(clock.leader_time_at(leader(3), seconds(3850)), at(310));
+        clock.observe_at(at(310), leader(3), seconds(3850));
+        assert_eq!(clock.leader_time_at(leader(3), seconds(3851)), at(311));
+    }
+
+    #[test]
+    fn a_resumed_clock_runs_on_while_its_node_serves() {
+        let clock = restarted(at(100), 1, kept(100, 5, 1), 8);
+        clock.count_served(seconds(200));
+        assert_eq!(clock.lock().time(seconds(208)), at(303));
     }
 
     #[test]

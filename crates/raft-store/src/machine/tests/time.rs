@@ -81,3 +81,88 @@ fn a_retained_message_that_expires_waits_until_it_is_purged() {
     tested.answer(&Command::Barrier);
     assert!(!waits(&tested));
 }
+
+/// Lets seconds pass as a leader would, and returns those at which it logged the time.
+fn logged_in(tested: &mut Tested, seconds: u64) -> Vec<u64> {
+    let start = tested.machine.time();
+    let mut logged = Vec::new();
+    for second in 1..=seconds {
+        tested.wait_s(1);
+        let now = start.plus(std::time::Duration::from_secs(second));
+        if tested.machine.is_time_due(now) {
+            tested.answer(&Command::Barrier);
+            logged.push(second);
+        }
+    }
+    logged
+}
+
+fn with_offline_session() -> Tested {
+    let mut tested = Tested::new();
+    let (epoch, _) = tested.connect_with(|connect| connect.session_expiry_interval_s = 1_000_000);
+    tested.disconnect("c", epoch, Ending::Normal);
+    tested
+}
+
+fn retain(tested: &mut Tested, expiry_s: Option<u32>) {
+    let mut message = message("t", "value", Qos::AtMostOnce);
+    (message.retain, message.properties.message_expiry_interval) = (true, expiry_s);
+    tested.answer(&Command::SetRetained(command::SetRetained {
+        client_id: client("p"),
+        epoch: None,
+        message,
+        limits: RetainedLimits {
+            messages_max: 3,
+            bytes_max: 100,
+        },
+    }));
+}
+
+#[test]
+fn the_time_is_logged_less_often_the_longer_a_deadline_has_waited() {
+    assert!(logged_in(&mut Tested::new(), 1_000).is_empty());
+    let logged = logged_in(&mut with_offline_session(), 86_400);
+    assert_eq!(logged[..3], [5, 10, 15]);
+    for pair in logged.windows(2) {
+        assert_eq!(pair[1] - pair[0], pair[0].div_ceil(10).clamp(5, 300));
+    }
+    assert!(logged.len() < 340, "{} entries in a day", logged.len());
+}
+
+#[test]
+fn only_a_command_that_may_set_a_deadline_ends_the_idle_time() {
+    let mut tested = with_offline_session();
+    logged_in(&mut tested, 4_000);
+    retain(&mut tested, None);
+    tested.answer(&Command::Compare);
+    assert_eq!(logged_in(&mut tested, 600), [300, 600]);
+    let (reloaded, now) = (tested.reload(), tested.machine.time());
+    assert!(reloaded.is_time_due(now.plus(std::time::Duration::from_secs(5))));
+    retain(&mut tested, Some(9_000));
+    assert_eq!(logged_in(&mut tested, 10), [5, 10]);
+}
+
+#[test]
+fn an_expired_retained_message_is_removed_at_once_after_a_long_idle_time() {
+    let mut tested = Tested::new();
+    retain(&mut tested, Some(5_000));
+    let logged = logged_in(&mut tested, 6_000);
+    assert!(
+        (5_000..5_005).contains(logged.last().unwrap()),
+        "{logged:?}"
+    );
+    assert!(!waits(&tested));
+}
+
+#[test]
+fn a_view_counts_the_time_since_the_last_entry() {
+    let mut tested = with_offline_session();
+    let left_ms = |tested: &Tested| {
+        let view = tested.machine.session_view(&client("c")).unwrap();
+        view.stored.unwrap().expires_in_ms
+    };
+    assert_eq!(left_ms(&tested), Some(1_000_000_000));
+    let now = (tested.machine.time()).plus(std::time::Duration::from_secs(200));
+    tested.machine.estimate_time(now);
+    assert_eq!(left_ms(&tested), Some(999_800_000));
+}
