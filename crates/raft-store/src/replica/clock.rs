@@ -23,7 +23,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use kept::KeptClock;
 
-use crate::storage::type_config::LeaderId;
+use crate::storage::type_config::{LeaderId, LogId};
 
 /// The most time that a new leader adds beyond the last applied entry and the time for which it has
 /// served clients since. A replica that was partitioned or suspended for hours must not expire sessions
@@ -126,9 +126,29 @@ impl ShardClock {
         self.lock().time(since_boot())
     }
 
-    /// Returns the time for an entry that this node accepts now as leader `own`.
-    pub(crate) fn leader_time(&self, own: LeaderId) -> Timestamp {
+    /// Returns the time for an entry that this node accepts now as leader `own`. `log_end` returns the
+    /// last applied index and the last entry of the log.
+    pub(crate) fn leader_time(
+        &self,
+        own: LeaderId,
+        log_end: impl FnOnce() -> (u64, Option<LogId>),
+    ) -> Timestamp {
+        if self.lock().offered != Some(own) {
+            self.take_over(own, log_end());
+        }
         self.leader_time_at(Some(own), since_boot())
+    }
+
+    /// Discards the time served unless all entries of earlier leaders are applied. One of them may have
+    /// lost that time, and set deadlines since.
+    fn take_over(&self, own: LeaderId, (applied, last): (u64, Option<LogId>)) {
+        // A leadership begins with an entry that has no time.
+        let inherited = last.map_or(0, |last| {
+            last.index.saturating_sub((last.leader_id == own).into())
+        });
+        if inherited > applied {
+            self.lock().served = Duration::ZERO;
+        }
     }
 
     fn observe_at(&self, applied: Timestamp, leader: Option<LeaderId>, now: Duration) {
@@ -269,6 +289,20 @@ mod tests {
         assert_eq!(clock.leader_time_at(leader(3), seconds(3850)), at(310));
         clock.observe_at(at(310), leader(3), seconds(3850));
         assert_eq!(clock.leader_time_at(leader(3), seconds(3851)), at(311));
+    }
+
+    #[test]
+    fn the_time_served_counts_only_if_no_earlier_leader_has_an_unapplied_entry() {
+        let offered = |term, index| {
+            let clock = ShardClock::default();
+            clock.observe_at(at(100), leader(1), seconds(0));
+            clock.count_served(seconds(200));
+            let last = LogId::new(LeaderId::new(term, 1), index);
+            clock.take_over(LeaderId::new(3, 1), (7, Some(last)));
+            clock.leader_time_at(leader(3), seconds(200))
+        };
+        assert_eq!([offered(1, 7), offered(3, 8)], [at(300); 2]);
+        assert_eq!([offered(2, 8), offered(3, 9)], [at(110); 2]);
     }
 
     #[test]

@@ -111,7 +111,9 @@ impl Shard {
         batches: Vec<EncodedBatch>,
     ) -> Result<Arc<[Responses]>, WriteError> {
         let own = self.leadership()?;
-        let proposal = Proposal::new(self.replica.clock.leader_time(own), batches);
+        let replica = &self.replica;
+        let log_end = || (replica.applied_index(), replica.log().last_log_id());
+        let proposal = Proposal::new(replica.clock.leader_time(own, log_end), batches);
         // An entry proposed in a lost term is completed by the next leader, or never.
         let mut server = self.server.clone();
         let lost =
