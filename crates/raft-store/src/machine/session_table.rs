@@ -11,8 +11,8 @@ use codec::ClientId;
 
 /// Hints per record, so that few active clients share one.
 const HINTS_PER_RECORD: usize = 4;
-/// Bounds the hints of a shard to 1.5 MiB.
-const HINTS_MAX: usize = 1 << 16;
+/// Bounds the hints of a shard to 384 KiB.
+const HINTS_MAX: usize = 1 << 14;
 
 /// An ordered map from client IDs to records.
 #[derive(Debug)]
