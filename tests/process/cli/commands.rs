@@ -335,6 +335,33 @@ async fn a_data_directory_is_verified_while_no_node_uses_it() {
     assert_eq!(broken.code, 1, "{}{}", broken.out, broken.error);
 }
 
+#[tokio::test]
+async fn the_check_of_a_killed_node_says_that_it_omits_unsaved_entries() {
+    let name = "the_check_of_a_killed_node_says_that_it_omits_unsaved_entries";
+    let mut cluster = Cluster::start(name, options()).await;
+    let directory = cluster.data_dir(1).display().to_string();
+    // A periodic save may fall between the last entry and the kill.
+    for _ in 0..10 {
+        let options = ConnectOptions::persistent("kept", ProtocolVersion::V5);
+        let mut client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
+        client.subscribe("k/+", Qos::AtLeastOnce).await;
+        cluster.kill(1);
+        let report = run(&["check", &directory, "--json"]).await;
+        let report: Value = serde_json::from_str(&report.out).unwrap();
+        let mut shards = report["shards"].as_array().unwrap().iter();
+        let is_behind =
+            shards.any(|shard| shard["applied_index"].as_u64() < shard["log_last_index"].as_u64());
+        let text = run(&["check", &directory]).await.out;
+        assert_eq!(text.contains("omit the log entries"), is_behind, "{text}");
+        if is_behind {
+            return;
+        }
+        cluster.restart(1);
+        cluster.wait_node_ready(1).await;
+    }
+    panic!("the state was saved before each kill");
+}
+
 /// Whose sessions there are, also of clients that are away.
 #[tokio::test]
 async fn sessions_are_listed_by_user() {
