@@ -341,6 +341,7 @@ async fn disk_pressure_ends_when_the_backlog_is_drained() {
     let mut client = connect(&cluster, &consumer(V5)).await;
     // The queue may reach its disk share before the node finds the disk full.
     let mut accounted = dropped(&cluster, "queue_full").await;
+    assert!(accepted < 400 || accounted > 0.0, "no limit was reached");
     while accounted < f64::from(accepted) {
         client.take_message().await;
         accounted += 1.0;
