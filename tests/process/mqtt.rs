@@ -13,6 +13,7 @@ mod session_kind_order;
 pub(crate) mod shared;
 mod shared_strategy;
 pub(crate) mod smoke;
+mod unread_members;
 mod visibility;
 mod wills;
 mod work_queues;

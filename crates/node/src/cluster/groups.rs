@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use crate::api::groups::GroupMember;
 use crate::cluster::broker::Broker;
 
-/// A member that owes an acknowledgement and has sent none for this long is stalled.
+/// A member is stalled if an acknowledgement, or room in its socket, has been awaited for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// What this node has observed of the groups.

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::num::NonZeroU64;
 
 use raft_store::{Refusal, Response};
 use session::sender::{Input, Live};
@@ -18,6 +19,7 @@ use crate::connection::retained::Barrier;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::backlog::Backlog;
 use crate::delivery::mailbox::Mail;
+use crate::delivery::member_load::Activity;
 use crate::metrics::causes::CloseCause;
 
 /// Largest capacity that the empty mail buffer keeps for reuse.
@@ -42,6 +44,11 @@ impl Inbox {
         self.deliveries
             .front()
             .is_some_and(|(after, _)| *after < tag)
+    }
+
+    /// Discards the loans that wait for capacity, which the borrower must have refused.
+    pub(super) fn discard_loans(&mut self) {
+        (self.deliveries).retain(|(_, piece)| !matches!(piece, Mail::Loan(_)));
     }
 }
 
@@ -193,9 +200,12 @@ impl Connection {
         self.mailbox.set_buffered(buffered);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());
         traffic.set_backlog(self.now, owed, self.wire.output.len());
-        self.mailbox
-            .member
-            .set_progress(self.sender.acknowledgements(), owed > 0);
+        let is_blocked = owed == 0 && !self.has_output_capacity();
+        self.mailbox.member.set_activity(Activity {
+            acknowledged: self.sender.acknowledgements(),
+            owes: owed > 0,
+            blocked_at: NonZeroU64::new(self.wire.output.written()).filter(|_| is_blocked),
+        });
     }
 
     /// Processes mail that arrived `after` the request with that tag.

@@ -42,6 +42,13 @@ pub(super) struct Membership {
     subscribes: Vec<(u64, Change)>,
 }
 
+fn status(is_stalled: bool) -> Status {
+    match is_stalled {
+        true => Status::Stalled,
+        false => Status::Connected,
+    }
+}
+
 impl Connection {
     fn borrower(&mut self) -> Option<&mut Borrower> {
         self.membership.as_mut()?.borrower.as_mut()
@@ -62,6 +69,7 @@ impl Connection {
             borrower,
             subscriptions,
             is_at_most_once,
+            is_stalled,
             ..
         } = &mut **self.membership.get_or_insert_default();
         for filter in changed {
@@ -76,7 +84,7 @@ impl Connection {
                 && let Some((group, grant)) =
                     grant_of(filter, |it| Some(subscriptions.get(it)?.options.qos))
             {
-                let borrower = borrower.get_or_insert_with(|| Borrower::new(Status::Connected));
+                let borrower = borrower.get_or_insert_with(|| Borrower::new(status(*is_stalled)));
                 borrower.set_grant(group, grant);
             }
         }
@@ -99,11 +107,10 @@ impl Connection {
         let is_stalled = self.mailbox.member.is_stalled();
         if mem::replace(&mut membership.is_stalled, is_stalled) != is_stalled {
             if let Some(borrower) = &mut membership.borrower {
-                borrower.set_status(if is_stalled {
-                    Status::Stalled
-                } else {
-                    Status::Connected
-                });
+                borrower.set_status(status(is_stalled));
+                if is_stalled {
+                    self.inbox.discard_loans();
+                }
             }
             if matches!(self.session_store, SessionStore::Hosted(_)) {
                 let (client_id, epoch, tag) =
@@ -134,6 +141,8 @@ impl Connection {
     fn free_for_loans(&self) -> u16 {
         match (&self.session_store, &self.membership) {
             _ if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable => 0,
+            // They would wait in the inbox for as long as the client does not read.
+            (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
             (SessionStore::Transient(session), Some(it)) if !it.is_at_most_once => {
                 session.free_window()
             }

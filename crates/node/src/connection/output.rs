@@ -39,6 +39,8 @@ pub(super) struct Output {
     /// How often [`CONGESTED_BYTES`] is doubled.
     doublings: u8,
     responses: Responses,
+    /// The bytes that the socket has taken so far.
+    written: u64,
 }
 
 /// An upper bound on the bytes of responses in the output, kept without their positions.
@@ -95,11 +97,15 @@ impl Output {
 
     /// Discards everything, and frees the buffers.
     pub(super) fn clear(&mut self) {
-        let doublings = self.doublings;
         *self = Self {
-            doublings,
+            doublings: self.doublings,
+            written: self.written,
             ..Self::default()
         };
+    }
+
+    pub(super) fn written(&self) -> u64 {
+        self.written
     }
 
     /// Returns the size up to which deliveries may fill the buffer.
@@ -194,6 +200,7 @@ impl Output {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 2);
         }
         self.responses.written(written, self.len());
+        self.written = (self.written).wrapping_add(written.try_into().unwrap_or(u64::MAX));
     }
 
     fn take_slice(&mut self) {

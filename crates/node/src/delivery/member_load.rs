@@ -1,5 +1,6 @@
 //! What a connection shows of its work as a member of shared subscriptions.
 
+use std::num::NonZeroU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -14,15 +15,33 @@ pub(super) fn lead_max(message_bytes: usize) -> u64 {
     u64::try_from(lead).map_or(LEAD_MAX, |lead| lead.min(LEAD_MAX))
 }
 
+/// What a member has done so far, and what its connection waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Activity {
+    pub(crate) acknowledged: u64,
+    /// Whether the client owes another acknowledgement.
+    pub(crate) owes: bool,
+    /// If it owes none but its output is full, the bytes that were written to it.
+    pub(crate) blocked_at: Option<NonZeroU64>,
+}
+
+impl Activity {
+    /// Returns whether the connection has been waiting for the client since it showed `before`.
+    pub(crate) fn has_waited_since(self, before: Self) -> bool {
+        (self.owes || self.blocked_at.is_some())
+            && (self.acknowledged, self.blocked_at) == (before.acknowledged, before.blocked_at)
+    }
+}
+
 /// The counters are approximate while the connection works.
 #[derive(Debug, Default)]
 pub(crate) struct MemberLoad {
     /// Messages that a transient member was given and has not settled.
     unsettled: AtomicU64,
-    /// The acknowledgements of the client so far.
+    /// The fields of [`Activity`].
     acknowledged: AtomicU64,
-    /// Whether the client owes an acknowledgement.
     owes: AtomicBool,
+    blocked_at: AtomicU64,
     is_stalled: AtomicBool,
     /// Whether the connection has yet to report its subscriptions, as the node has asked.
     must_review: AtomicBool,
@@ -47,14 +66,19 @@ impl MemberLoad {
         self.unsettled.load(Relaxed)
     }
 
-    pub(crate) fn set_progress(&self, acknowledged: u64, owes: bool) {
-        self.acknowledged.store(acknowledged, Relaxed);
-        self.owes.store(owes, Relaxed);
+    pub(crate) fn set_activity(&self, activity: Activity) {
+        self.acknowledged.store(activity.acknowledged, Relaxed);
+        self.owes.store(activity.owes, Relaxed);
+        let blocked_at = activity.blocked_at.map_or(0, NonZeroU64::get);
+        self.blocked_at.store(blocked_at, Relaxed);
     }
 
-    /// Returns the acknowledgements so far, and whether the client owes another.
-    pub(crate) fn progress(&self) -> (u64, bool) {
-        (self.acknowledged.load(Relaxed), self.owes.load(Relaxed))
+    pub(crate) fn activity(&self) -> Activity {
+        Activity {
+            acknowledged: self.acknowledged.load(Relaxed),
+            owes: self.owes.load(Relaxed),
+            blocked_at: NonZeroU64::new(self.blocked_at.load(Relaxed)),
+        }
     }
 
     pub(crate) fn set_stalled(&self, is_stalled: bool) {
@@ -95,5 +119,33 @@ impl MemberLoad {
 
     pub(crate) fn clear_return(&self) {
         self.must_return.store(false, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn activity(acknowledged: u64, owes: bool, blocked_at: u64) -> Activity {
+        Activity {
+            acknowledged,
+            owes,
+            blocked_at: NonZeroU64::new(blocked_at),
+        }
+    }
+
+    #[test]
+    fn a_wait_lasts_until_the_client_acknowledges_or_reads() {
+        let (idle, owing, blocked) = (
+            activity(3, false, 0),
+            activity(3, true, 0),
+            activity(3, false, 90),
+        );
+        assert!(!idle.has_waited_since(idle));
+        assert!(owing.has_waited_since(owing) && blocked.has_waited_since(blocked));
+        assert!(!activity(4, true, 0).has_waited_since(owing));
+        assert!(!activity(3, false, 91).has_waited_since(blocked));
+        // The time without reading does not count toward the timeout of an acknowledgement.
+        assert!(!owing.has_waited_since(blocked));
     }
 }

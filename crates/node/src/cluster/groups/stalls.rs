@@ -1,11 +1,11 @@
-//! Watches the members of shared subscriptions on this node. One that stays stalled is
-//! disconnected, which returns its messages.
+//! Watches the members of shared subscriptions on this node. One that stops acknowledging or reading
+//! is stalled. If it stays so and may hold messages, it is disconnected, which returns them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use codec::TopicFilter;
+use codec::{Qos, TopicFilter};
 use raft_store::{CloseReason, ConnectionId};
 
 use super::STALLED_AFTER;
@@ -16,6 +16,7 @@ use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
+use crate::delivery::member_load::Activity;
 use crate::delivery::registry::LocalMember;
 use crate::metrics::count;
 
@@ -23,10 +24,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most memberships that a node reports.
 const REPORTED_MAX: usize = 1_000;
 
-/// The acknowledgements of a member at the last check, and since when it has owed the next.
+/// What a member had done at the last check, and since when it has been waited for.
 #[derive(Clone, Copy)]
 struct Progress {
-    acknowledged: u64,
+    activity: Activity,
     since: Instant,
     backoff: Backoff,
 }
@@ -62,14 +63,14 @@ fn check(
     before: Option<&Progress>,
 ) -> Progress {
     let load = &member.mailbox.member;
-    let (acknowledged, owes) = load.progress();
-    let waiting = before.filter(|before| owes && before.acknowledged == acknowledged);
+    let activity = load.activity();
+    let waiting = before.filter(|before| activity.has_waited_since(before.activity));
     let since = waiting.map_or_else(Instant::now, |before| before.since);
     let (client_id, is_stalled) = (member.client_id.as_str(), since.elapsed() >= STALLED_AFTER);
     if is_stalled && !load.is_stalled() {
         tracing::warn!(
             client_id,
-            "a member of a shared subscription has stopped acknowledging"
+            "a member of a shared subscription has stopped acknowledging or reading"
         );
     }
     if is_stalled != load.is_stalled() {
@@ -77,11 +78,19 @@ fn check(
         member.mailbox.announce();
     }
     let mut backoff = before.map(|before| before.backoff).unwrap_or_default();
-    let rate = before.map(|before| acknowledged.wrapping_sub(before.acknowledged));
-    returns::request_if_behind(local, member, rate.filter(|_| owes), &mut backoff);
-    let has_others = |group: &Arc<TopicFilter>| local.routes.group_members(group).count() > 1;
+    let rate = before.map(|it| activity.acknowledged.wrapping_sub(it.activity.acknowledged));
+    returns::request_if_behind(local, member, rate.filter(|_| activity.owes), &mut backoff);
+    // A stalled connection returns its own unsent loans, but those of a hosted session stay in flight.
+    let is_hosted_borrower = |group: &TopicFilter| {
+        let subscription = local.registry.subscription(member.connection, group);
+        member.is_hosted && subscription.is_some_and(|it| it.options.qos != Qos::AtMostOnce)
+    };
+    let delays_others = |group: &Arc<TopicFilter>| {
+        (activity.owes || is_hosted_borrower(group))
+            && local.routes.group_members(group).count() > 1
+    };
     let timeout = broker.config.mqtt.shared_ack_timeout;
-    if !timeout.is_zero() && since.elapsed() >= timeout && member.groups.iter().any(has_others) {
+    if !timeout.is_zero() && since.elapsed() >= timeout && member.groups.iter().any(delays_others) {
         tracing::warn!(
             client_id,
             "disconnecting a member that has exceeded mqtt.shared_ack_timeout"
@@ -89,7 +98,7 @@ fn check(
         member.mailbox.push(Mail::Close(CloseReason::QueueFull));
     }
     Progress {
-        acknowledged,
+        activity,
         since,
         backoff,
     }
