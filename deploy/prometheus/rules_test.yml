@@ -692,7 +692,7 @@ tests:
         exp_alerts:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
-              summary: 'A member of a shared subscription on n1:8080 has stopped acknowledging'
+              summary: 'A member of a shared subscription on n1:8080 has stopped acknowledging or reading'
               description: 'The messages that it has received wait until it responds or is disconnected.'
               runbook: docs/operations/alerts.md#holdfastmemberstalled
   - name: HoldfastMemberStalled (warning) does not fire

@@ -223,7 +223,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A member of a shared subscription on {{ $labels.instance }} has stopped acknowledging'
+          summary: 'A member of a shared subscription on {{ $labels.instance }} has stopped acknowledging or reading'
           description: 'The messages that it has received wait until it responds or is disconnected.'
           runbook: docs/operations/alerts.md#holdfastmemberstalled
       - alert: HoldfastJobFailing

@@ -36,6 +36,14 @@ fn received(member: &Receiver) -> Vec<String> {
     Vec::from_iter(member.log().messages.into_iter().map(|it| it.payload))
 }
 
+async fn wait_for_alert(cluster: &Cluster) {
+    wait_until("an alert names the member", IN_TIME, async || {
+        let alerts = ask(cluster.admin(1), &["alerts"]).await;
+        alerts.contains("Client unread, a member of")
+    })
+    .await;
+}
+
 async fn stop_reading_at_qos_0(name: &'static str, limits: &'static str, is_persistent: bool) {
     let cluster = start(name, limits).await;
     let mut unread = connect(&cluster, 2, &session(is_persistent, "unread", V5)).await;
@@ -50,11 +58,7 @@ async fn stop_reading_at_qos_0(name: &'static str, limits: &'static str, is_pers
         shown["groups"][0]["messages"] == 0
     })
     .await;
-    wait_until("an alert names the member", IN_TIME, async || {
-        let alerts = ask(cluster.admin(1), &["alerts"]).await;
-        alerts.contains("Client unread, a member of")
-    })
-    .await;
+    wait_for_alert(&cluster).await;
     // It has outlasted the timeout, because it holds nothing that a disconnect would return.
     let mut all = received(&healthy);
     while all.len() < 4_000 {
@@ -104,4 +108,19 @@ async fn messages_move_from_members_whose_sockets_are_full_of_other_traffic() {
     })
     .await;
     assert_eq!(received(&healthy).len(), 90);
+}
+
+#[tokio::test]
+async fn a_persistent_member_that_holds_no_message_stays_connected() {
+    let name = "a_persistent_member_that_holds_no_message_stays_connected";
+    let cluster = start(name, "[mqtt]\nshared_ack_timeout = \"3s\"").await;
+    let mut unread = member(&cluster, 2, &session(true, "unread", V5), "jobs").await;
+    unread.subscribe("noise", Qos::AtMostOnce).await;
+    let _other = good_member(&cluster, &[3], session(false, "other", V5), "jobs").await;
+    let mut source = publisher(&cluster, 2, "source", V5).await;
+    publish_all(&mut source, Qos::AtMostOnce, "noise", &large(0, 1_000)).await;
+    wait_for_alert(&cluster).await;
+    for payload in large(0, 1_000) {
+        assert!(unread.take_message().await.payload == payload);
+    }
 }

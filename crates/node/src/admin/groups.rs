@@ -128,7 +128,7 @@ pub(super) fn stalled(nodes: &Nodes) -> impl Iterator<Item = (Option<u16>, Strin
             (
                 *node,
                 format!(
-                    "Client {client_id}, a member of {group}, has stopped acknowledging messages"
+                    "Client {client_id}, a member of {group}, has stopped acknowledging or reading messages"
                 ),
             )
         },

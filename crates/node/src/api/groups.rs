@@ -71,7 +71,7 @@ pub(crate) struct GroupMember {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MemberState {
     Connected,
-    /// Connected, but it has stopped acknowledging.
+    /// Connected, but it has stopped acknowledging or reading.
     Stalled,
     Offline,
     /// A value from a later release.

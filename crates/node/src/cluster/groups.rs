@@ -6,6 +6,7 @@ mod duties;
 mod legacy;
 pub(crate) mod stalls;
 pub(crate) mod start;
+mod wait;
 
 use std::sync::Arc;
 use std::time::Duration;

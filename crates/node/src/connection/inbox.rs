@@ -200,11 +200,11 @@ impl Connection {
         self.mailbox.set_buffered(buffered);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());
         traffic.set_backlog(self.now, owed, self.wire.output.len());
-        let is_blocked = owed == 0 && !self.has_output_capacity();
+        let is_full = !self.has_output_capacity();
         self.mailbox.member.set_activity(Activity {
             acknowledged: self.sender.acknowledgements(),
             owes: owed > 0,
-            blocked_at: NonZeroU64::new(self.wire.output.written()).filter(|_| is_blocked),
+            full_at: NonZeroU64::new(self.wire.output.written()).filter(|_| is_full),
         });
     }
 

@@ -21,16 +21,8 @@ pub(crate) struct Activity {
     pub(crate) acknowledged: u64,
     /// Whether the client owes another acknowledgement.
     pub(crate) owes: bool,
-    /// If it owes none but its output is full, the bytes that were written to it.
-    pub(crate) blocked_at: Option<NonZeroU64>,
-}
-
-impl Activity {
-    /// Returns whether the connection has been waiting for the client since it showed `before`.
-    pub(crate) fn has_waited_since(self, before: Self) -> bool {
-        (self.owes || self.blocked_at.is_some())
-            && (self.acknowledged, self.blocked_at) == (before.acknowledged, before.blocked_at)
-    }
+    /// While its output is full, the bytes that were written to it.
+    pub(crate) full_at: Option<NonZeroU64>,
 }
 
 /// The counters are approximate while the connection works.
@@ -41,7 +33,7 @@ pub(crate) struct MemberLoad {
     /// The fields of [`Activity`].
     acknowledged: AtomicU64,
     owes: AtomicBool,
-    blocked_at: AtomicU64,
+    full_at: AtomicU64,
     is_stalled: AtomicBool,
     /// Whether the connection has yet to report its subscriptions, as the node has asked.
     must_review: AtomicBool,
@@ -69,15 +61,15 @@ impl MemberLoad {
     pub(crate) fn set_activity(&self, activity: Activity) {
         self.acknowledged.store(activity.acknowledged, Relaxed);
         self.owes.store(activity.owes, Relaxed);
-        let blocked_at = activity.blocked_at.map_or(0, NonZeroU64::get);
-        self.blocked_at.store(blocked_at, Relaxed);
+        let full_at = activity.full_at.map_or(0, NonZeroU64::get);
+        self.full_at.store(full_at, Relaxed);
     }
 
     pub(crate) fn activity(&self) -> Activity {
         Activity {
             acknowledged: self.acknowledged.load(Relaxed),
             owes: self.owes.load(Relaxed),
-            blocked_at: NonZeroU64::new(self.blocked_at.load(Relaxed)),
+            full_at: NonZeroU64::new(self.full_at.load(Relaxed)),
         }
     }
 
@@ -119,33 +111,5 @@ impl MemberLoad {
 
     pub(crate) fn clear_return(&self) {
         self.must_return.store(false, Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn activity(acknowledged: u64, owes: bool, blocked_at: u64) -> Activity {
-        Activity {
-            acknowledged,
-            owes,
-            blocked_at: NonZeroU64::new(blocked_at),
-        }
-    }
-
-    #[test]
-    fn a_wait_lasts_until_the_client_acknowledges_or_reads() {
-        let (idle, owing, blocked) = (
-            activity(3, false, 0),
-            activity(3, true, 0),
-            activity(3, false, 90),
-        );
-        assert!(!idle.has_waited_since(idle));
-        assert!(owing.has_waited_since(owing) && blocked.has_waited_since(blocked));
-        assert!(!activity(4, true, 0).has_waited_since(owing));
-        assert!(!activity(3, false, 91).has_waited_since(blocked));
-        // The time without reading does not count toward the timeout of an acknowledgement.
-        assert!(!owing.has_waited_since(blocked));
     }
 }

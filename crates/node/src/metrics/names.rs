@@ -101,7 +101,7 @@ pub(crate) const SHARED_GROUP_OLDEST_AGE_SECONDS: &str = "holdfast_shared_group_
 pub(crate) const SHARED_JOBS_FAILING: &str = "holdfast_shared_jobs_failing";
 /// Messages published to the dead-letter topic of their group.
 pub(crate) const SHARED_DEAD_LETTERS_TOTAL: &str = "holdfast_shared_dead_letters_total";
-/// Members of shared subscriptions on this node that have stopped acknowledging.
+/// Members of shared subscriptions on this node that have stopped acknowledging or reading.
 pub(crate) const SHARED_MEMBERS_STALLED: &str = "holdfast_shared_members_stalled";
 /// 1 if the sink runs on this node and its last request has succeeded, otherwise 0. Label `sink`.
 pub(crate) const SINK_UP: &str = "holdfast_sink_up";

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use codec::{Qos, TopicFilter};
+use codec::TopicFilter;
 use raft_store::{CloseReason, ConnectionId};
 
-use super::STALLED_AFTER;
 use super::legacy::returns::{self, Backoff};
+use super::wait::Wait;
 use crate::api::UnknownFields;
 use crate::api::groups::{GroupMember, MemberState};
 use crate::base::ticks;
@@ -24,11 +24,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most memberships that a node reports.
 const REPORTED_MAX: usize = 1_000;
 
-/// What a member had done at the last check, and since when it has been waited for.
+/// What is known of a member from the last check.
 #[derive(Clone, Copy)]
 struct Progress {
-    activity: Activity,
-    since: Instant,
+    wait: Wait,
     backoff: Backoff,
 }
 
@@ -63,10 +62,9 @@ fn check(
     before: Option<&Progress>,
 ) -> Progress {
     let load = &member.mailbox.member;
-    let activity = load.activity();
-    let waiting = before.filter(|before| activity.has_waited_since(before.activity));
-    let since = waiting.map_or_else(Instant::now, |before| before.since);
-    let (client_id, is_stalled) = (member.client_id.as_str(), since.elapsed() >= STALLED_AFTER);
+    let (activity, now) = (load.activity(), Instant::now());
+    let wait = Wait::after(before.map(|it| it.wait), activity, now);
+    let (client_id, is_stalled) = (member.client_id.as_str(), wait.is_stalled(now));
     if is_stalled && !load.is_stalled() {
         tracing::warn!(
             client_id,
@@ -78,30 +76,41 @@ fn check(
         member.mailbox.announce();
     }
     let mut backoff = before.map(|before| before.backoff).unwrap_or_default();
-    let rate = before.map(|it| activity.acknowledged.wrapping_sub(it.activity.acknowledged));
+    let rate = before.map(|it| {
+        activity
+            .acknowledged
+            .wrapping_sub(it.wait.activity.acknowledged)
+    });
     returns::request_if_behind(local, member, rate.filter(|_| activity.owes), &mut backoff);
-    // A stalled connection returns its own unsent loans, but those of a hosted session stay in flight.
-    let is_hosted_borrower = |group: &TopicFilter| {
-        let subscription = local.registry.subscription(member.connection, group);
-        member.is_hosted && subscription.is_some_and(|it| it.options.qos != Qos::AtMostOnce)
-    };
-    let delays_others = |group: &Arc<TopicFilter>| {
-        (activity.owes || is_hosted_borrower(group))
-            && local.routes.group_members(group).count() > 1
-    };
     let timeout = broker.config.mqtt.shared_ack_timeout;
-    if !timeout.is_zero() && since.elapsed() >= timeout && member.groups.iter().any(delays_others) {
+    if !timeout.is_zero()
+        && wait.length(now) >= timeout
+        && delays_others(broker, local, member, activity)
+    {
         tracing::warn!(
             client_id,
             "disconnecting a member that has exceeded mqtt.shared_ack_timeout"
         );
         member.mailbox.push(Mail::Close(CloseReason::QueueFull));
     }
-    Progress {
-        activity,
-        since,
-        backoff,
+    Progress { wait, backoff }
+}
+
+/// Returns whether a disconnect could let other members continue. A connection that does not read
+/// returns its own loans when it stalls, but those of a hosted session stay in flight.
+fn delays_others(
+    broker: &Broker,
+    local: &LocalIncarnation,
+    member: &LocalMember,
+    activity: Activity,
+) -> bool {
+    let has_others = |group: &Arc<TopicFilter>| local.routes.group_members(group).count() > 1;
+    if activity.owes {
+        return member.groups.iter().any(has_others);
     }
+    let shard = broker.shards.shard(broker.shard_of(&member.client_id));
+    let held = shard.map(|shard| shard.with_machine(|it| it.returnable_groups(&member.client_id)));
+    held.iter().flatten().any(has_others)
 }
 
 fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = GroupMember> {
