@@ -163,10 +163,6 @@ impl Decoder {
             return Err(DecodeError::VariableByteIntegerNotMinimal);
         }
         let bytes = 1 + remaining_length.bytes;
-        let body = buffer.get(bytes..).unwrap_or_default();
-        if packet == PacketType::Connect && flags != 0 && !Connect::may_be_v31(body) {
-            return Err(DecodeError::FlagsInvalid { packet, flags });
-        }
         let body_bytes = usize::try_from(remaining_length.value).unwrap_or(usize::MAX);
         let packet_bytes = body_bytes.saturating_add(bytes);
         if packet_bytes > self.limits.packet_bytes_max {
@@ -174,6 +170,14 @@ impl Decoder {
                 bytes: packet_bytes,
                 bytes_max: self.limits.packet_bytes_max,
             });
+        }
+        // Last, and only within the packet, so that the error does not depend on how much has arrived.
+        let body = buffer.get(bytes..packet_bytes.min(buffer.len()));
+        if packet == PacketType::Connect
+            && flags != 0
+            && !Connect::may_be_v31(body.unwrap_or_default())
+        {
+            return Err(DecodeError::FlagsInvalid { packet, flags });
         }
         Ok(Some(FixedHeader {
             packet,
