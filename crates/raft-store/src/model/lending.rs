@@ -38,7 +38,7 @@ pub enum GroupCommand {
     ReportsTaken(u64),
     /// Loans for the sessions of this shard, which may be repeated.
     Borrow(Vec<SentLoan>),
-    /// Records whether a hosted member has stopped acknowledging.
+    /// Records whether a hosted member has stopped acknowledging or reading.
     SetStalled {
         /// The member.
         client_id: ClientId,
