@@ -24,7 +24,11 @@ const FEW_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subscriptions {
     Few(Vec<(TopicFilter, Subscription)>),
-    Many(BTreeMap<TopicFilter, Subscription>),
+    #[expect(
+        clippy::box_collection,
+        reason = "keeps a session in a smaller allocation class"
+    )]
+    Many(Box<BTreeMap<TopicFilter, Subscription>>),
 }
 
 impl Default for Subscriptions {
@@ -36,7 +40,7 @@ impl Default for Subscriptions {
 impl Subscriptions {
     pub(crate) fn from_map(map: BTreeMap<TopicFilter, Subscription>) -> Self {
         if map.len() > FEW_MAX {
-            return Self::Many(map);
+            return Self::Many(Box::new(map));
         }
         let mut list = Vec::with_capacity(map.len());
         list.extend(map);
@@ -84,7 +88,7 @@ impl Subscriptions {
                 list.reserve_exact(1);
                 list.insert(at, (filter, subscription));
                 if list.len() > FEW_MAX {
-                    *self = Self::Many(std::mem::take(list).into_iter().collect());
+                    *self = Self::from_map(std::mem::take(list).into_iter().collect());
                 }
             }
             Self::Many(map) => drop(map.insert(filter, subscription)),
@@ -98,7 +102,9 @@ impl Subscriptions {
             Self::Few(list) => search(list, filter).map(|at| list.remove(at)).is_ok(),
             Self::Many(map) => {
                 let existed = map.remove(filter).is_some();
-                *self = Self::from_map(std::mem::take(map));
+                if map.len() <= FEW_MAX {
+                    *self = Self::from_map(std::mem::take(map));
+                }
                 existed
             }
         };
@@ -140,6 +146,31 @@ impl ExactSizeIterator for Iter<'_> {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The next size class of the allocator is 256 bytes.
+    #[test]
+    fn a_session_is_small() {
+        assert!(size_of::<crate::Session>() <= 224);
+    }
+
+    #[test]
+    fn the_representation_depends_only_on_the_contents() {
+        let (mut subscriptions, mut model) = (Subscriptions::default(), BTreeMap::new());
+        let subscription = Subscription {
+            options: codec::SubscriptionOptions::default(),
+            identifier: None,
+        };
+        for number in (0..FEW_MAX + 3).chain(0..FEW_MAX + 3) {
+            let filter = TopicFilter::try_from(number.to_string().as_str()).unwrap();
+            if model.remove(&filter).is_some() {
+                subscriptions.unsubscribe(&filter);
+            } else {
+                subscriptions.subscribe(&filter, subscription.clone());
+                model.insert(filter, subscription.clone());
+            }
+            assert_eq!(subscriptions, Subscriptions::from_map(model.clone()));
+        }
+    }
 
     /// [MQTT-3.8.4-8]
     #[test]
