@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use codec::Qos;
+use codec::{Qos, ReasonCode};
 
-use crate::ledger::{Account, Ledger, NEVER, Sent, overlaps};
+use crate::ledger::{Account, Connection, Ending, Ledger, NEVER, Sent, overlaps};
 use crate::messages::{EXPIRY, Lane};
 use crate::workload::{Departure, FaultKind, Kind, Limit, Recipient, Stream, Workload};
 
@@ -176,6 +176,15 @@ impl<'a> Books<'a> {
             .collect()
     }
 
+    /// Whether `mqtt.shared_ack_timeout` may have ended a connection.
+    pub(crate) fn may_have_timed_out(&self, connection: &Connection) -> bool {
+        let is_quota = matches!(
+            connection.ended,
+            Some((_, Ending::Broker(None | Some(ReasonCode::QuotaExceeded))))
+        );
+        is_quota && self.workload.settings.is_impatient && self.recipient.consumers.len() > 1
+    }
+
     /// Since when the consumers from index `first` on have always had a subscribed session.
     fn subscribed_since(&self, first: usize) -> Duration {
         if self.recipient.kind == Kind::DeclaredGroup {
@@ -189,6 +198,8 @@ impl<'a> Books<'a> {
         let spans = connections.filter_map(|connection| {
             let end = match self.recipient.consumers[connection.consumer].is_persistent {
                 true => self.account.departures.get(&connection.consumer).copied(),
+                // The client may notice that only during a later outage.
+                false if self.may_have_timed_out(connection) => Some(connection.opened),
                 false => self.ledger.earliest_end(connection),
             };
             Some(connection.subscribed?..end.unwrap_or(NEVER))

@@ -166,13 +166,12 @@ fn is_closed_without_cause(books: &Books<'_>, connection: &Connection) -> bool {
         return false;
     };
     let settings = &books.workload.settings;
-    let may_time_out = settings.is_impatient && books.recipient.consumers.len() > 1;
     // A full clean session is closed under every policy (decision 0023).
     let is_clean = !books.recipient.consumers[connection.consumer].is_persistent;
     let may_overflow = books.may_overflow() && (settings.overflow == "disconnect" || is_clean);
-    let is_quota =
-        code.is_none_or(|code| code == ReasonCode::QuotaExceeded) && (may_overflow || may_time_out);
+    let is_quota = code.is_none_or(|code| code == ReasonCode::QuotaExceeded) && may_overflow;
     !is_quota
+        && !books.may_have_timed_out(connection)
         && books.ledger.outages_of(connection).next().is_none()
         && !books
             .account
