@@ -175,6 +175,12 @@ impl Draw {
             // Holdfast would send its retained messages on the next connection.
             requests.retain(|it| !matches!(it, Request::Subscribe(..)));
         }
+        if (requests.iter())
+            .any(|it| matches!(it, Request::Publish(it) if it.topic == SHARED_TOPIC))
+        {
+            // The queue of a group ends with its last member, as MQTT allows; Mosquitto has no queue.
+            requests.retain(|it| !matches!(it, Request::Unsubscribe(it) if it.starts_with('$')));
+        }
         if !self.is_impatient
             && let Some(change) = requests.iter().find(|it| it.changes_subscriptions())
         {
