@@ -199,7 +199,12 @@ impl<'a> Books<'a> {
             let end = match self.recipient.consumers[connection.consumer].is_persistent {
                 true => self.account.departures.get(&connection.consumer).copied(),
                 // The client may notice that only during a later outage.
-                false if self.may_have_timed_out(connection) => Some(connection.opened),
+                false
+                    if self.may_have_timed_out(connection)
+                        && self.account.timed_out.contains(&connection.consumer) =>
+                {
+                    Some(connection.opened)
+                }
                 false => self.ledger.earliest_end(connection),
             };
             Some(connection.subscribed?..end.unwrap_or(NEVER))

@@ -14,6 +14,7 @@ use crate::messages::{marker_topic, publish};
 use crate::operator::{backlog, counters};
 use crate::stage::Stage;
 use crate::verdict::{Rule, Violation, violations};
+use crate::workload::client_id;
 
 /// How long nothing may move before what is missing counts as lost or stuck. It exceeds the time after
 /// which a member counts as stalled.
@@ -39,6 +40,7 @@ pub(crate) async fn settle(
         let is_complete = stage.workload.faults.iter().all(|it| !it.kind.is_outage())
             && self::elections(cluster).await == *elections;
         stage.ledger.borrow_mut().dropped = is_complete.then_some(dropped);
+        record_timeouts(stage, cluster);
         found.extend(violations(&stage.workload, &stage.ledger.borrow()));
         // Not earlier, because a new message could end a stall.
         if found.is_empty() {
@@ -52,6 +54,25 @@ pub(crate) async fn settle(
         {
             return found;
         }
+    }
+}
+
+fn record_timeouts(stage: &Stage, cluster: &Cluster) {
+    let read = |node| std::fs::read(cluster.log_file(node)).expect("a node has a log");
+    let logs = Vec::from_iter(cluster.ids().into_iter().flat_map(read));
+    let logs = String::from_utf8_lossy(&logs);
+    let timeouts = Vec::from_iter(
+        logs.lines()
+            .filter(|it| it.contains("exceeded mqtt.shared_ack_timeout")),
+    );
+    for (index, recipient) in stage.workload.recipients.iter().enumerate() {
+        let has_timed_out = |consumer: &usize| {
+            let quoted = format!("{:?}", client_id(index, *consumer));
+            timeouts.iter().any(|line| line.contains(&quoted))
+        };
+        stage.account(index).timed_out = (0..recipient.consumers.len())
+            .filter(has_timed_out)
+            .collect();
     }
 }
 

@@ -160,14 +160,15 @@ fn an_undeclared_group_is_owed_what_follows_its_last_gap() {
 
 #[test]
 fn a_member_that_notices_an_outage_may_have_timed_out_before_it() {
-    for (is_impatient, rules) in [(false, &[Rule::Lost][..]), (true, &[])] {
+    for (timed_out, rules) in [(vec![1], &[Rule::Lost][..]), (vec![0], &[])] {
         let mut case = Case::new(Kind::Group, false, Qos::AtLeastOnce)
             .without([3])
             .with_fault(FaultKind::Stop, 1, 12)
             .ended(12, Ending::Broker(None));
         let consumers = &mut case.workload.recipients[0].consumers;
         consumers.push(consumers[0].clone());
-        case.workload.settings.is_impatient = is_impatient;
+        case.workload.settings.is_impatient = true;
+        case.account().timed_out = timed_out;
         case.connect(2, 9);
         assert_eq!(case.rules(), rules);
     }

@@ -56,6 +56,8 @@ pub(crate) struct Account {
     pub(crate) lost_sessions: Vec<usize>,
     /// The consumers that gave up a CONNECT, which may take over a later connection.
     pub(crate) abandoned_connects: Vec<usize>,
+    /// The consumers that a node has disconnected for `mqtt.shared_ack_timeout`, according to its log.
+    pub(crate) timed_out: Vec<usize>,
     pub(crate) purge: Option<Purge>,
     /// From the request for the denying rule to the confirmation of its removal.
     pub(crate) denial: Option<Range<Duration>>,
