@@ -175,12 +175,18 @@ impl Draw {
             // Holdfast would send its retained messages on the next connection.
             requests.retain(|it| !matches!(it, Request::Subscribe(..)));
         }
-        if (requests.iter())
-            .any(|it| matches!(it, Request::Publish(it) if it.topic == SHARED_TOPIC))
-        {
-            // The queue of a group ends with its last member, as MQTT allows; Mosquitto has no queue.
-            requests.retain(|it| !matches!(it, Request::Unsubscribe(it) if it.starts_with('$')));
-        }
+        // Mosquitto has no queue for a group. A message in Holdfast's queue follows the subscription
+        // that exists when a member takes it.
+        let mut is_queued = false;
+        requests.retain(|it| match it {
+            Request::Publish(it) => {
+                is_queued |= it.topic == SHARED_TOPIC;
+                true
+            }
+            Request::Subscribe(filter, _) | Request::Unsubscribe(filter) => {
+                !(is_queued && filter.starts_with('$'))
+            }
+        });
         if !self.is_impatient
             && let Some(change) = requests.iter().find(|it| it.changes_subscriptions())
         {
