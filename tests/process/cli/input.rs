@@ -143,8 +143,8 @@ async fn the_previous_cli_stores_a_backup() {
 
 #[tokio::test]
 #[ignore = "make test-upgrade RELEASES=all"]
-async fn older_clis_store_a_backup_or_are_told_to_upgrade() {
-    let name = "older_clis_store_a_backup_or_are_told_to_upgrade";
+async fn older_clis_fail_to_back_up_and_leave_no_file() {
+    let name = "older_clis_fail_to_back_up_and_leave_no_file";
     for release in [VERSION_5, VERSION_6] {
         use_released_cli(name, release).await;
     }
@@ -187,11 +187,17 @@ async fn use_released_cli(name: &'static str, release: Release) {
         assert!(is_success, "{words}: {error}");
     }
     let (is_success, error) = run(&["backup", "create", file.to_str().unwrap()]).await;
-    if release == VERSION_5 {
-        assert!(!is_success && error.contains("upgrade it"), "{error}");
-        assert!(last_success().await < 1.0);
-    } else {
-        assert!(is_success && file.exists(), "{error}");
-        assert!(last_success().await > 1.0);
-    }
+    let reason = match release {
+        VERSION_5 => "upgrade it",
+        // Its requests equal those of the next release, so the node cannot tell it to upgrade.
+        VERSION_6 => "unknown key kind",
+        _ => {
+            assert!(is_success && file.exists(), "{error}");
+            assert!(last_success().await > 1.0);
+            return;
+        }
+    };
+    assert!(!is_success && error.contains(reason), "{error}");
+    assert!(!file.exists());
+    assert!(last_success().await < 1.0);
 }
