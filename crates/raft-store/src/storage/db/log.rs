@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use rocksdb::{
     CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, Range, ReadOptions,
-    WriteBatch, WriteOptions, properties,
+    WriteBatch, properties,
 };
 
 use super::{
@@ -153,10 +153,14 @@ impl LogDb {
     }
 
     /// Writes and syncs a batch. Blocks on the disk. Must not be called again after an error.
+    ///
+    /// A separate sync also closes the previous write-ahead file, which a write with the `sync`
+    /// option leaves to the flush thread. That thread offers the file for recycling first, and
+    /// closing truncates it to its old length, so it could cut off new, acknowledged writes.
     pub(crate) fn write_synced(&self, batch: LogBatch) -> Result<(), rocksdb::Error> {
-        let mut synced = WriteOptions::default();
-        synced.set_sync(true);
-        self.db.write_opt(batch.0, &synced)
+        self.db.write(batch.0)?;
+        let syncs = true;
+        self.db.flush_wal(syncs)
     }
 
     pub(crate) fn vote(&self, shard: ShardId) -> Result<Option<Vote>, StoreError> {
@@ -453,6 +457,37 @@ mod tests {
         }
         let left = log.disk_bytes();
         assert!(left < 200_000, "{left} bytes of a million");
+    }
+
+    /// A file that is closed only after it was recycled loses its new writes.
+    #[test]
+    fn a_write_leaves_only_the_current_write_ahead_file_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let owner = Owner {
+            cluster: "test".to_owned(),
+            node: NodeId(1),
+            shards: 1,
+        };
+        let budget = StorageSizes {
+            write_buffer_bytes: 64 << 10,
+            ..StorageSizes::new(1 << 20)
+        };
+        let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
+        let path = log.path().canonicalize().unwrap();
+        let mut seen = std::collections::BTreeSet::new();
+        for index in 0..100 {
+            let mut batch = LogBatch::default();
+            batch.put_entry(SHARD, index, &encode_entry(&entry(index, 100_000)));
+            log.write_synced(batch).unwrap();
+            let descriptors = std::fs::read_dir("/proc/self/fd").unwrap();
+            let open: Vec<PathBuf> = descriptors
+                .filter_map(|item| std::fs::read_link(item.ok()?.path()).ok())
+                .filter(|it| it.starts_with(&path) && it.extension() == Some("log".as_ref()))
+                .collect();
+            assert_eq!(open.len(), 1, "after write {index}: {open:?}");
+            seen.extend(open);
+        }
+        assert!(seen.len() >= 50, "only {} files were used", seen.len());
     }
 
     #[test]
