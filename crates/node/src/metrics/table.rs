@@ -131,7 +131,7 @@ pub(crate) const TABLE: [Metric; 123] = [
     ),
     gauge(
         SHARED_MEMBERS_STALLED,
-        "Members of shared subscriptions on this node that have not acknowledged or read for 10 s.",
+        "Members of shared subscriptions on this node that have stopped acknowledging or reading.",
     ),
     gauge(
         SINK_UP,
