@@ -117,6 +117,34 @@ impl Script {
     }
 }
 
+/// Removes the requests of a write whose outcome may differ between the two brokers.
+fn remove_intended_differences(requests: &mut Vec<Request>, action: Action) {
+    let disconnects = matches!(action, Action::Disconnect);
+    let (mut has_queued, mut has_retained, mut has_unsubscribed) = (false, false, false);
+    requests.retain(|request| match request {
+        Request::Publish(message) => {
+            // Mosquitto has no queue for a group. A message in Holdfast's queue follows the
+            // connection and the subscription that exist when a member takes it.
+            let is_queued = message.topic == SHARED_TOPIC && message.qos != Qos::AtMostOnce;
+            has_queued |= is_queued;
+            has_retained |= message.retain;
+            !(is_queued && disconnects)
+        }
+        Request::Subscribe(filter, _) | Request::Unsubscribe(filter)
+            if has_queued && filter.starts_with('$') =>
+        {
+            false
+        }
+        Request::Unsubscribe(_) => {
+            has_unsubscribed |= has_retained;
+            true
+        }
+        // Holdfast would send the retained messages on the next connection, or let a retained copy
+        // stand for the live copy of the subscription that has ended.
+        Request::Subscribe(..) => !disconnects && !has_unsubscribed,
+    });
+}
+
 impl Request {
     fn changes_subscriptions(&self) -> bool {
         !matches!(self, Self::Publish(_))
@@ -171,22 +199,7 @@ impl Draw {
             self.request(client, levels)
         });
         let mut requests = Vec::from_iter(requests);
-        if matches!(action, Action::Disconnect) {
-            // Holdfast would send its retained messages on the next connection.
-            requests.retain(|it| !matches!(it, Request::Subscribe(..)));
-        }
-        // Mosquitto has no queue for a group. A message in Holdfast's queue follows the subscription
-        // that exists when a member takes it.
-        let mut is_queued = false;
-        requests.retain(|it| match it {
-            Request::Publish(it) => {
-                is_queued |= it.topic == SHARED_TOPIC;
-                true
-            }
-            Request::Subscribe(filter, _) | Request::Unsubscribe(filter) => {
-                !(is_queued && filter.starts_with('$'))
-            }
-        });
+        remove_intended_differences(&mut requests, action);
         if !self.is_impatient
             && let Some(change) = requests.iter().find(|it| it.changes_subscriptions())
         {
