@@ -307,14 +307,15 @@ mod tests {
         drop(store);
         let store = open(directory.path()).await;
         assert!(store.introduction().unwrap().admitted && !store.has_voted().unwrap());
+        let log = Arc::clone(&store.log);
         let shards = Shards::start_in(store, Arc::new(|_, _, _| {}))
             .await
             .unwrap();
-        while shards.introduction(NodeId(1)).members != [NodeId(1)] {
+        while log.vote(ShardId(0)).unwrap().is_none() {
             tokio::task::yield_now().await;
         }
         shards.shutdown().await.unwrap();
-        drop(shards);
+        drop((shards, log));
         let store = open(directory.path()).await;
         assert!(store.has_voted().unwrap() && store.introduction().unwrap().has_voted);
 
