@@ -422,6 +422,10 @@ impl World {
             return Ok(());
         }
         let applied = self.tested(shard).apply(batch, &commands)?;
+        // Items that were offered too early are taken or refused only now.
+        if let [Some(Command::TakeOutbox(take))] = commands.as_slice() {
+            self.note_refusals(take.source, shard, &applied);
+        }
         self.watch(shard, &applied)
     }
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::TestCaseResult;
 use raft_store::{
-    Command, OutboxTarget, ProposerId, Response, ShardId, WaitingItem, model::command,
+    Applied, Command, OutboxTarget, ProposerId, Response, ShardId, WaitingItem, model::command,
 };
 
 use super::super::action::{Audience, Place};
@@ -51,14 +51,19 @@ impl World {
             items: items.collect(),
         });
         let applied = self.apply(target, (ProposerId::Outbox { source }, 0), vec![command])?;
-        if let Response::TookOutbox { refused } = &applied.answers[0] {
+        self.note_refusals(source, target, &applied);
+        Ok(())
+    }
+
+    /// Keeps what a target has answered until it is reported to the source.
+    pub(super) fn note_refusals(&mut self, source: ShardId, target: ShardId, applied: &Applied) {
+        if let Some(Response::TookOutbox { refused }) = applied.answers.first() {
             let known = self.refused.entry((source, target)).or_default();
             known.extend(refused);
             if !refused.is_empty() {
                 self.saw("a shared item is refused");
             }
         }
-        Ok(())
     }
 
     /// Every target's progress is recorded in the source.
