@@ -215,6 +215,7 @@ impl Tested {
             read,
             from: 0,
             filters: filters.collect(),
+            ended: Vec::new(),
         })
     }
 }
@@ -373,6 +374,28 @@ fn a_read_covers_its_values_for_a_minute_and_only_if_the_suback_waited_for_its_b
         tested.apply(Input::Settle { is_full: false });
         assert_eq!(tested.sender.deadline(tested.now), None);
         assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "t=4");
+    }
+}
+
+#[test]
+fn a_read_covers_no_topic_of_a_subscription_that_ended_after_its_subscribe_arrived() {
+    let filter = |text: &str| TopicFilter::try_from(text).unwrap();
+    // With more ended subscriptions than are tracked, it covers nothing.
+    for (others, outputs) in [(0, "Superseded"), (1_023, "Superseded"), (1_024, "u=4")] {
+        let mut tested = Tested::new(1);
+        let others = (0..others).map(|number| filter(&format!("other/{number}")));
+        tested.apply(Input::Subscribed {
+            read: 0,
+            from: 0,
+            filters: vec![(filter("+"), false)],
+            ended: others.chain([filter("t")]).collect(),
+        });
+        tested.apply(Input::ReadStarted {
+            read: 0,
+            newest: vec![5],
+        });
+        assert_eq!(tested.live("t", Some(3), Qos::AtMostOnce), "t=3");
+        assert_eq!(tested.live("u", Some(4), Qos::AtMostOnce), outputs);
     }
 }
 

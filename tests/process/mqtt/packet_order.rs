@@ -6,7 +6,7 @@ use codec::{
     Unsubscribe,
 };
 use testkit::client::is_unsuback;
-use testkit::{Cluster, ClusterOptions, wire};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, wire};
 
 use super::retained_order::{both_kinds, retain_all};
 use crate::harness::access::connected;
@@ -20,6 +20,16 @@ const LEVELS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
 /// A SUBSCRIBE for one filter.
 fn subscribe(filter: &str, qos: Qos) -> Vec<u8> {
     bulk::subscribe_at(V5, &[filter.to_owned()], qos).to_vec()
+}
+
+/// An UNSUBSCRIBE for one filter.
+fn unsubscribe(filter: &str) -> Vec<u8> {
+    let unsubscribe = Packet::Unsubscribe(Unsubscribe {
+        packet_id: PacketId::MIN,
+        user_properties: Vec::new(),
+        filters: vec![TopicFilter::try_from(filter).unwrap()],
+    });
+    wire::encode(&unsubscribe, V5).to_vec()
 }
 
 #[tokio::test]
@@ -58,22 +68,11 @@ async fn subscribe_and_unsubscribe_in_one_write_list_the_retained_messages() {
     let cluster = Cluster::start(name, options()).await;
     let topics = payloads("state", 0..2_000);
     retain_all(&mut publisher(&cluster, 1, "source", V5).await, &topics).await;
-    let unsubscribe = Packet::Unsubscribe(Unsubscribe {
-        packet_id: PacketId::MIN,
-        user_properties: Vec::new(),
-        filters: vec![TopicFilter::try_from("state/#").unwrap()],
-    });
     for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
         for options in both_kinds(&format!("{qos:?}")) {
             let mut client = connected(&cluster, 2, &options).await;
             client
-                .send_raw(
-                    &[
-                        subscribe("state/#", qos),
-                        wire::encode(&unsubscribe, V5).to_vec(),
-                    ]
-                    .concat(),
-                )
+                .send_raw(&[subscribe("state/#", qos), unsubscribe("state/#")].concat())
                 .await;
             // The UNSUBACK waits for no acknowledgement.
             let first = publishes(&client.recv_until("UNSUBACK", |it| is_unsuback(it, 1)).await);
@@ -88,6 +87,36 @@ async fn subscribe_and_unsubscribe_in_one_write_list_the_retained_messages() {
             let rest = take(&mut client, topics.len() - first.len()).await;
             assert!(first.iter().chain(&rest).all(|it| it.retain));
         }
+    }
+}
+
+#[tokio::test]
+async fn subscribing_again_without_awaiting_the_unsuback_keeps_what_was_queued() {
+    let name = "subscribing_again_without_awaiting_the_unsuback_keeps_what_was_queued";
+    let cluster = Cluster::start(name, options()).await;
+    let values = payloads("value", 0..10);
+    for (round, node) in [1, 2, 3].into_iter().cycle().take(12).enumerate() {
+        let topic = format!("{round}/state");
+        let again = [topic.clone(), format!("{round}/+")];
+        let options = ConnectOptions::persistent(round.to_string(), V5).receive_maximum(2);
+        let mut client = connected(&cluster, node, &options).await;
+        client.subscribe(&topic, Qos::AtLeastOnce).await;
+        let value = |text: &str| Sent::new(&topic, text, Qos::AtLeastOnce).retained();
+        let packets = (2..)
+            .zip(&values)
+            .map(|(id, it)| value(it).packet(id, false));
+        let mut write = Vec::from_iter(packets.flat_map(|it| wire::encode(&it, V5).to_vec()));
+        write.extend(unsubscribe(&topic));
+        write.extend(subscribe(&again[round % 2], Qos::AtLeastOnce));
+        client.send_raw(&write).await;
+        let mut received = Vec::new();
+        while received.last() != values.last() {
+            if let Packet::Publish(message) = client.recv().await.unwrap() {
+                client.puback(message.packet_id.unwrap().get()).await;
+                received.push(text(&message).to_owned());
+            }
+        }
+        assert_eq!(received, values, "round {round}");
     }
 }
 

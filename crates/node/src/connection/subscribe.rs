@@ -126,6 +126,7 @@ impl Connection {
             accepted: accepted.clone(),
             wanted,
             from,
+            ended: Vec::new(),
         };
         self.subscriptions.pending.insert(tag, pending);
         match &self.session_store {

@@ -1,10 +1,10 @@
 //! The last part of a schedule: a new subscription reads retained messages while they change. An older
-//! subscription may overlap it, and may be removed meanwhile.
+//! subscription may overlap it, and may be removed meanwhile, or by the packet before the SUBSCRIBE.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use codec::{Message, Qos, TopicName};
+use codec::{Message, Qos, TopicFilter, TopicName};
 use raft_store::model::command::DeliverRetained;
 use raft_store::{Command, Response, RetainedCopy};
 use session::sender::Input;
@@ -25,6 +25,8 @@ const COPY: u64 = 1 << 40;
 struct Replay {
     keeps_retain: bool,
     has_old: bool,
+    /// The subscriptions that were removed before the new one took effect.
+    ended: Vec<TopicFilter>,
     /// Stored, and not yet routed.
     unforwarded: VecDeque<(Message, Option<u64>)>,
     /// The current value of each topic.
@@ -40,8 +42,13 @@ struct Replay {
 
 impl Run {
     pub(super) fn replay_retained(&mut self) {
-        let [keeps_retain, has_old, old_keeps_retain, switches] =
-            [(); 4].map(|()| self.random.below(2) == 0);
+        let [
+            keeps_retain,
+            has_old,
+            old_keeps_retain,
+            switches,
+            ends_first,
+        ] = [(); 5].map(|()| self.random.below(2) == 0);
         let replay = &mut Replay {
             keeps_retain,
             has_old,
@@ -66,9 +73,20 @@ impl Run {
             if step == 10 {
                 let replica = &self.cluster.nodes[self.connections.last().unwrap().node].replica;
                 from = replica.next_position(&subscriber()).unwrap();
+                if has_old && ends_first {
+                    self.unsubscribe_old();
+                }
                 self.subscribe(&[NEW], true, keeps_retain);
             }
-            if self.random.below(4) == 0
+            // Between the two subscriptions, a message would be owed to neither.
+            let is_granted = |it| {
+                self.cluster
+                    .leader
+                    .granted(&subscriber(), &filter(it))
+                    .is_some()
+            };
+            if (!has_old || is_granted(OLD) || is_granted(NEW))
+                && self.random.below(4) == 0
                 && let Some((message, version)) = replay.unforwarded.pop_front()
             {
                 self.forward(message, version);
@@ -78,10 +96,13 @@ impl Run {
                 self.random.below(2) as usize,
             );
             self.advance(kind, node);
-            match self.connections.last_mut().unwrap().responses.pop_front() {
-                Some(response) => self.on_response(replay, &response, (from, switches && has_old)),
-                None if replay.has_ended && replay.unforwarded.is_empty() => break,
-                None => {}
+            // All at once, because no later delivery overtakes a response.
+            let responses = std::mem::take(&mut self.connections.last_mut().unwrap().responses);
+            if responses.is_empty() && replay.has_ended && replay.unforwarded.is_empty() {
+                break;
+            }
+            for response in &responses {
+                self.on_response(replay, response, (from, switches && has_old && !ends_first));
             }
         }
         assert!(replay.has_ended, "the read has not ended");
@@ -113,6 +134,14 @@ impl Run {
         replay.unforwarded.push_back((message, version));
     }
 
+    fn unsubscribe_old(&mut self) {
+        self.propose(Command::Unsubscribe {
+            client_id: subscriber(),
+            epoch: self.epoch(),
+            filters: vec![filter(OLD)],
+        });
+    }
+
     fn inform(&mut self, input: Input) {
         let connection = self.connections.last_mut().unwrap();
         connection.urgent.push_back(input);
@@ -132,6 +161,7 @@ impl Run {
                     read: READ,
                     from,
                     filters: vec![(filter(NEW), replay.keeps_retain)],
+                    ended: replay.ended.clone(),
                 });
                 self.propose(Command::Barrier);
             }
@@ -142,18 +172,13 @@ impl Run {
                 });
                 replay.newest = version;
                 if switches {
-                    let (client_id, epoch, filters) =
-                        (subscriber(), self.epoch(), vec![filter(OLD)]);
-                    self.propose(Command::Unsubscribe {
-                        client_id,
-                        epoch,
-                        filters,
-                    });
+                    self.unsubscribe_old();
                 }
                 self.read_page(replay);
             }
             Response::Unsubscribed { .. } => {
                 self.filters.retain(|it| *it != filter(OLD));
+                replay.ended.push(filter(OLD));
                 self.inform(Input::SubscriptionsChanged {
                     gone: vec![filter(OLD)],
                 });

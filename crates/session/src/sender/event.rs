@@ -145,6 +145,8 @@ pub enum Input {
         from: u64,
         /// Their filters, and whether each has Retain As Published.
         filters: Vec<(TopicFilter, bool)>,
+        /// The subscriptions that were removed after `from` was taken. Their deliveries may be above it.
+        ended: Vec<TopicFilter>,
     },
     /// A SUBSCRIBE or UNSUBSCRIBE has taken effect. Apply it before [`Input::Subscribed`].
     SubscriptionsChanged {

@@ -153,6 +153,12 @@ impl Replay {
         self.parked.retain(is_kept);
     }
 
+    /// Records subscriptions that overlap the reads up to `read`. Returns false if there are too many.
+    fn record_gone(&mut self, gone: impl IntoIterator<Item = TopicFilter>, read: u64) -> bool {
+        self.gone.extend(gone.into_iter().map(|it| (it, read)));
+        self.gone.len() <= FILTERS_MAX
+    }
+
     /// Returns whether only the filters of a read can have matched a topic. With Retain As Published,
     /// the stored copy for a second filter could not be told from a live one.
     fn is_sole(&self, found: &Match<'_>, topic: &TopicName, step: &Step<'_>) -> bool {
@@ -209,9 +215,12 @@ impl Sender {
         id: u64,
         from: u64,
         filters: Vec<(TopicFilter, bool)>,
+        ended: Vec<TopicFilter>,
         step: &mut Step<'_>,
     ) {
-        let reads = &mut self.replay.get_or_insert_default().reads;
+        let replay = self.replay.get_or_insert_default();
+        let is_tracked = replay.record_gone(ended, id);
+        let reads = &mut replay.reads;
         let (newest, phase) = (Vec::new(), Phase::Reading);
         reads.reserve_exact(1);
         reads.push(Read {
@@ -224,7 +233,7 @@ impl Sender {
         let tracked: usize = reads.iter().map(|it| it.filters.len()).sum();
         let mut excess = tracked.saturating_sub(FILTERS_MAX);
         self.change_reads(step, |read| {
-            let is_kept = excess == 0;
+            let is_kept = is_tracked && excess == 0;
             excess = excess.saturating_sub(read.filters.len());
             is_kept
         });
@@ -235,10 +244,8 @@ impl Sender {
             return;
         };
         let newest = replay.reads.last().map_or(0, |it| it.id);
-        replay
-            .gone
-            .extend(gone.iter().map(|filter| (filter.clone(), newest)));
-        let (gone, is_tracked) = (BTreeSet::from_iter(gone), replay.gone.len() <= FILTERS_MAX);
+        let is_tracked = replay.record_gone(gone.iter().cloned(), newest);
+        let gone = BTreeSet::from_iter(gone);
         self.change_reads(step, |read| {
             read.filters.retain(|(filter, _)| !gone.contains(filter));
             is_tracked

@@ -29,12 +29,13 @@ impl Connection {
             accepted,
             wanted,
             from,
+            ended,
             ..
         }) = self.subscriptions.pending.get_mut(&tag)
         else {
             return Vec::new();
         };
-        let (accepted, from) = (mem::take(accepted), *from);
+        let (accepted, from, ended) = (mem::take(accepted), *from, mem::take(ended));
         let (mut seen, mut unread, mut created) =
             (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
         for ((filter, Subscription { options, .. }), existed) in accepted.iter().zip(existed) {
@@ -66,6 +67,7 @@ impl Connection {
                 read: tag,
                 from,
                 filters,
+                ended,
             });
         }
         accepted

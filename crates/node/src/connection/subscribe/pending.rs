@@ -31,6 +31,8 @@ pub(super) enum Pending {
         wanted: Option<Vec<FilterRead>>,
         /// The end of a hosted session's queue when the SUBSCRIBE arrived.
         from: u64,
+        /// The subscriptions that earlier UNSUBSCRIBEs have removed since then.
+        ended: Vec<TopicFilter>,
         /// Whether a hosted session already has all of the subscriptions, at the same QoS.
         is_repeated: bool,
     },
@@ -98,6 +100,22 @@ impl PendingSubscriptions {
             return Some(unsuback);
         }
         None
+    }
+
+    /// Records removed subscriptions in the SUBSCRIBEs that have arrived, and have yet to take effect.
+    pub(super) fn record_ended<'a>(
+        &mut self,
+        filters: impl Iterator<Item = &'a TopicFilter> + Clone,
+    ) {
+        for pending in self.pending.values_mut() {
+            if let Pending::Subscribe {
+                accepted, ended, ..
+            } = pending
+                && !accepted.is_empty()
+            {
+                ended.extend(filters.clone().cloned());
+            }
+        }
     }
 
     /// Returns whether a subscription is being removed.
@@ -172,6 +190,7 @@ mod tests {
                 accepted: Vec::new(),
                 wanted: None,
                 from: 0,
+                ended: Vec::new(),
                 is_repeated: false,
             };
             subscriptions.pending.insert(tag.into(), subscribe);

@@ -115,7 +115,9 @@ impl Connection {
             let removed = result.iter().filter(|existed| **existed).count();
             hosted.subscriptions = hosted.subscriptions.saturating_sub(removed);
         }
-        *existed = Some(result);
+        *existed = Some(result.clone());
+        let ended = filters.iter().zip(&result).filter(|(_, existed)| **existed);
+        self.subscriptions.record_ended(ended.map(|(it, _)| it));
         self.review_membership_for(filters.iter());
         self.inform_sender(sender::Input::SubscriptionsChanged { gone: filters });
         self.acknowledge_unsubscribes();
