@@ -106,20 +106,8 @@ impl Connection {
                 .extent(&self.broker, &self.client, u64::MAX)
                 .end;
         }
-        let is_repeated = self
-            .session_store
-            .shard(&self.broker, &self.client)
-            .is_some_and(|shard| {
-                let client_id = &self.client.client_id;
-                let mut all = accepted
-                    .iter()
-                    .map(|(filter, it)| (filter, Some(it.options.qos)));
-                shard.with_machine(|it| {
-                    all.all(|(filter, qos)| it.granted(client_id, filter) == qos)
-                })
-            });
         let pending = Pending::Subscribe {
-            is_repeated,
+            is_repeated: self.has_all(&accepted),
             packet_id,
             reason_codes,
             is_due: false,
@@ -142,6 +130,21 @@ impl Connection {
             SessionStore::Transient(_) => self.subscribe_here(tag, &accepted),
         }
         Ok(())
+    }
+
+    /// Returns whether a hosted session already has these subscriptions, at the same QoS.
+    fn has_all(&self, accepted: &[(TopicFilter, Subscription)]) -> bool {
+        self.session_store
+            .shard(&self.broker, &self.client)
+            .is_some_and(|shard| {
+                let client_id = &self.client.client_id;
+                let mut all = accepted
+                    .iter()
+                    .map(|(filter, it)| (filter, Some(it.options.qos)));
+                shard.with_machine(|it| {
+                    all.all(|(filter, qos)| it.granted(client_id, filter) == qos)
+                })
+            })
     }
 
     /// Returns the retained reads that a SUBSCRIBE requests, judging by the packet alone.
