@@ -387,7 +387,7 @@ fn a_read_covers_no_topic_of_a_subscription_that_ended_after_its_subscribe_arriv
         tested.apply(Input::Subscribed {
             read: 0,
             from: 0,
-            filters: vec![(filter("+"), false)],
+            filters: vec![(filter("t"), false), (filter("u"), false)],
             ended: others.chain([filter("t")]).collect(),
         });
         tested.apply(Input::ReadStarted {
