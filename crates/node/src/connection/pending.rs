@@ -173,7 +173,6 @@ impl PendingPublish {
     /// If `report` is set, a QoS 1 publisher gets an error. A QoS 2 publisher does not, because its
     /// retry would duplicate the message for subscribers that already have it.
     pub(super) fn found_full_queue(&mut self, report: bool) {
-        count::dropped(LossCause::QueueFull);
         if report && self.qos == Qos::AtLeastOnce {
             self.refused = Some(LossCause::QueueFull);
         }

@@ -160,10 +160,11 @@ impl SharedMessage {
         } else {
             (ShareResult::NoMember, LossCause::NoMember)
         };
-        match self.waiter.take() {
-            Some(waiter) => notify(Some(waiter), outcome),
-            None => count::dropped(reason),
+        // For a publisher that waits, a group without members is one that does not match.
+        if self.full || self.waiter.is_none() {
+            count::dropped(reason);
         }
+        notify(self.waiter.take(), outcome);
     }
 }
 

@@ -209,12 +209,12 @@ impl Machine {
                     self.track_live_copy(client_id, message.topic, version);
                 }
             }
-            // A QoS 2 publisher cannot be notified, so the loss is counted.
-            Offered::Full if message.qos == Qos::ExactlyOnce => {
+            Offered::Full => {
                 let cause = DropCause::QueueFullNewest;
                 effects.push(Effect::Dropped { cause });
+                // A QoS 2 publisher cannot be notified.
+                reached.rejected |= message.qos != Qos::ExactlyOnce;
             }
-            Offered::Full => reached.rejected = true,
         }
         reached.matched = reached.matched.saturating_add(1);
     }

@@ -235,13 +235,11 @@ impl NaiveShard {
             matched += 1;
             self.tell(&client_id, said);
             if copy == Copy::Rejected {
-                match body.message.qos {
-                    // Its publisher cannot be told: PUBREC is already due.
-                    Qos::ExactlyOnce => self.effects.push(Effect::Dropped {
-                        cause: DropCause::QueueFullNewest,
-                    }),
-                    Qos::AtMostOnce | Qos::AtLeastOnce => rejected = true,
-                }
+                self.effects.push(Effect::Dropped {
+                    cause: DropCause::QueueFullNewest,
+                });
+                // A QoS 2 publisher cannot be told: PUBREC is already due.
+                rejected |= body.message.qos != Qos::ExactlyOnce;
             }
             if let Some(version) = body.retained_version.filter(|_| copy == Copy::Taken) {
                 self.note_live(&client_id, &body.message.topic, version);
