@@ -80,20 +80,39 @@ impl<K: Ord + Clone> SubscriptionIndex<K> {
         out: &mut Vec<Match<K>>,
     ) -> bool {
         out.clear();
-        self.trie.for_each_match(topic, |subscribers| {
-            let heard = subscribers
+        // Most topics match a single filter, which needs no merging and no allocation.
+        let (mut first, mut others) = (None, Vec::new());
+        self.trie.for_each_match(topic, |subscribers| match first {
+            None => first = Some(subscribers),
+            Some(_) => others.push(subscribers),
+        });
+        let found = first.iter().chain(&others).flat_map(|subscribers| {
+            subscribers
                 .iter_after(after)
                 .filter(|(subscriber, subscription)| {
                     !(subscription.options.no_local && is_publisher(subscriber))
                 })
                 .take(max.saturating_add(1))
-                .map(|(subscriber, subscription)| Match::by_one(subscriber.clone(), subscription));
-            out.extend(heard);
         });
-        overlap::resolve(out);
+        if others.is_empty() {
+            for (subscriber, subscription) in found {
+                out.push(Match::by_one(subscriber.clone(), subscription));
+            }
+        } else {
+            overlap::merge(found.collect(), out);
+        }
         let has_more = out.len() > max;
         out.truncate(max);
         has_more
+    }
+
+    /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
+    pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
+        let mut count = 0;
+        self.trie.for_each_match(topic, |subscribers| {
+            count += usize::from(subscribers.get(subscriber).is_some());
+        });
+        count
     }
 
     /// Returns the number of subscriptions with wildcards. O(1).

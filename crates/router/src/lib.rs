@@ -34,8 +34,8 @@
 //! At most 2^*d* nodes match a topic, and only if that many filters with `+` exist; filters without
 //! `+` add at most *d*. Nothing is recursive, so the deepest valid topic (65,536 levels) uses no
 //! extra stack. A match allocates only for its results and, beyond 16 pending `+` branches, for one
-//! list. A filter uses about 130 bytes for each level that it shares with no other filter, so the
-//! caller must limit the levels of a filter and the subscriptions of a session.
+//! list, and for merging if several filters match. A filter uses its own length and at most two trie
+//! nodes of about 150 bytes each, however many levels it has.
 //!
 //! Filters are used as given. For a shared subscription (`$share/…`), the caller passes the part
 //! after the ShareName; only [`SharedTable`] takes the whole filter.
@@ -47,6 +47,7 @@
 mod compact_map;
 mod filter_sets;
 mod index;
+mod levels;
 mod overlap;
 mod retained;
 mod route_table;

@@ -34,28 +34,29 @@ impl<K> Match<K> {
         }
     }
 
-    fn absorb(&mut self, other: &mut Self) {
-        self.qos = self.qos.max(other.qos);
-        self.retain_as_published |= other.retain_as_published;
-        self.identifiers.append(&mut other.identifiers);
-        self.identifiers.sort_unstable();
+    fn add(&mut self, subscription: &Subscription) {
+        self.qos = self.qos.max(subscription.options.qos);
+        self.retain_as_published |= subscription.options.retain_as_published;
+        self.identifiers.extend(subscription.identifier);
     }
 }
 
-/// Turns one match per subscription into one per subscriber, in the order of the subscribers.
+/// Appends one match per subscriber to `out`, in the order of the subscribers. O(n log n) for n
+/// subscriptions.
 ///
 /// The result does not depend on the order of the input.
-pub(crate) fn resolve<K: Ord>(matches: &mut Vec<Match<K>>) {
-    // The usual case: a single filter matched, whose subscribers are in order and distinct.
-    if matches.is_sorted_by(|a, b| a.subscriber < b.subscriber) {
-        return;
-    }
-    matches.sort_unstable_by(|a, b| a.subscriber.cmp(&b.subscriber));
-    matches.dedup_by(|later, kept| {
-        let same = later.subscriber == kept.subscriber;
-        if same {
-            kept.absorb(later);
+pub(crate) fn merge<K: Ord + Clone>(mut found: Vec<(&K, &Subscription)>, out: &mut Vec<Match<K>>) {
+    // The subscribers of each filter are already in order, and this sort merges such runs.
+    found.sort_by_key(|(subscriber, _)| *subscriber);
+    for of_subscriber in found.chunk_by(|(one, _), (other, _)| one == other) {
+        let Some((&(subscriber, first), others)) = of_subscriber.split_first() else {
+            continue;
+        };
+        let mut matched = Match::by_one(subscriber.clone(), first);
+        for (_, subscription) in others {
+            matched.add(subscription);
         }
-        same
-    });
+        matched.identifiers.sort_unstable();
+        out.push(matched);
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! Topics are stored in one map in byte order, and a filter is matched by seeking: from a topic
 //! that does not match, the search computes the smallest topic that could, and continues there.
-//! This needs a tenth of the memory of a trie (which has a node for each level of each topic),
+//! This needs less memory than a trie,
 //! keeps the order that pagination needs, and uses no recursion.
 //!
 //! Invariant: a search never skips a matching topic.
@@ -14,7 +14,7 @@ use std::ops::Bound;
 
 use codec::{TopicFilter, TopicName};
 
-use crate::trie::split_first;
+use crate::levels::split_first;
 
 /// Work limit of one page: the sum of `VISIT_COST` and the length of each visited topic. About
 /// 3,000 topics of typical length, or a few milliseconds.

@@ -85,14 +85,23 @@ impl<T: Ord + Copy> RouteTable<T> {
     /// Replaces the contents of `out` with the targets that have a filter matching `topic`, sorted
     /// and without duplicates.
     pub fn route(&self, topic: &TopicName, out: &mut Vec<T>) {
+        self.route_and_count(topic, out);
+    }
+
+    /// Like [`Self::route`], and returns the number of filters that match. The work of delivering a
+    /// message grows with that number.
+    pub fn route_and_count(&self, topic: &TopicName, out: &mut Vec<T>) -> usize {
         out.clear();
+        let mut filters = 0;
         self.trie.for_each_match(topic, |targets| {
+            filters += 1;
             out.extend(targets.iter().map(|(target, _)| *target));
         });
         if !out.is_sorted_by(|a, b| a < b) {
             out.sort_unstable();
             out.dedup();
         }
+        filters
     }
 
     /// Returns the number of distinct pairs of filter and target. O(1).
@@ -155,6 +164,8 @@ mod tests {
         }
         assert_eq!(route(&table, "a"), [1, 3, 4, 9]);
         assert_eq!(route(&table, "$a"), [0u32; 0]);
+        let topic = TopicName::try_from("a").unwrap();
+        assert_eq!(table.route_and_count(&topic, &mut Vec::new()), 4);
     }
 
     #[test]

@@ -86,6 +86,16 @@ impl<K: Ord + Clone> Router<K> {
         }
     }
 
+    /// Returns the subscription of `subscriber` with exactly this filter. O(levels).
+    pub fn get(&self, subscriber: &K, filter: &TopicFilter) -> Option<&Subscription> {
+        self.index.get(subscriber, filter)
+    }
+
+    /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
+    pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
+        self.index.count_matching(subscriber, topic)
+    }
+
     /// Iterates over the subscriptions of `subscriber`, in filter order.
     pub fn subscriptions<'a>(
         &'a self,
@@ -194,6 +204,9 @@ mod tests {
         let found = route(&router, "a/x", NOBODY);
         assert_eq!(found[0].qos, Qos::AtLeastOnce);
         assert_eq!(found[0].identifiers, [1, 2].map(identifier));
+        let topic = TopicName::try_from("a/x").unwrap();
+        assert_eq!(router.count_matching(&"c", &topic), 3);
+        assert_eq!(router.count_matching(&"d", &topic), 0);
     }
 
     /// [MQTT-3.3.4-4]

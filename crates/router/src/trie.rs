@@ -1,13 +1,15 @@
 //! The trie of topic levels: one value per topic filter, found by topic name.
 //!
-//! Each level of a filter is one node. `+` has its own slot in a node. The value of a filter that
-//! ends in `#` is stored in the node of its parent level, since it matches that level too. Nodes
-//! are stored in one vector and refer to each other by index. Dropping, pruning and matching are
-//! iterative, so no topic can overflow the stack.
+//! The trie has a node only where a filter ends or filters diverge, and a node holds all levels that
+//! lead to it from its parent. A filter therefore costs its length and at most two nodes, however
+//! many levels it has. `+` has its own slot in a node. The value of a filter that ends in `#` is
+//! stored in the node of its parent level, since it matches that level too. Nodes are stored in one
+//! vector and refer to each other by index. Dropping, pruning and matching are iterative, so no
+//! topic can overflow the stack.
 //!
 //! Invariants:
 //! - Every `NodeId` in a node refers to a node in use; each node but the root has one parent.
-//! - A node other than the root has a value or a child: branches that hold nothing are pruned.
+//! - A node other than the root has a value or at least two children. The root has no tail.
 //! - `filters` is the number of values.
 
 use std::num::NonZeroUsize;
@@ -15,6 +17,7 @@ use std::num::NonZeroUsize;
 use codec::{TopicFilter, TopicName};
 
 use crate::compact_map::CompactMap;
+use crate::levels::{self, Levels, split_first};
 
 /// The index of a node, counted from 1 so that `Option<NodeId>` needs no extra space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +37,11 @@ impl NodeId {
     }
 }
 
-/// One level of one or more filters.
+/// One or more consecutive levels of one or more filters.
 #[derive(Clone, Debug)]
 struct Node<V> {
+    /// The levels of this node after the first one, by which its parent finds it.
+    tail: Option<Box<[u8]>>,
     /// The next levels that are plain text, by that text.
     children: CompactMap<Box<[u8]>, NodeId>,
     /// The next level `+`.
@@ -50,6 +55,7 @@ struct Node<V> {
 impl<V> Default for Node<V> {
     fn default() -> Self {
         Self {
+            tail: None,
             children: CompactMap::default(),
             plus: None,
             exact: None,
@@ -91,11 +97,27 @@ impl<V> Node<V> {
         }
     }
 
+    fn has_value(&self) -> bool {
+        self.exact.is_some() || self.subtree.is_some()
+    }
+
     fn is_empty(&self) -> bool {
-        self.exact.is_none()
-            && self.subtree.is_none()
-            && self.plus.is_none()
-            && self.children.is_empty()
+        !self.has_value() && self.plus.is_none() && self.children.is_empty()
+    }
+
+    /// Returns the only child and its first level, if this node does nothing but lead to it.
+    fn only_child(&self) -> Option<(&[u8], NodeId)> {
+        if self.has_value() {
+            return None;
+        }
+        match (self.plus, self.children.len()) {
+            (Some(child), 0) => Some((b"+", child)),
+            (None, 1) => {
+                let (level, child) = self.children.nth(0)?;
+                Some((level, *child))
+            }
+            _ => None,
+        }
     }
 }
 
@@ -109,7 +131,7 @@ enum Ending {
 /// Splits `filter` into the levels before a final `#`, if any, and its ending.
 ///
 /// Only the last level of a filter can be `#`, and then it fills that level [MQTT-4.7.1-1].
-fn path(filter: &TopicFilter) -> (Option<&[u8]>, Ending) {
+fn path(filter: &TopicFilter) -> (Levels<'_>, Ending) {
     match filter.as_bytes() {
         b"#" => (None, Ending::Subtree),
         [parent @ .., b'/', b'#'] => (Some(parent), Ending::Subtree),
@@ -117,10 +139,11 @@ fn path(filter: &TopicFilter) -> (Option<&[u8]>, Ending) {
     }
 }
 
-/// Splits off the first level. An empty remainder is one empty level.
-pub(crate) fn split_first(levels: &[u8]) -> (&[u8], Option<&[u8]>) {
-    let mut parts = levels.splitn(2, |byte| *byte == b'/');
-    (parts.next().unwrap_or_default(), parts.next())
+/// The node at which a filter ends.
+struct Found<'filter> {
+    id: NodeId,
+    /// The parent of the node, and the level by which it finds the node. `None` for the root.
+    link: Option<(NodeId, &'filter [u8])>,
 }
 
 /// A map from topic filters to `V`, searched by topic name.
@@ -145,14 +168,8 @@ impl<V> Default for Trie<V> {
 impl<V> Trie<V> {
     /// Returns the value of exactly this filter. O(levels).
     pub(crate) fn get(&self, filter: &TopicFilter) -> Option<&V> {
-        let (mut rest, ending) = path(filter);
-        let mut id = NodeId::ROOT;
-        while let Some(levels) = rest {
-            let (level, after) = split_first(levels);
-            id = self.node(id)?.child(level)?;
-            rest = after;
-        }
-        let node = self.node(id)?;
+        let (levels, ending) = path(filter);
+        let node = self.node(self.find(levels)?.id)?;
         match ending {
             Ending::Exact => node.exact.as_ref(),
             Ending::Subtree => node.subtree.as_ref(),
@@ -173,9 +190,7 @@ impl<V> Trie<V> {
         let (mut rest, ending) = path(filter);
         let mut id = NodeId::ROOT;
         while let Some(levels) = rest {
-            let (level, after) = split_first(levels);
-            id = self.child_or_new(id, level);
-            rest = after;
+            (id, rest) = self.descend_or_add(id, levels)?;
         }
         let slot = self.node_mut(id)?.slot(ending);
         let is_new = slot.is_none();
@@ -184,30 +199,23 @@ impl<V> Trie<V> {
         Some(result)
     }
 
-    /// Changes the value of `filter` if it has one. If `change` removes the value, the branches
-    /// that led only to it are pruned. O(levels).
+    /// Changes the value of `filter` if it has one. If `change` removes the value, the nodes that
+    /// only this filter needed are freed. O(levels).
     pub(crate) fn update<R>(
         &mut self,
         filter: &TopicFilter,
         change: impl FnOnce(&mut Option<V>) -> R,
     ) -> Option<R> {
-        let (mut rest, ending) = path(filter);
-        let mut id = NodeId::ROOT;
-        let mut steps = Vec::new();
-        while let Some(levels) = rest {
-            let (level, after) = split_first(levels);
-            steps.push((id, level));
-            id = self.node(id)?.child(level)?;
-            rest = after;
-        }
-        let slot = self.node_mut(id)?.slot(ending);
+        let (levels, ending) = path(filter);
+        let found = self.find(levels)?;
+        let slot = self.node_mut(found.id)?.slot(ending);
         if slot.is_none() {
             return None;
         }
         let result = change(slot);
         if slot.is_none() {
             self.filters -= 1;
-            self.prune(id, &steps);
+            self.prune(&found);
         }
         Some(result)
     }
@@ -267,11 +275,12 @@ impl<V> Trie<V> {
     fn step<'trie, 'topic>(
         &'trie self,
         id: NodeId,
-        rest: Option<&'topic [u8]>,
+        rest: Levels<'topic>,
         branches: &mut Branches<'topic>,
         visit: &mut impl FnMut(&'trie V),
     ) -> Option<Branch<'topic>> {
         let node = self.node(id)?;
+        let rest = levels::strip_matching(node.tail.as_deref(), rest)?;
         // `#` matches any remainder, including none (the parent level).
         if let Some(value) = &node.subtree {
             visit(value);
@@ -295,33 +304,91 @@ impl<V> Trie<V> {
         }
     }
 
-    fn child_or_new(&mut self, parent: NodeId, level: &[u8]) -> NodeId {
-        if let Some(child) = self.node(parent).and_then(|node| node.child(level)) {
-            return child;
+    /// Returns the node that ends with exactly these levels.
+    fn find<'filter>(&self, mut rest: Levels<'filter>) -> Option<Found<'filter>> {
+        let mut found = Found {
+            id: NodeId::ROOT,
+            link: None,
+        };
+        while let Some(levels) = rest {
+            let (level, after) = split_first(levels);
+            let child = self.node(found.id)?.child(level)?;
+            let fork = levels::fork(self.node(child)?.tail.as_deref(), after);
+            if fork.left.is_some() {
+                return None;
+            }
+            found = Found {
+                id: child,
+                link: Some((found.id, level)),
+            };
+            rest = fork.right;
         }
+        Some(found)
+    }
+
+    /// Returns the child of `parent` that holds the first of `levels`, and the levels that follow
+    /// that child. Adds the child if there is none, and divides it if `levels` leave it halfway.
+    fn descend_or_add<'filter>(
+        &mut self,
+        parent: NodeId,
+        levels: &'filter [u8],
+    ) -> Option<(NodeId, Levels<'filter>)> {
+        let (level, after) = split_first(levels);
+        let Some(child) = self.node(parent)?.child(level) else {
+            return Some((self.add_child(parent, level, after)?, None));
+        };
+        let fork = levels::fork(self.node(child)?.tail.as_deref(), after);
+        let rest = fork.right;
+        let Some(lower_levels) = fork.left else {
+            return Some((child, rest));
+        };
+        let (upper_tail, lower_levels) = (fork.common.map(<[u8]>::to_vec), lower_levels.to_vec());
+        let (lower_level, lower_tail) = split_first(&lower_levels);
+        let upper = self.add_child(parent, level, upper_tail.as_deref())?;
+        self.node_mut(upper)?.link(lower_level, child);
+        self.node_mut(child)?.tail = lower_tail.map(Box::from);
+        Some((upper, rest))
+    }
+
+    /// Adds an empty node, which replaces any child that `parent` has under `level`.
+    fn add_child(&mut self, parent: NodeId, level: &[u8], tail: Levels<'_>) -> Option<NodeId> {
         let child = self.free.pop().unwrap_or_else(|| {
             self.nodes.push(Node::default());
             NodeId::at(self.nodes.len() - 1)
         });
-        if let Some(node) = self.node_mut(parent) {
-            node.link(level, child);
-        }
-        child
+        self.node_mut(child)?.tail = tail.map(Box::from);
+        self.node_mut(parent)?.link(level, child);
+        Some(child)
     }
 
-    /// Frees the node that `steps` led to, and each node above it, as long as they are empty.
-    fn prune(&mut self, last: NodeId, steps: &[(NodeId, &[u8])]) {
-        let mut id = last;
-        for (parent, level) in steps.iter().rev() {
-            if !self.node(id).is_some_and(Node::is_empty) {
-                return;
-            }
-            self.free_node(id);
-            if let Some(node) = self.node_mut(*parent) {
-                node.unlink(level);
-            }
-            id = *parent;
+    /// Restores the invariants after a node has lost a value.
+    fn prune(&mut self, found: &Found<'_>) {
+        let Some((parent, level)) = found.link else {
+            return;
+        };
+        if !self.free_if_empty(found.id) {
+            self.absorb_only_child(found.id);
+            return;
         }
+        if let Some(node) = self.node_mut(parent) {
+            node.unlink(level);
+        }
+        self.absorb_only_child(parent);
+    }
+
+    /// Merges a node with its child, if the node does nothing but lead to that child.
+    fn absorb_only_child(&mut self, id: NodeId) -> Option<()> {
+        if id == NodeId::ROOT {
+            return None;
+        }
+        let node = self.node(id)?;
+        let (level, child) = node.only_child()?;
+        let child_tail = self.node(child)?.tail.as_deref();
+        let tail = Some(levels::join(node.tail.as_deref(), level, child_tail));
+        let merged = std::mem::take(self.node_mut(child)?);
+        *self.node_mut(id)? = Node { tail, ..merged };
+        self.free_node(child);
+        Some(())
     }
 
     /// Frees every node that leads to no value.
@@ -347,6 +414,7 @@ impl<V> Trie<V> {
                 node.children = children;
                 node.plus = plus;
             }
+            self.absorb_only_child(id);
         }
     }
 
@@ -382,8 +450,8 @@ impl<V> Trie<V> {
     }
 }
 
-/// A node, and the levels of the topic that are still to be matched below it.
-type Branch<'topic> = (NodeId, Option<&'topic [u8]>);
+/// A node, and the levels of the topic that follow the node's first level.
+type Branch<'topic> = (NodeId, Levels<'topic>);
 
 /// Number of pending branches stored without allocating. Publishing is the hot path, and a topic
 /// rarely matches both a `+` and a literal level more than a few times.
@@ -467,8 +535,8 @@ mod tests {
                 assert!(named.insert(id.position()), "{id:?} is named once");
                 let node = &self.nodes[id.position()];
                 assert!(
-                    id == NodeId::ROOT || !node.is_empty(),
-                    "{id:?} leads to a value"
+                    id == NodeId::ROOT || !(node.is_empty() || node.only_child().is_some()),
+                    "{id:?} has a value or two children"
                 );
                 filters += usize::from(node.exact.is_some()) + usize::from(node.subtree.is_some());
                 todo.extend(node.plus);
@@ -654,10 +722,21 @@ mod tests {
         assert_eq!(branches.pop(), None);
     }
 
+    #[test]
+    fn a_filter_costs_at_most_two_nodes_however_deep_it_is() {
+        let mut trie = Trie::<u32>::default();
+        for number in 0..1_000 {
+            let text = format!("{}{number}{}", "a/".repeat(number % 30), "/+/".repeat(16));
+            trie.upsert(&filter(&text), |count| *count += 1).unwrap();
+        }
+        trie.check_invariants();
+        assert!(trie.nodes.len() <= 2 * 1_000, "{}", trie.nodes.len());
+    }
+
     /// Checks the node size that the crate documentation relies on.
     #[test]
     fn a_node_is_small() {
-        assert!(size_of::<Node<CompactMap<u64, u64>>>() <= 80);
+        assert!(size_of::<Node<CompactMap<u64, u64>>>() <= 96);
     }
 
     fn any_filter() -> impl Strategy<Value = TopicFilter> {
