@@ -6,6 +6,9 @@ use crate::primitive::Utf8;
 use crate::qos::Qos;
 use crate::topic::TopicName;
 
+/// The memory that a decoded User Property takes in addition to its name and value.
+const USER_PROPERTY_BYTES: usize = 64;
+
 /// An Application Message. Unlike a PUBLISH, it has no Packet Identifier, DUP flag or Topic Alias.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
@@ -28,8 +31,15 @@ impl Message {
         self.topic.as_bytes().len() + self.payload.len() + self.properties.size()
     }
 
+    /// Returns the bytes that the message takes in memory, excluding fixed overhead. Unlike
+    /// [`size`](Self::size), it counts each User Property even if the name and value are empty.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.size() + self.properties.user_properties.len() * USER_PROPERTY_BYTES
+    }
+
     /// Returns a copy that does not pin the read buffer. Allocates once for the topic and payload,
-    /// and once for each property that is present.
+    /// and a fixed number of times for each kind of property that is present.
     #[must_use]
     pub fn detached(&self) -> Self {
         self.detached_by(Bytes::from)
@@ -83,18 +93,13 @@ impl MessageProperties {
     /// Returns the total size of all strings and binary data in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let pairs: usize = self
-            .user_properties
-            .iter()
-            .map(|(name, value)| name.as_bytes().len() + value.as_bytes().len())
-            .sum();
         self.content_type.as_ref().map_or(0, |v| v.as_bytes().len())
             + self
                 .response_topic
                 .as_ref()
                 .map_or(0, |v| v.as_bytes().len())
             + self.correlation_data.as_ref().map_or(0, Bytes::len)
-            + pairs
+            + text_bytes(&self.user_properties)
     }
 
     /// Returns a copy that does not pin the read buffer.
@@ -109,13 +114,34 @@ impl MessageProperties {
                 .correlation_data
                 .as_ref()
                 .map(|data| Bytes::copy_from_slice(data)),
-            user_properties: self
-                .user_properties
-                .iter()
-                .map(|(name, value)| (name.detached(), value.detached()))
-                .collect(),
+            user_properties: detached_pairs(&self.user_properties),
         }
     }
+}
+
+fn text_bytes(pairs: &[(Utf8, Utf8)]) -> usize {
+    pairs
+        .iter()
+        .map(|(name, value)| name.as_bytes().len() + value.as_bytes().len())
+        .sum()
+}
+
+/// Copies the names and values of User Properties into one buffer.
+fn detached_pairs(pairs: &[(Utf8, Utf8)]) -> Vec<(Utf8, Utf8)> {
+    if pairs.is_empty() {
+        return Vec::new();
+    }
+    let mut buffer = Vec::with_capacity(text_bytes(pairs));
+    for (name, value) in pairs {
+        buffer.extend_from_slice(name.as_bytes());
+        buffer.extend_from_slice(value.as_bytes());
+    }
+    let mut buffer = Bytes::from(buffer);
+    let mut take = |text: &Utf8| text.moved_to(buffer.split_to(text.as_bytes().len()));
+    pairs
+        .iter()
+        .map(|(name, value)| (take(name), take(value)))
+        .collect()
 }
 
 /// The payload format that the publisher declares (section 3.3.2.3.2).
@@ -133,5 +159,42 @@ impl PayloadFormat {
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self as u8
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_user_properties(pairs: &[(&str, &str)]) -> Message {
+        let text = |text: &str| Utf8::try_from(text).unwrap();
+        let pairs = pairs.iter().map(|(name, value)| (text(name), text(value)));
+        Message {
+            topic: TopicName::try_from("t").unwrap(),
+            payload: Bytes::from_static(b"xy"),
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            properties: MessageProperties {
+                user_properties: pairs.collect(),
+                ..MessageProperties::default()
+            },
+        }
+    }
+
+    #[test]
+    fn empty_user_properties_take_memory_but_have_no_size() {
+        assert!(size_of::<(Utf8, Utf8)>() <= USER_PROPERTY_BYTES);
+        let message = with_user_properties(&[("", ""); 1_024]);
+        assert_eq!(message.size(), 3);
+        assert_eq!(message.memory_bytes(), 3 + 1_024 * USER_PROPERTY_BYTES);
+    }
+
+    #[test]
+    fn a_detached_copy_has_the_same_user_properties_in_its_own_buffer() {
+        let message = with_user_properties(&[("a", ""), ("", "b"), ("a", "\u{e9}"), ("", "")]);
+        let copy = message.detached();
+        assert_eq!(copy, message);
+        let start = |message: &Message| message.properties.user_properties[0].0.as_bytes().as_ptr();
+        assert_ne!(start(&copy), start(&message));
     }
 }

@@ -106,6 +106,14 @@ impl Body {
         is_expired(self.expires_at(), now)
     }
 
+    /// Replaces a message that is in its owner's store with a reference, which frees its memory unless
+    /// others share it. A message that is not stored stays in memory.
+    pub fn unload(&mut self) {
+        if self.id() != 0 {
+            *self = Self::Stored(self.reference());
+        }
+    }
+
     /// Returns a reference to the body, without the message.
     #[must_use]
     pub fn reference(&self) -> BodyRef {
@@ -137,6 +145,26 @@ pub struct Delivery {
     /// The shared subscription (`$share/…`) that selected this session, if any (section 4.8.2).
     /// Reference-counted, so that cloning it does not allocate.
     pub share: Option<Arc<TopicFilter>>,
+}
+
+impl Delivery {
+    /// Returns the bytes that this copy counts toward the limits of a queue: the memory that it keeps
+    /// in use if its message is in memory, and otherwise the size of the stored message.
+    #[must_use]
+    pub fn charged_bytes(&self) -> usize {
+        match &self.body {
+            Body::Here(stored) => {
+                (stored.message.memory_bytes()).saturating_add(self.identifier_bytes())
+            }
+            Body::Stored(reference) => usize::try_from(reference.size_bytes).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Returns the memory of the Subscription Identifiers, which each copy has of its own.
+    #[must_use]
+    pub fn identifier_bytes(&self) -> usize {
+        size_of_val(self.identifiers.as_slice())
+    }
 }
 
 /// Returns the remaining seconds of the Message Expiry Interval, which is the value to forward
@@ -208,6 +236,23 @@ mod tests {
             }
         }
         assert!(!Body::from(Arc::new(stored(None, None))).is_expired(Timestamp::MAX));
+    }
+
+    /// The charge of a stored copy is replicated state, and must never change.
+    #[test]
+    fn a_copy_in_memory_is_also_charged_for_its_properties_and_identifiers() {
+        let mut stored = stored(None, None);
+        stored.message.properties.user_properties = vec![Default::default(); 10];
+        let mut delivery = Delivery {
+            body: Body::from(Arc::new(stored)),
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            identifiers: (1..=100).filter_map(SubscriptionIdentifier::new).collect(),
+            share: None,
+        };
+        assert_eq!(delivery.charged_bytes(), 12 + 10 * 64 + 100 * 4);
+        delivery.body.unload();
+        assert_eq!(delivery.charged_bytes(), 12);
     }
 
     /// [MQTT-3.3.2-6]

@@ -206,6 +206,14 @@ pub enum Resend {
 }
 
 impl Resend {
+    /// Replaces the message of a PUBLISH with a reference to it.
+    pub fn unload(&mut self) {
+        match self {
+            Self::Publish { delivery, .. } => delivery.body.unload(),
+            Self::Pubrel { .. } => {}
+        }
+    }
+
     /// Returns the position of its delivery in the session's order.
     #[must_use]
     pub fn position(&self) -> u64 {

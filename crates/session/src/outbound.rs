@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use codec::{PacketId, Qos, ReasonCode, Timestamp};
 
 use crate::backlog::{Backlog, BacklogExtent};
-use crate::delivery::Delivery;
+use crate::delivery::{Body, Delivery};
 use crate::event::{DropCause, Output};
 use crate::limits::{QueueOverflow, SessionLimits};
 use crate::packet_ids::PacketIds;
@@ -276,6 +276,16 @@ impl Outbound {
             }
         }
         self.packet_ids = PacketIds::starting_after(self.packet_ids.last());
+    }
+
+    /// Replaces the message of a delivery in flight with a reference.
+    pub(crate) fn unload(&mut self, position: u64) {
+        let owed = self.in_flight.get_mut(&position).map(|it| &mut it.owed);
+        if let Some(Owed::Puback(delivery) | Owed::Pubrec(delivery)) = owed {
+            self.in_flight_bytes -= queue::size_bytes(delivery);
+            delivery.body = Body::Stored(delivery.body.reference());
+            self.in_flight_bytes += queue::size_bytes(delivery);
+        }
     }
 
     fn find(&mut self, packet_id: PacketId) -> Option<(u64, &mut InFlight)> {

@@ -20,6 +20,8 @@
 //! - No delivery is sent twice, or after its acknowledgement [MQTT-4.3.3-6].
 //! - After a delivery is dropped, none on its topic is sent until the shard has recorded that. The next
 //!   connection could otherwise send the two out of order (G4).
+//! - A delivery of a hosted session waits without its message, which the shard has, unless the client
+//!   is fast enough for a lookahead. A client that stops reading therefore holds no message in memory.
 //! - An acknowledgement completes only what this connection or an earlier one may have sent.
 
 mod ack_delay;
@@ -34,6 +36,7 @@ mod transmit;
 mod withheld;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::mem;
 use std::time::Duration;
 
 use codec::{PacketId, Qos, ReasonCode, Timestamp};
@@ -56,6 +59,9 @@ use withheld::Withheld;
 const EXTRA_WINDOW_MAX: usize = 32_768;
 /// The most by which it is widened in one step, which bounds the work of a log entry.
 const EXTRA_STEP_MAX: usize = 2_048;
+/// The most memory that a delivery in the lookahead may hold beyond the size of its message. The
+/// session bounds only the sizes, which leave out User Properties and Subscription Identifiers.
+const LOOKAHEAD_OVERHEAD_BYTES_MAX: usize = 1_024;
 /// Capacity that the empty queue keeps for reuse.
 const QUEUE_KEPT_MAX: usize = 4;
 
@@ -68,6 +74,8 @@ pub struct Sender {
     is_hosted: bool,
     /// Assigned and not yet sent on this connection, by position.
     queue: VecDeque<Assigned>,
+    /// Whether deliveries in `queue` may have their messages in memory.
+    is_loaded: bool,
     in_flight: InFlight,
     /// The highest position that the session has assigned.
     assigned: u64,
@@ -233,6 +241,16 @@ impl Sender {
         (held + early, held_bytes.saturating_add(early_bytes))
     }
 
+    /// Returns the memory of the messages that a transient session has assigned, and that wait for
+    /// capacity in the output. O(window).
+    #[must_use]
+    pub fn unsent_bytes(&self) -> usize {
+        if self.is_hosted {
+            return 0;
+        }
+        self.queue.iter().map(|it| bytes_of(&it.delivery)).sum()
+    }
+
     fn withheld_len(&self) -> usize {
         self.withheld.as_ref().map_or(0, |it| it.len())
     }
@@ -292,18 +310,15 @@ impl Sender {
         }
     }
 
-    fn enqueue(&mut self, position: u64, packet_id: PacketId, mut delivery: Delivery) {
+    fn enqueue(&mut self, position: u64, packet_id: PacketId, delivery: Delivery) {
         if position <= self.assigned {
             return;
         }
         self.assigned = position;
-        if delivery.share.is_some() {
+        if self.is_hosted && !may_wait_ahead(&delivery) {
             self.demand.reset();
         }
-        // The session limits the lookahead in bytes, but not a widened window.
-        if self.widening.0 > 0 && !self.queue.is_empty() {
-            delivery.body = Body::Stored(delivery.body.reference());
-        }
+        self.is_loaded = true;
         self.queue.push_back(Assigned {
             position,
             packet_id,
@@ -361,6 +376,11 @@ impl Sender {
         self.forget_recorded_drops(step);
         self.drop_overdue(step);
         self.review_lookahead(step);
+        if self.demand.size() == 0 && mem::take(&mut self.is_loaded) {
+            for waiting in &mut self.queue {
+                waiting.delivery.body.unload();
+            }
+        }
         self.adjust_window(step);
         self.unblock_window(step);
         if let Some(unproposed) = self.in_flight.take_unproposed() {
@@ -405,5 +425,14 @@ impl Sender {
 
 /// Returns the size that a delivery counts toward the sender's bounds, which is at least 1.
 fn bytes_of(delivery: &Delivery) -> usize {
-    usize::try_from(delivery.body.size_bytes()).map_or(usize::MAX, |size| size.max(1))
+    delivery.charged_bytes().max(1)
+}
+
+/// Returns whether the session's bound on the lookahead covers deliveries like this one.
+fn may_wait_ahead(delivery: &Delivery) -> bool {
+    let overhead_bytes = match &delivery.body {
+        Body::Here(stored) => (delivery.charged_bytes()).saturating_sub(stored.message.size()),
+        Body::Stored(_) => delivery.identifier_bytes(),
+    };
+    delivery.share.is_none() && overhead_bytes <= LOOKAHEAD_OVERHEAD_BYTES_MAX
 }

@@ -177,6 +177,12 @@ impl Session {
         self.outbound.remove(position, out);
     }
 
+    /// Replaces the message of a delivery in flight with a reference. Only for a session that ends with
+    /// its connection, and so never sends a message again.
+    pub fn unload_in_flight(&mut self, position: u64) {
+        self.outbound.unload(position);
+    }
+
     /// Records that the owner has removed `count` deliveries from the front of the backlog.
     pub fn skip_backlog(&mut self, count: u64) {
         self.outbound.skip_positions(count);

@@ -22,6 +22,9 @@ struct World {
     bounds: Bounds,
     extent: Extent,
     stored_version: Option<u64>,
+    /// The message that every reference stands for.
+    stored: Option<Arc<StoredMessage>>,
+    has_read_error: bool,
 }
 
 impl Facts for World {
@@ -31,8 +34,11 @@ impl Facts for World {
     fn message(&self, body: &Body) -> Option<Arc<StoredMessage>> {
         match body {
             Body::Here(message) => Some(Arc::clone(message)),
-            Body::Stored(_) => None,
+            Body::Stored(_) => self.stored.clone(),
         }
+    }
+    fn has_read_error(&self) -> bool {
+        self.has_read_error
     }
     fn session_time(&self) -> Timestamp {
         Timestamp::ZERO
@@ -167,6 +173,8 @@ impl Tested {
             bounds,
             extent: Extent::default(),
             stored_version: None,
+            stored: None,
+            has_read_error: false,
         };
         Self {
             sender: Sender::hosted(window),
@@ -461,4 +469,72 @@ fn parked_messages_take_at_most_half_of_the_window() {
         tested.assign(3, 3, Qos::AtLeastOnce),
         "PUBLISH 1, PUBLISH 2, PUBLISH 3"
     );
+}
+
+/// Returns a message that is in the store of a shard.
+fn stored_message() -> Arc<StoredMessage> {
+    let Body::Here(message) = delivery("t", Qos::AtLeastOnce, None).body else {
+        unreachable!("`delivery` returns a message in memory");
+    };
+    Arc::new(StoredMessage {
+        id: 7,
+        ..Arc::unwrap_or_clone(message)
+    })
+}
+
+fn assigned(number: u16, body: Body) -> Input {
+    Input::Assigned {
+        position: number.into(),
+        packet_id: id(number),
+        delivery: Delivery {
+            body,
+            ..delivery("t", Qos::AtLeastOnce, None)
+        },
+    }
+}
+
+#[test]
+fn later_messages_pass_a_purged_one_but_not_an_unreadable_one() {
+    for (has_read_error, expected) in [(false, "PUBLISH 2"), (true, "")] {
+        let mut tested = Tested::new(10);
+        tested.world.has_read_error = has_read_error;
+        let on_disk = Body::Stored(stored_message().reference());
+        assert_eq!(tested.apply(assigned(1, on_disk)), "");
+        assert_eq!(tested.assign(2, 2, Qos::AtLeastOnce), expected);
+    }
+}
+
+#[test]
+fn a_delivery_that_waits_for_the_client_gives_up_its_message() {
+    let (mut tested, message) = (Tested::new(1), stored_message());
+    assert_eq!(tested.assign(1, 1, Qos::AtLeastOnce), "PUBLISH 1");
+    assert_eq!(tested.apply(assigned(2, Arc::clone(&message).into())), "");
+    assert_eq!(tested.apply(Input::Settle { is_full: true }), "");
+    assert_eq!(Arc::strong_count(&message), 1);
+    tested.world.stored = Some(message);
+    assert_eq!(tested.acknowledge(Puback(id(1))), "record, PUBLISH 2");
+}
+
+#[test]
+fn a_message_with_many_user_properties_ends_the_lookahead() {
+    for (properties, keeps_lookahead) in [(16, true), (17, false)] {
+        let mut tested = Tested::new(2);
+        tested.world.bounds.lookahead_acks = 2;
+        tested.world.bounds.lookahead.messages = 8;
+        tested.world.extent.end = 100;
+        for number in 1..=2 {
+            tested.assign(number.into(), number, Qos::AtLeastOnce);
+            tested.acknowledge(Puback(id(number)));
+        }
+        tested.apply(Input::Settle { is_full: false });
+        for number in 3..=4 {
+            tested.assign(number.into(), number, Qos::AtLeastOnce);
+        }
+        let mut message = Arc::unwrap_or_clone(stored_message());
+        message.message.properties.user_properties = vec![Default::default(); properties];
+        let message = Arc::new(message);
+        tested.apply(assigned(5, Arc::clone(&message).into()));
+        tested.apply(Input::Settle { is_full: false });
+        assert_eq!(Arc::strong_count(&message) > 1, keeps_lookahead);
+    }
 }

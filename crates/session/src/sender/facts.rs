@@ -14,8 +14,15 @@ pub trait Facts {
     /// Returns the current bounds, which may shrink when memory is short.
     fn bounds(&self) -> Bounds;
 
-    /// Returns the message of a delivery, or `None` if the session's owner no longer has it.
+    /// Returns the message of a delivery. `None` means that the session's owner no longer has it,
+    /// unless [`Self::has_read_error`] is true afterward.
     fn message(&self, body: &Body) -> Option<Arc<StoredMessage>>;
+
+    /// Returns whether the owner has failed to read its store, so that a message that was not found
+    /// may still exist. An owner that keeps all messages in memory never has such an error.
+    fn has_read_error(&self) -> bool {
+        false
+    }
 
     /// Returns the time by which the session's messages expire.
     fn session_time(&self) -> Timestamp;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use codec::{Timestamp, TopicFilter, TopicName};
 
 use super::{Assigned, Bound, Event, Live, Loss, Output, Sender, Step, bytes_of};
-use crate::delivery::{Body, Delivery, StoredMessage};
+use crate::delivery::{Delivery, StoredMessage};
 
 /// How long after a read the live copies of its values are still recognized.
 const COVERED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +32,8 @@ pub(super) struct Replay {
     reads: Vec<Read>,
     /// Subscriptions that were removed or replaced, each with the newest read at that time.
     gone: Vec<(TopicFilter, u64)>,
-    parked: Vec<Assigned>,
+    /// The early messages that have a packet ID, each with its topic.
+    parked: Vec<(Assigned, TopicName)>,
     early: Vec<Live>,
     early_bytes: usize,
     /// Whether the head of the queue waits for the barrier of a read.
@@ -150,7 +151,7 @@ impl Replay {
     }
 
     pub(super) fn retain(&mut self, is_kept: impl Fn(&Assigned) -> bool) {
-        self.parked.retain(is_kept);
+        self.parked.retain(|(assigned, _)| is_kept(assigned));
     }
 
     /// Records subscriptions that overlap the reads up to `read`. Returns false if there are too many.
@@ -349,7 +350,7 @@ impl Sender {
             .extend((!early.is_empty()).then_some(Output::Repeat(early)));
         self.replay.take_if(|it| it.reads.is_empty());
         if !parked.is_empty() {
-            self.requeue(parked);
+            self.requeue(parked.into_iter().map(|(assigned, _)| assigned));
         }
     }
 
@@ -415,7 +416,7 @@ impl Sender {
             return Standing::Current;
         }
         // Only a stored copy may overtake a parked message on its topic (G4).
-        let is_on_topic = |it: &Assigned| matches!(&it.delivery.body, Body::Here(it) if it.message.topic == *topic);
+        let is_on_topic = |(_, parked_topic): &(Assigned, TopicName)| parked_topic == topic;
         match found
             .is_covered
             .then(|| drop_covered(message, is_sent, step))
@@ -434,10 +435,11 @@ impl Sender {
         self.replay.get_or_insert_default().is_undecided = true;
     }
 
-    /// Sets a delivery aside whose body is in memory. The rest of the window remains for the read.
-    pub(super) fn park(&mut self, assigned: Assigned, step: &mut Step<'_>) {
+    /// Sets a delivery of a hosted session aside. The rest of the window remains for the read.
+    pub(super) fn park(&mut self, mut assigned: Assigned, topic: &TopicName, step: &mut Step<'_>) {
+        assigned.delivery.body.unload();
         let parked = &mut self.replay.get_or_insert_default().parked;
-        parked.push(assigned);
+        parked.push((assigned, topic.detached()));
         if parked.len() > usize::from(self.window / 2) {
             self.interleave(step);
         }

@@ -1,6 +1,6 @@
 //! Takes the deliveries whose turn has come, and sends, sets aside or drops each.
 
-use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
 
 use codec::{PacketId, TopicName};
@@ -9,7 +9,7 @@ use super::order::key;
 use super::{
     Acknowledgement, Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of,
 };
-use crate::delivery::{Body, StoredMessage};
+use crate::delivery::StoredMessage;
 
 /// What shows that the shard has recorded a drop.
 #[derive(Clone, Copy, Debug)]
@@ -55,8 +55,12 @@ impl Sender {
     }
 
     /// Returns the delivery if it must wait at the head of the queue.
-    fn send_assigned(&mut self, mut next: Assigned, step: &mut Step<'_>) -> Option<Assigned> {
+    fn send_assigned(&mut self, next: Assigned, step: &mut Step<'_>) -> Option<Assigned> {
         let message = step.facts.message(&next.delivery.body);
+        if message.is_none() && step.facts.has_read_error() {
+            // The session still has the message, so no later one may pass it (G4).
+            return Some(next);
+        }
         // A newer QoS 0 value does not wait for a purged one, whose removal the sender learns of later.
         let is_void = |it: &Arc<StoredMessage>| {
             self.is_hosted && self.is_superseded(it, step) && is_gone(next.position, step)
@@ -88,10 +92,7 @@ impl Sender {
         };
         match standing {
             Standing::Dropped(loss) => self.discard(&next, topic, loss, step),
-            Standing::Early => {
-                next.delivery.body = Body::Here(message);
-                self.park(next, step);
-            }
+            Standing::Early => self.park(next, topic, step),
             Standing::Undecided => {
                 self.await_barrier();
                 return Some(next);
@@ -141,13 +142,16 @@ impl Sender {
     fn drop_expired(&mut self, step: &mut Step<'_>) {
         let (now, resumed) = (step.facts.session_time(), self.resumed);
         let is_expired = |it: &Assigned| it.position > resumed && it.delivery.body.is_expired(now);
-        if self.queue.iter().any(is_expired) {
-            let (expired, kept): (VecDeque<_>, _) = self.queue.drain(..).partition(is_expired);
-            self.queue = kept;
-            for assigned in expired {
-                if let Some(it) = step.facts.message(&assigned.delivery.body) {
-                    self.discard(&assigned, &it.message.topic, Some(Loss::Expired), step);
-                }
+        if !self.queue.iter().any(is_expired) {
+            return;
+        }
+        for assigned in mem::take(&mut self.queue) {
+            if !is_expired(&assigned) {
+                self.queue.push_back(assigned);
+            } else if let Some(it) = step.facts.message(&assigned.delivery.body) {
+                self.discard(&assigned, &it.message.topic, Some(Loss::Expired), step);
+            } else if step.facts.has_read_error() {
+                self.queue.push_back(assigned);
             }
         }
     }

@@ -15,7 +15,6 @@ use std::time::Duration;
 use codec::{PacketId, Timestamp, TopicName};
 
 use super::{Assigned, Event, Loss, Output, Sender, Step, Withholding};
-use crate::delivery::Body;
 
 /// How often the session's queue is checked for new messages, which do not wake a blocked connection.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -132,7 +131,7 @@ impl Sender {
         };
         let is_first = withheld.messages.is_empty();
         step.out.push(Output::Noted(Event::Withheld { is_first }));
-        assigned.delivery.body = Body::Stored(assigned.delivery.body.reference());
+        assigned.delivery.body.unload();
         withheld.assumed += usize::from(terms.is_assumed);
         withheld.deadlines.insert((terms.until, assigned.packet_id));
         withheld.messages.insert(
