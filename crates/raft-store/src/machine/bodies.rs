@@ -30,7 +30,7 @@ use crate::model::state::{StateKey, StateRecord};
 
 /// Memory of a cached index.
 const INDEX_BYTES: u64 = 96;
-/// Memory overhead of cached content beyond `Message::size`: structs and allocations.
+/// Memory overhead of cached content beyond `Message::memory_bytes`: structs and allocations.
 const CONTENT_BYTES: u64 = 256;
 /// The indexes of this many consecutive IDs usually share a block, so one prefetch covers them.
 const IDS_PER_PREFETCH: u64 = 64;
@@ -41,6 +41,8 @@ pub(super) struct Bodies {
     pub(super) reader: Reader,
     cached: BTreeMap<u64, CachedBody>,
     cached_bytes: u64,
+    /// The memory that the messages added since the last save take beyond their size.
+    unsaved_overhead_bytes: u64,
     /// The ID for the next body.
     pub(super) next: u64,
     /// The first ID whose parity marks a sole body.
@@ -91,6 +93,12 @@ pub enum BodyLookup {
     Stored,
     /// The body has no references left and was deleted.
     Gone,
+}
+
+/// Returns the memory that a message takes beyond its size, which the size of its entry does not show.
+pub(super) fn overhead_bytes(message: &Message) -> u64 {
+    let bytes = message.memory_bytes().saturating_sub(message.size());
+    u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
 impl CachedBody {
@@ -149,8 +157,11 @@ impl CachedBody {
     }
 
     fn content_bytes(&self) -> u64 {
-        let bytes = u64::from(self.size_bytes).saturating_add(CONTENT_BYTES);
-        self.content.as_ref().map_or(0, |_| bytes)
+        let Some(content) = &self.content else {
+            return 0;
+        };
+        let bytes = u64::try_from(content.message.memory_bytes()).unwrap_or(u64::MAX);
+        bytes.saturating_add(CONTENT_BYTES)
     }
 
     fn bytes(&self) -> u64 {
@@ -165,6 +176,7 @@ impl Bodies {
             reader: Reader::default(),
             cached: BTreeMap::new(),
             cached_bytes: 0,
+            unsaved_overhead_bytes: 0,
             next,
             marked_from: u64::MAX,
             saved_below: next,
@@ -204,6 +216,9 @@ impl Bodies {
             retain: message.retain,
         };
         self.cached_bytes = self.cached_bytes.saturating_add(body.bytes());
+        self.unsaved_overhead_bytes = self
+            .unsaved_overhead_bytes
+            .saturating_add(overhead_bytes(message));
         self.expiring = self.expiring.saturating_add(expires_at.is_some().into());
         self.cached.insert(id, body);
         NewBody { stored, reference }
@@ -376,7 +391,13 @@ impl Bodies {
             keys.push(StateKey::Body(id));
         }
         self.saved_below = self.next;
+        self.unsaved_overhead_bytes = 0;
         keys
+    }
+
+    /// Returns the memory that the messages added since the last save take beyond their size.
+    pub(super) fn unsaved_overhead_bytes(&self) -> u64 {
+        self.unsaved_overhead_bytes
     }
 
     /// Returns the number of saved bodies whose reference count changed.

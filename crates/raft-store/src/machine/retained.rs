@@ -153,7 +153,7 @@ impl Machine {
             last,
             rests,
         } = deliver;
-        let client_id = &client_id;
+        let client_id = &self.stored_client_id(&client_id);
         if self.current_session(client_id, epoch).is_none() {
             return Response::Refused(Refusal::StaleEpoch);
         }

@@ -11,12 +11,13 @@ use codec::{Message, Timestamp, TopicFilter, TopicName};
 use router::RetainedTree;
 use session::StoredMessage;
 
+use super::bodies::overhead_bytes;
 use super::tables::{ReadError, Reader, Tables};
 use crate::model::command::RetainedLimits;
 use crate::model::encoding::{decode_key, decode_record, encode_record, retained_key};
 use crate::model::state::{StateKey, StateRecord};
 
-/// Memory overhead of a cached message beyond `Message::size`: structs and allocations.
+/// Memory overhead of a cached message beyond `Message::memory_bytes`: structs and allocations.
 const OVERHEAD_BYTES: u64 = 288;
 
 /// The retained messages of a shard.
@@ -30,6 +31,8 @@ pub(super) struct RetainedMessages {
     /// Contents by version.
     cached: BTreeMap<u64, Arc<StoredMessage>>,
     cached_bytes: u64,
+    /// The memory that the messages stored since the last save take beyond their size.
+    unsaved_overhead_bytes: u64,
     /// Every lower version has been taken for a save.
     saved_below: u64,
 }
@@ -130,7 +133,8 @@ fn size_bytes(message: &Message) -> u64 {
 }
 
 fn memory(stored: &StoredMessage) -> u64 {
-    size_bytes(&stored.message).saturating_add(OVERHEAD_BYTES)
+    let bytes = u64::try_from(stored.message.memory_bytes()).unwrap_or(u64::MAX);
+    bytes.saturating_add(OVERHEAD_BYTES)
 }
 
 impl RetainedMessages {
@@ -149,6 +153,9 @@ impl RetainedMessages {
             retained_version: Some(version),
         };
         self.cached_bytes = self.cached_bytes.saturating_add(memory(&stored));
+        self.unsaved_overhead_bytes = self
+            .unsaved_overhead_bytes
+            .saturating_add(overhead_bytes(message));
         self.cached.insert(version, Arc::new(stored));
     }
 
@@ -299,6 +306,12 @@ impl RetainedMessages {
     /// Records that every version below `next_version` has been taken for a save.
     pub(super) fn mark_saved(&mut self, next_version: u64) {
         self.saved_below = next_version;
+        self.unsaved_overhead_bytes = 0;
+    }
+
+    /// Returns the memory that the messages stored since the last save take beyond their size.
+    pub(super) fn unsaved_overhead_bytes(&self) -> u64 {
+        self.unsaved_overhead_bytes
     }
 
     /// Evicts written messages, oldest first, until at most `bytes_max` are cached.

@@ -12,11 +12,11 @@ use codec::Timestamp;
 use session::{Body, BodyRef, Delivery};
 
 use super::tables::{ReadError, Reader};
-use crate::model::encoding::{encode_key, encode_segment};
+use crate::model::encoding::{Changes, encode_key, encode_segment};
 use crate::model::paging::{COUNTED_AS_FREED, FREED_BODY, PagedQueue, SegmentId};
 use crate::model::state::{StateKey, StateRecord};
 
-/// Memory of a cached delivery, including unused capacity.
+/// Memory of a cached delivery, including unused capacity, without its Subscription Identifiers.
 const DELIVERY_BYTES: u64 = 112;
 /// Memory of a cached segment without its deliveries.
 const SEGMENT_BYTES: u64 = 256;
@@ -28,8 +28,8 @@ pub(super) struct Segments {
     cached: BTreeMap<SegmentId, Segment>,
     /// Segments whose stored value is out of date. Those that are not cached were deleted.
     changed: BTreeSet<SegmentId>,
-    /// Number of cached deliveries.
-    deliveries: u64,
+    /// Memory of the cached deliveries.
+    delivery_bytes: u64,
     /// [`Self::bytes`] when the changes were last taken, less what has been evicted since.
     saved_bytes: u64,
 }
@@ -47,6 +47,10 @@ struct Segment {
 
 fn count(len: usize) -> u64 {
     u64::try_from(len).unwrap_or(u64::MAX)
+}
+
+fn memory(delivery: &Delivery) -> u64 {
+    count(delivery.identifier_bytes()).saturating_add(DELIVERY_BYTES)
 }
 
 /// Reads a segment of `queue` from the tables.
@@ -70,7 +74,7 @@ fn read(
 impl Segments {
     /// Appends a delivery to a queue.
     pub(super) fn push_back(&mut self, queue: &mut PagedQueue, delivery: Delivery) {
-        let body = delivery.body.reference();
+        let (body, bytes) = (delivery.body.reference(), memory(&delivery));
         let Some(segment) = self.change(queue, queue.end()) else {
             return;
         };
@@ -78,12 +82,12 @@ impl Segments {
         if queue.len == 0 {
             queue.oldest_expires_at = body.expires_at;
         }
-        self.added(queue, body);
+        self.added(queue, body, bytes);
     }
 
     /// Inserts a delivery before the oldest one of a queue.
     pub(super) fn push_front(&mut self, queue: &mut PagedQueue, delivery: Delivery) {
-        let body = delivery.body.reference();
+        let (body, bytes) = (delivery.body.reference(), memory(&delivery));
         let position = queue.first.saturating_sub(1);
         let Some(segment) = self.change(queue, position) else {
             return;
@@ -91,11 +95,11 @@ impl Segments {
         segment.deliveries.push_front(delivery);
         queue.first = position;
         queue.oldest_expires_at = body.expires_at;
-        self.added(queue, body);
+        self.added(queue, body, bytes);
     }
 
-    fn added(&mut self, queue: &mut PagedQueue, body: BodyRef) {
-        self.deliveries = self.deliveries.saturating_add(1);
+    fn added(&mut self, queue: &mut PagedQueue, body: BodyRef, memory_bytes: u64) {
+        self.delivery_bytes = self.delivery_bytes.saturating_add(memory_bytes);
         queue.len = queue.len.saturating_add(1);
         queue.bytes = queue.bytes.saturating_add(u64::from(body.size_bytes));
         queue.freed = queue
@@ -113,7 +117,7 @@ impl Segments {
         let delivery = segment.deliveries.pop_front()?;
         let next = segment.deliveries.front();
         let next = next.map(|next| next.body.expires_at());
-        self.deliveries = self.deliveries.saturating_sub(1);
+        self.delivery_bytes = self.delivery_bytes.saturating_sub(memory(&delivery));
         queue.first = queue.first.saturating_add(1);
         queue.len = queue.len.saturating_sub(1);
         let body = delivery.body.reference();
@@ -189,7 +193,8 @@ impl Segments {
                     let stored = read(&self.reader, queue, id);
                     deliveries = self.reader.checked(stored)?;
                 }
-                self.deliveries = self.deliveries.saturating_add(count(deliveries.len()));
+                let loaded = deliveries.iter().map(memory).sum();
+                self.delivery_bytes = self.delivery_bytes.saturating_add(loaded);
                 vacant.insert(Segment {
                     deliveries,
                     is_stored: exists || self.changed.contains(&id),
@@ -226,14 +231,14 @@ impl Segments {
     }
 
     /// Appends the changed keys with their encoded values, and marks them as saved.
-    pub(super) fn take_changes(&mut self, rows: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+    pub(super) fn take_changes(&mut self, rows: &mut Changes) {
         for id in std::mem::take(&mut self.changed) {
             let value = self.cached.get_mut(&id).map(|segment| {
                 segment.is_stored = true;
                 segment.is_changed = false;
                 encode_segment(&segment.deliveries)
             });
-            rows.push((encode_key(&StateKey::Segment(id)), value));
+            rows.push(encode_key(&StateKey::Segment(id)), value);
         }
         self.saved_bytes = self.bytes();
     }
@@ -249,8 +254,8 @@ impl Segments {
             self.cached.retain(|_, segment| {
                 let is_kept = std::mem::take(&mut segment.is_recent) || segment.is_changed;
                 if !is_kept {
-                    let evicted = count(segment.deliveries.len());
-                    self.deliveries = self.deliveries.saturating_sub(evicted);
+                    let evicted = segment.deliveries.iter().map(memory).sum();
+                    self.delivery_bytes = self.delivery_bytes.saturating_sub(evicted);
                 }
                 is_kept
             });
@@ -262,8 +267,7 @@ impl Segments {
     /// Returns the approximate memory of the cached segments.
     pub(super) fn bytes(&self) -> u64 {
         let segments = count(self.cached.len()).saturating_mul(SEGMENT_BYTES);
-        let deliveries = self.deliveries.saturating_mul(DELIVERY_BYTES);
-        segments.saturating_add(deliveries)
+        segments.saturating_add(self.delivery_bytes)
     }
 
     /// Returns the approximate memory that only a save can free.

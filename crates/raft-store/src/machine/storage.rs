@@ -11,7 +11,7 @@ use super::handover::TakenFrom;
 use super::retained_read::RetainedRead;
 use super::tables::{ReadError, Tables};
 use super::{Machine, NodeRecord, SessionRecord};
-use crate::model::encoding::{encode_key, encode_record};
+use crate::model::encoding::{Changes, encode_key, encode_record};
 use crate::model::state::{StateKey, StateRecord};
 
 /// The cost of saving a changed row, expressed in bytes: its memory until then, and the time that
@@ -49,7 +49,7 @@ impl SessionRecord {
 
 impl Machine {
     /// Returns the keys changed since the last call, with their encoded values (`None` if deleted).
-    pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    pub fn take_changes(&mut self) -> Changes {
         let bodies = self.bodies.take_changes();
         let changes = std::mem::take(&mut self.changes);
         let mut deliveries = Vec::new();
@@ -70,23 +70,18 @@ impl Machine {
                 .into_iter()
                 .map(StateKey::Lending),
         );
-        let mut rows = changes
-            .iter()
-            .chain(&deliveries)
-            .chain(&bodies)
-            .chain(&lending)
-            .map(|key| {
-                (
-                    encode_key(key),
-                    self.record(key).map(|record| encode_record(&record)),
-                )
-            })
-            .collect();
+        let mut rows = Changes::default();
+        let keys = changes.iter().chain(&deliveries).chain(&bodies);
+        for key in keys.chain(&lending) {
+            let value = self.record(key).map(|record| encode_record(&record));
+            rows.push(encode_key(key), value);
+        }
         self.segments.take_changes(&mut rows);
         rows
     }
 
-    /// Returns the approximate cost of the next save in bytes, excluding new messages.
+    /// Returns the approximate cost of the next save in bytes, excluding the size of new messages,
+    /// which their entries account for.
     #[must_use]
     pub fn unsaved_bytes(&self) -> u64 {
         let rows = self.changes.len().saturating_add(self.bodies.changed_len());
@@ -94,6 +89,8 @@ impl Machine {
         let rows = u64::try_from(rows).unwrap_or(u64::MAX);
         rows.saturating_mul(ROW_BYTES)
             .saturating_add(self.segments.unsaved_bytes())
+            .saturating_add(self.bodies.unsaved_overhead_bytes())
+            .saturating_add(self.retained.unsaved_overhead_bytes())
     }
 
     /// Evicts saved rows until about `cache_bytes` remain. `tables` must contain everything that

@@ -98,6 +98,7 @@ impl Machine {
         if self.session(client_id).is_none() {
             return Response::Refused(Refusal::StaleEpoch);
         }
+        let client_id = &self.stored_client_id(client_id);
         let mut existed = Vec::with_capacity(filters.len());
         for filter in filters {
             let removed = self.granted(client_id, filter);

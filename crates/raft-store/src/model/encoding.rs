@@ -18,12 +18,13 @@
 //! | `batch`, `command`, `responses` | Raft log entries, and the responses to the proposer |
 //! | `import`, `members`, `outbox`, `paging`, `retained`, `settings` | parts of commands and records |
 //! | `group_command`, `group_record`, `loans` | the queues of shared subscriptions |
-//! | `key`, `record`, `segment` | the rows of the state tables |
+//! | `key`, `record`, `segment`, `changes` | the rows of the state tables |
 //! | `message`, `session_parts` | the types of `codec` and `session` |
 //! | `field` | validated numbers and names |
 //! | `proto` | the generated messages |
 
 mod batch;
+mod changes;
 mod command;
 mod connection;
 mod field;
@@ -52,8 +53,9 @@ use bytes::Bytes;
 use prost::Message;
 
 pub use batch::{BATCH_FORMAT, decode_batch, encode_batch, is_step};
+pub use changes::{Change, Changes};
 pub use command::{decode_command, encode_command};
-pub use key::{KeyRange, body_key, decode_key, encode_key, retained_key};
+pub use key::{KeyRange, body_key, decode_key, encode_key, retained_key, split_long_name};
 pub use message::{decode_message, encode_message, message_from_proto, message_to_proto};
 pub use record::{decode_body, decode_record, encode_record};
 pub use responses::{decode_responses, encode_responses};

@@ -331,6 +331,13 @@ impl Shard {
         self.replica.message(id)
     }
 
+    /// Returns whether a read or write of this replica's tables has failed. A message that is not
+    /// found may then still exist, and the node is about to exit.
+    #[must_use]
+    pub fn has_failed_tables(&self) -> bool {
+        self.replica.failure().is_some()
+    }
+
     /// Returns the outbox items for `target` after number `after`: at most `max_items`, and about
     /// `max_bytes`. May read from disk, which blocks briefly.
     #[must_use]

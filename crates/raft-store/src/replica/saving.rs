@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinError;
 
 use super::{Replica, State, write_error};
-use crate::storage::db::Changes;
+use crate::model::encoding::Changes;
 use crate::storage::entry::{AppliedState, tables_format};
 use crate::storage::error::StoreError;
 use crate::storage::history::Lineage;

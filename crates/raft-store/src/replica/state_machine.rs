@@ -104,6 +104,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::model::batch::{Batch, ProposerId};
     use crate::model::command::Command;
+    use crate::model::encoding::Changes;
     use crate::model::ids::{NodeId, ShardId};
     use crate::proto::holdfast::raft::v1::snapshot_part::Part;
     use crate::replica::OnApplied;
@@ -379,7 +380,10 @@ pub(crate) mod tests {
     async fn tables_that_are_ahead_of_the_log_are_refused() {
         let directory = tempfile::tempdir().unwrap();
         let storage = open(directory.path());
-        storage.state.save(SHARD, &at(5), Vec::new()).unwrap();
+        storage
+            .state
+            .save(SHARD, &at(5), Changes::default())
+            .unwrap();
         assert!(matches!(
             load(&storage),
             Err(StoreError::LostEntry { index: 0, .. })
@@ -398,7 +402,10 @@ pub(crate) mod tests {
             load(&storage),
             Err(StoreError::LostState { purged: 4, .. })
         ));
-        storage.state.save(SHARD, &at(4), Vec::new()).unwrap();
+        storage
+            .state
+            .save(SHARD, &at(4), Changes::default())
+            .unwrap();
         load(&storage).unwrap();
     }
 
@@ -414,7 +421,10 @@ pub(crate) mod tests {
                 batch.put_entry(SHARD, index, &encode_entry(&blank(index)));
             }
             storage.log_db.write_synced(batch).unwrap();
-            storage.state.save(SHARD, &at(7), Vec::new()).unwrap();
+            storage
+                .state
+                .save(SHARD, &at(7), Changes::default())
+                .unwrap();
             storage.state.flush().unwrap();
         }
         let verified = crate::verify(directory.path(), &owner()).unwrap();
@@ -456,7 +466,10 @@ pub(crate) mod tests {
                 entry.log_id.leader_id = LeaderId::new(term, 1);
                 append(&mut storage.log, entry).await;
             }
-            storage.state.save(SHARD, &installed, Vec::new()).unwrap();
+            storage
+                .state
+                .save(SHARD, &installed, Changes::default())
+                .unwrap();
             let replica = load(&storage).unwrap();
             replica.align_log().await.unwrap();
             let state = storage.log.get_log_state().await.unwrap();
@@ -487,7 +500,10 @@ pub(crate) mod tests {
             installed: Some(blank(20).log_id),
             ..at(20)
         };
-        storage.state.save(SHARD, &installed, Vec::new()).unwrap();
+        storage
+            .state
+            .save(SHARD, &installed, Changes::default())
+            .unwrap();
         load(&storage).unwrap().align_log().await.unwrap();
         assert_eq!(storage.log.last_log_id(), Some(blank(25).log_id));
     }
@@ -563,7 +579,10 @@ pub(crate) mod tests {
         let replica = Arc::new(load(&storage).unwrap());
         let received = transfer(Arc::clone(&other), &replica).await;
         let state = received.state.clone();
-        storage.state.save(SHARD, &state, Vec::new()).unwrap();
+        storage
+            .state
+            .save(SHARD, &state, Changes::default())
+            .unwrap();
         drop(received.keep());
         replica.fail("no space left on device".to_owned());
 

@@ -20,6 +20,8 @@
 //! | 0 | | `AppliedState`: applied entry, membership, live slot |
 //! | 1, 2 | the state machine's key | the state machine's value in slot A or slot B |
 //!
+//! Many rows under one long client ID or group name are stored as one row (`packed.rs`).
+//!
 //! A snapshot is received into the inactive slot; a single write of `AppliedState` installs it.
 
 #[cfg(test)]
@@ -37,12 +39,13 @@ use crate::storage::error::StoreError;
 
 mod damage;
 mod log;
+mod packed;
 mod state;
 
 pub(crate) use log::LogBatch;
 pub use log::LogDb;
 pub use state::StateDb;
-pub(crate) use state::{Changes, Live, StateView};
+pub(crate) use state::{Live, StateView};
 
 /// The maximum number of shards; the rest of the key space is reserved for the node.
 pub const SHARDS_MAX: u16 = 1024;

@@ -19,7 +19,7 @@ fn with_queue(payloads: &[&str]) -> Tested {
 }
 
 fn changed_keys(tested: &mut Tested) -> Vec<StateKey> {
-    let changes = tested.machine.take_changes();
+    let changes = tested.machine.take_changes().rows;
     changes
         .iter()
         .map(|(key, _)| decode_key(key).unwrap())
@@ -80,7 +80,7 @@ fn an_evicted_message_is_sent_by_name_and_everything_else_is_the_same() {
 #[test]
 fn a_content_is_written_once_and_what_comes_and_goes_never() {
     let mut tested = with_queue(&["one"]);
-    let changes = tested.machine.take_changes();
+    let changes = tested.machine.take_changes().rows;
     let content = changes
         .iter()
         .find(|(key, _)| decode_key(key).unwrap() == StateKey::Body(1));

@@ -172,7 +172,7 @@ fn a_queue_that_fills_and_empties_between_saves_is_never_written() {
     let mut tested = Tested::paged(4, 1000);
     queue(&mut tested, 30, None);
     assert_eq!(drain(&mut tested).len(), 30);
-    let changes = tested.machine.take_changes();
+    let changes = tested.machine.take_changes().rows;
     let is_segment = |(key, _): &(Vec<u8>, _)| key.starts_with(&KeyRange::SEGMENTS.start);
     assert!(!changes.iter().any(is_segment));
 }

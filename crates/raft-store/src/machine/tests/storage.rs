@@ -9,7 +9,7 @@ use crate::model::state::StateKey;
 
 /// Writes the changes; returns their keys.
 fn save(tested: &mut Tested, tables: &mut Rows) -> Vec<StateKey> {
-    let changes = tested.machine.take_changes();
+    let changes = tested.machine.take_changes().rows;
     let keys = changes.iter().map(|(key, _)| decode_key(key).unwrap());
     let keys = keys.collect();
     for (key, value) in changes {

@@ -45,6 +45,8 @@
 //! its id is a prefix of another, because the `00` terminator is lower than every byte allowed in a
 //! client ID [MQTT-1.5.4-2].
 
+use std::ffi::CStr;
+
 use bytes::Bytes;
 use codec::{ClientId, TopicFilter, TopicName, Utf8};
 use session::group::{Group, MemberId};
@@ -96,6 +98,9 @@ const TARGET_UNPLACED: u8 = 0x03;
 /// Terminates a client ID, which cannot contain this byte.
 const END: u8 = 0x00;
 
+/// A client ID or group name above this length is not repeated for each of its rows in a save.
+const SHORT_NAME_BYTES_MAX: usize = 1024;
+
 /// The keys of consecutive kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRange {
@@ -133,6 +138,24 @@ pub fn retained_key(topic: &TopicName) -> Vec<u8> {
 #[must_use]
 pub fn body_key(id: u64) -> Vec<u8> {
     join(BODY, &[&id.to_be_bytes()])
+}
+
+/// Divides a key after its client ID or group name, if that name is long and may have many rows of
+/// this kind. The first part includes the terminator of the name.
+#[must_use]
+pub fn split_long_name(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (kind, after_kind) = key.split_first()?;
+    if after_kind.len() <= SHORT_NAME_BYTES_MAX
+        || ![SUBSCRIPTION, DELIVERY, RETAINED_REST, JOB].contains(kind)
+    {
+        return None;
+    }
+    let name_len = CStr::from_bytes_until_nul(after_kind).ok()?.count_bytes();
+    if name_len <= SHORT_NAME_BYTES_MAX {
+        return None;
+    }
+    // The kind precedes the name, and the terminator follows it.
+    key.split_at_checked(name_len.saturating_add(2))
 }
 
 /// Encodes `key`, preserving its sort order.

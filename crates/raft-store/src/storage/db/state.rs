@@ -9,8 +9,9 @@ use rocksdb::{
 };
 
 use super::damage::Damage;
+use super::packed;
 use super::{WritePressure, create_directory, open_error, size_property, write_pressure};
-use crate::model::encoding::KeyRange;
+use crate::model::encoding::{Changes, KeyRange};
 use crate::model::ids::ShardId;
 use crate::storage::entry::{AppliedState, Slot, decode_applied, encode_applied};
 use crate::storage::error::StoreError;
@@ -21,9 +22,6 @@ const SLOT_B: u8 = 2;
 
 /// Read-ahead size for full table scans.
 const READ_AHEAD_BYTES: usize = 2 << 20;
-
-/// Changed keys with their new values; `None` deletes the key.
-pub(crate) type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// One item of a scan of the live tables.
 pub(crate) enum Live<'a> {
@@ -115,7 +113,8 @@ impl StateDb {
         let mut rows = self.db.raw_iterator_opt(options);
         rows.seek(state_key(shard, slot_kind(slot), start));
         while let Some((key, value)) = rows.item()
-            && visit(key.get(prefix_len..).unwrap_or_default(), value).is_continue()
+            && let key = key.get(prefix_len..).unwrap_or_default()
+            && packed::visit_rows(key, value, &mut visit).is_continue()
         {
             rows.next();
         }
@@ -185,14 +184,7 @@ impl StateDb {
         state: &AppliedState,
         changes: Changes,
     ) -> Result<(), rocksdb::Error> {
-        let mut batch = WriteBatch::default();
-        for (key, value) in changes {
-            let key = state_key(shard, slot_kind(state.slot), &key);
-            match value {
-                Some(value) => batch.put(key, value),
-                None => batch.delete(key),
-            }
-        }
+        let mut batch = self.batch_of(shard, state.slot, changes)?;
         batch.put(state_key(shard, APPLIED, &[]), encode_applied(state));
         self.write(batch)
     }
@@ -204,11 +196,34 @@ impl StateDb {
         slot: Slot,
         rows: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     ) -> Result<(), rocksdb::Error> {
-        let mut batch = WriteBatch::default();
+        let mut changes = Changes::default();
         for (key, value) in rows {
-            batch.put(state_key(shard, slot_kind(slot), key), value);
+            changes.push(key.to_vec(), Some(value.to_vec()));
         }
-        self.write(batch)
+        self.write(self.batch_of(shard, slot, changes)?)
+    }
+
+    /// Returns the write that applies changes to a slot.
+    fn batch_of(
+        &self,
+        shard: ShardId,
+        slot: Slot,
+        changes: Changes,
+    ) -> Result<WriteBatch, rocksdb::Error> {
+        let mut batch = WriteBatch::default();
+        for (key, value) in changes.rows {
+            let key = state_key(shard, slot_kind(slot), &key);
+            match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            }
+        }
+        for (prefix, rows) in changes.by_long_name {
+            let prefix = state_key(shard, slot_kind(slot), &prefix);
+            packed::stage(&self.db, &prefix, rows, &mut batch)
+                .inspect_err(|error| self.damage.observe(error))?;
+        }
+        Ok(batch)
     }
 
     /// Makes a filled slot the live one. Durable on return.
@@ -217,7 +232,7 @@ impl StateDb {
         shard: ShardId,
         state: &AppliedState,
     ) -> Result<(), rocksdb::Error> {
-        self.save(shard, state, Vec::new())?;
+        self.save(shard, state, Changes::default())?;
         self.flush()
     }
 
@@ -377,7 +392,8 @@ impl StateView<'_> {
             let Some(key) = key.strip_prefix(prefix.as_slice()) else {
                 break;
             };
-            if visit(Live::Row(key, &value)).is_break() {
+            let visit_row = |key: &[u8], value: &[u8]| visit(Live::Row(key, value));
+            if packed::visit_rows(key, &value, visit_row).is_break() {
                 return Ok(false);
             }
         }
