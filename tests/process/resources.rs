@@ -3,8 +3,10 @@
 mod backpressure;
 mod broadcasts;
 mod cgroup;
+mod charges;
 mod fan_out;
 mod limits;
+mod long_client_ids;
 mod memory;
 mod open_files;
 mod overload;

@@ -76,6 +76,7 @@ use crate::connection::topic_aliases::{Aliases, InboundAliases, OutboundAliases}
 use crate::connection::wire::Wire;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mailbox::Mailbox;
+use crate::delivery::turn::Turn;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::Tally;
@@ -272,7 +273,8 @@ impl Connection {
     }
 
     fn take_packets(&mut self) -> Result<(), End> {
-        self.gate.is_packet_incomplete = false;
+        (self.gate.is_packet_incomplete, self.gate.must_yield) = (false, false);
+        let turn = Turn::start();
         loop {
             if let Some(blocked) = self.packets_blocked() {
                 return self.pass_acknowledgements(blocked);
@@ -291,6 +293,10 @@ impl Connection {
                     Some(publish) => self.on_oversized_publish(&publish)?,
                     None => return Err(End::malformed(&error, self.client.version)),
                 },
+            }
+            if !self.wire.input.is_empty() && turn.has_ended() {
+                self.gate.must_yield = true;
+                return Ok(());
             }
         }
     }

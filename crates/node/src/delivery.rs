@@ -25,4 +25,5 @@ pub(crate) mod seen;
 pub(crate) mod shared;
 pub(crate) mod shared_choice;
 pub(crate) mod stamp;
+pub(crate) mod turn;
 pub(crate) mod waiter;

@@ -23,9 +23,17 @@ impl Cluster {
         self.status_bytes(id, "VmHWM:")
     }
 
+    /// The ID of a node's process.
+    ///
+    /// # Panics
+    /// When it does not run.
+    #[must_use]
+    pub fn process_id(&self, id: NodeId) -> u32 {
+        self.node(id).process.as_ref().expect("it runs").id()
+    }
+
     fn status_bytes(&self, id: NodeId, field: &str) -> u64 {
-        let process = self.node(id).process.as_ref().expect("it runs");
-        let status = std::fs::read_to_string(format!("/proc/{}/status", process.id()));
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process_id(id)));
         let status = status.expect("a process that runs has a status");
         let line = status.lines().find_map(|line| line.strip_prefix(field));
         let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());

@@ -42,6 +42,8 @@ pub(crate) enum Threshold {
     LookaheadBytes,
     /// Output buffer at which a connection stops processing mail and packets.
     OutputBytes,
+    /// Microseconds for which a connection or a peer stream processes input before other tasks run.
+    TurnMicros,
     /// Outbox size above which publishers wait.
     OutboxBytes,
     /// Stored messages of a group that each member on the live plane may have unsettled.
@@ -61,7 +63,7 @@ pub(crate) enum Threshold {
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 23] = [
+const TABLE: [(Threshold, &str, usize); 24] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 64),
     (Threshold::PassMessages, "pass_messages", 32),
@@ -77,6 +79,7 @@ const TABLE: [(Threshold, &str, usize); 23] = [
     (Threshold::LookaheadMessages, "lookahead_messages", 2048),
     (Threshold::LookaheadBytes, "lookahead_bytes", 4 << 20),
     (Threshold::OutputBytes, "output_bytes", 256 << 10),
+    (Threshold::TurnMicros, "turn_micros", 10_000),
     (Threshold::OutboxBytes, "outbox_bytes", 64 << 20),
     (Threshold::LaneMessages, "lane_messages", 100),
     (Threshold::LaneBytes, "lane_bytes", 4 << 20),

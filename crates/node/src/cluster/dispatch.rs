@@ -13,7 +13,7 @@ use codec::{TopicName, Utf8};
 use parking_lot::{Mutex, RwLock};
 use raft_store::{
     Applied, Command, Effect, Holder, Incarnation, MemberTable, NodeId, OutboxTarget, Settings,
-    ShardId, Shards, WaitingItem,
+    Shard, ShardId, Shards, WaitingItem,
 };
 use session::Body;
 use tokio::sync::{Notify, watch};
@@ -338,6 +338,10 @@ impl Dispatch {
             Body::Here(stored) => Some(Arc::clone(stored)),
             Body::Stored(reference) => replica.and_then(|replica| replica.message(reference.id)),
         };
+        if replica.is_some_and(Shard::has_failed_tables) {
+            // Items are taken cumulatively, so none may pass an unreadable one.
+            return;
+        }
         taken.store(number, Ordering::Release);
         let Some(stored) = stored else { return };
         // Convert from shard time to this node's clock.

@@ -57,6 +57,10 @@ pub(crate) struct MqttConfig {
     /// `response_information`: the Response Information for MQTT 5.0 clients that request it, with
     /// `%c` replaced by the client ID. With `None` (the default, `""`), none is sent.
     pub(crate) response_information: Option<String>,
+    /// `max_client_id_length`, 23..65535: the maximum length of the client ID of a new session, in
+    /// bytes. Default 1024, because every command and row of a session repeats its client ID. A server
+    /// must accept 23 bytes [MQTT-3.1.3-5].
+    pub(crate) max_client_id_length: u16,
     /// `max_topic_levels`, 1..65536: the maximum number of levels in a topic or filter from a
     /// client. Default 64, because the cost of matching grows with the levels.
     pub(crate) topic_levels_max: u32,
@@ -121,6 +125,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
     let up_to = |days: u32| Duration::ZERO..=second * 86_400 * days;
     let shared_grace = section.duration("shared_grace", second * 5, up_to(365));
     let shared_ack_timeout = section.duration("shared_ack_timeout", second * 60, up_to(1));
+    let max_client_id_length = section.integer("max_client_id_length", 1_024, 23..=u16::MAX);
     let topic_levels_max = section.integer("max_topic_levels", 64, 1..=65_536);
     let topic_length_max = section.integer("max_topic_length", u16::MAX, 1..=u16::MAX);
     let subscriptions_max = section.integer("subscriptions_max", 10_000, 1..=1_000_000);
@@ -161,6 +166,7 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table) -> MqttConfig {
         wildcard_subscriptions,
         validate_payload_format,
         response_information,
+        max_client_id_length,
         topic_levels_max,
         topic_length_max,
         subscriptions_max,

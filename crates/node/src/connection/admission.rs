@@ -69,6 +69,27 @@ pub(super) fn check_client_id(connect: &Connect, origin: &Origin) -> Result<(), 
     Ok(())
 }
 
+/// Checks the client ID against `mqtt.max_client_id_length`. A stored session with a longer ID still
+/// resumes, so this requires a node that serves and knows the sessions.
+///
+/// # Errors
+/// The client ID is too long, and has no stored session.
+pub(super) fn check_client_id_length(
+    broker: &Broker,
+    connect: &Connect,
+    origin: &Origin,
+) -> Result<(), Refused> {
+    let length_max = usize::from(broker.config.mqtt.max_client_id_length);
+    if connect.client_id.as_bytes().len() <= length_max || origin.is_bridge {
+        return Ok(());
+    }
+    let client_id = ClientId::new(connect.client_id.as_str());
+    if client_id.is_ok_and(|client_id| broker.is_hosted(&client_id)) {
+        return Ok(());
+    }
+    Err(Refused::of(RejectCause::ClientIdLength))
+}
+
 /// Returns the part of a will that authorization depends on.
 pub(super) fn without_content(will: &Will) -> Will {
     let message = &will.message;

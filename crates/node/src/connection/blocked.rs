@@ -37,6 +37,8 @@ pub(super) struct Gate {
     pub(super) ticket: Option<Ticket>,
     /// Whether the last pass over the input stopped at an incomplete packet.
     pub(super) is_packet_incomplete: bool,
+    /// Whether the last pass over the input stopped because its turn had ended.
+    pub(super) must_yield: bool,
     /// Whether a search of the input has found that the client is disconnecting.
     pub(super) is_disconnecting: bool,
 }
@@ -152,8 +154,9 @@ impl Connection {
                     blocked,
                     Some(Blocked::EarlierMessages | Blocked::Buffers | Blocked::Lease)
                 ),
-            reads: wants_input && !is_limited && !self.wire.has_ended,
+            reads: wants_input && !is_limited && !self.wire.has_ended && !self.gate.must_yield,
             has_work: match (waiting, limited) {
+                _ if self.gate.must_yield => true,
                 (Some(waiting), _) => held && self.has_unsearched_input(waiting),
                 (None, Some(Blocked::Rate(_))) => false,
                 (None, _) => !self.gate.is_packet_incomplete && !self.mailbox.is_closing(),

@@ -16,7 +16,7 @@ use crate::cluster::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
 use crate::connection::Connection;
 use crate::connection::admission::{
-    Admitted, check_client_id, check_will, live_limits, without_content,
+    Admitted, check_client_id, check_client_id_length, check_will, live_limits, without_content,
 };
 use crate::connection::client::Client;
 use crate::connection::connect_wait::{Arrival, OVERTAKEN, UNAVAILABLE};
@@ -64,6 +64,7 @@ pub(crate) async fn accept(
         .current_policy(&broker, login::claimed(connect))
         .await;
     let checked = policy.and_then(|policy| {
+        check_client_id_length(&broker, connect, &origin)?;
         load::check_pressure(&broker, connect, &origin)?;
         Ok((login::method(&policy, connect, &origin)?, policy))
     });

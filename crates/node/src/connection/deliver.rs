@@ -261,14 +261,10 @@ impl Connection {
                     position,
                     packet_id,
                     delivery,
-                } => self.inform_sender(match position.zip(packet_id) {
-                    Some((position, packet_id)) => Input::Assigned {
-                        position,
-                        packet_id,
-                        delivery,
-                    },
-                    None => at_most_once(delivery),
-                }),
+                } => match position.zip(packet_id) {
+                    Some((position, packet_id)) => self.on_assigned(position, packet_id, delivery),
+                    None => self.inform_sender(at_most_once(delivery)),
+                },
                 Of::SendPubrel {
                     packet_id,
                     reason_code,
@@ -299,6 +295,22 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Passes a delivery that a transient session has put in flight to the sender. The session never
+    /// sends it again, so the memory is free once it is written, even if the client does not
+    /// acknowledge it. Only a message of a shared subscription may still go to another member.
+    fn on_assigned(&mut self, position: u64, packet_id: PacketId, delivery: Delivery) {
+        if let SessionStore::Transient(session) = &mut self.session_store
+            && delivery.share.is_none()
+        {
+            session.unload_in_flight(position);
+        }
+        self.inform_sender(Input::Assigned {
+            position,
+            packet_id,
+            delivery,
+        });
     }
 
     /// Appends a PUBLISH to the output. Returns false if it cannot be encoded for this client.

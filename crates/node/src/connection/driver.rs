@@ -45,6 +45,9 @@ impl Connection {
                 yield_now().await;
                 continue;
             }
+            if self.gate.must_yield {
+                yield_now().await;
+            }
             if self.wire.input.is_empty() {
                 // Release the backing buffer: it may be large, and the client may now go idle.
                 self.wire.input = BytesMut::new();

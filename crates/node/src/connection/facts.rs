@@ -104,6 +104,10 @@ impl Facts for ConnectionFacts<'_> {
         }
     }
 
+    fn has_read_error(&self) -> bool {
+        self.shard().is_some_and(Shard::has_failed_tables)
+    }
+
     fn session_time(&self) -> Timestamp {
         self.shard()
             .map_or_else(clock::timestamp, Shard::leader_time)
@@ -120,10 +124,10 @@ impl Facts for ConnectionFacts<'_> {
     }
 
     fn may_look_ahead(&self) -> bool {
-        let filters = || self.local.registry.filters(self.client.holder.connection);
+        let connection = self.client.holder.connection;
         self.broker.limits().lookahead
             && self.holds(|it| it.has(Feature::Lookahead))
-            && !filters().iter().any(TopicFilter::is_shared)
+            && !self.local.registry.is_member(connection)
     }
 
     fn is_lending(&self) -> bool {

@@ -79,10 +79,11 @@ impl Connection {
         }
         self.refresh_policy()?;
         self.deliver()?;
-        while let Some(piece) = self.inbox.mail.pop_front() {
+        while let Some(mut piece) = self.inbox.mail.pop_front() {
             if piece.is_delivery()
                 && !(self.inbox.deliveries.is_empty() && self.has_output_capacity())
             {
+                piece.unload();
                 self.inbox
                     .deliveries
                     .push_back((self.requests.last_tag, piece));
@@ -196,7 +197,7 @@ impl Connection {
         if mem::replace(&mut self.inbox.reported, behind) != behind {
             self.mailbox.settle(behind);
         }
-        let buffered = self.wire.count();
+        let buffered = self.wire.count().saturating_add(self.sender.unsent_bytes());
         self.mailbox.set_buffered(buffered);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());
         traffic.set_backlog(self.now, owed, self.wire.output.len());

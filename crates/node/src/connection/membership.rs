@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{Qos, TopicFilter};
-use raft_store::{GroupCommand, Machine, ShardId};
+use raft_store::{GroupCommand, Machine, Shard, ShardId};
 use session::group::{Borrower, Loan, MemberId, Outcome, Status, grant_of, suspended};
 use session::sender::Acknowledgement;
 use session::{Body, Output, StoredMessage, Subscription};
@@ -18,7 +18,7 @@ use crate::connection::deliver::at_most_once;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
-use crate::metrics::causes::LossCause;
+use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 
 /// The window of a member whose loans are all at QoS 0, which Receive Maximum does not limit.
@@ -31,7 +31,8 @@ pub(super) struct Membership {
     borrower: Option<Borrower>,
     /// The subscriptions for which it does, including suspended ones.
     subscriptions: BTreeMap<TopicFilter, Subscription>,
-    is_at_most_once: bool,
+    /// How many of them are at QoS 1 or 2.
+    acknowledged_subscriptions: usize,
     /// What was last reported of the client.
     is_stalled: bool,
     /// The tag of the newest report, until shard 0 has applied it.
@@ -47,6 +48,10 @@ fn status(is_stalled: bool) -> Status {
         true => Status::Stalled,
         false => Status::Connected,
     }
+}
+
+fn is_acknowledged(subscription: Option<&Subscription>) -> bool {
+    subscription.is_some_and(|it| it.options.qos != Qos::AtMostOnce)
 }
 
 impl Connection {
@@ -68,7 +73,7 @@ impl Connection {
         let Membership {
             borrower,
             subscriptions,
-            is_at_most_once,
+            acknowledged_subscriptions,
             is_stalled,
             ..
         } = &mut **self.membership.get_or_insert_default();
@@ -80,6 +85,8 @@ impl Connection {
                 Some(own) => subscriptions.insert(filter.detached(), own),
                 None => subscriptions.remove(filter),
             };
+            *acknowledged_subscriptions += usize::from(is_acknowledged(own.as_ref()));
+            *acknowledged_subscriptions -= usize::from(is_acknowledged(before.as_ref()));
             if before != own
                 && let Some((group, grant)) =
                     grant_of(filter, |it| Some(subscriptions.get(it)?.options.qos))
@@ -88,9 +95,6 @@ impl Connection {
                 borrower.set_grant(group, grant);
             }
         }
-        *is_at_most_once = subscriptions
-            .values()
-            .all(|it| it.options.qos == Qos::AtMostOnce);
         self.report_loans();
     }
 
@@ -143,7 +147,7 @@ impl Connection {
             _ if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable => 0,
             // They would wait in the inbox for as long as the client does not read.
             (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
-            (SessionStore::Transient(session), Some(it)) if !it.is_at_most_once => {
+            (SessionStore::Transient(session), Some(it)) if it.acknowledged_subscriptions > 0 => {
                 session.free_window()
             }
             (SessionStore::Transient(_) | SessionStore::Hosted(_), _) => WINDOW_AT_MOST_ONCE,
@@ -245,6 +249,11 @@ impl Connection {
             .and_then(|it| it.subscriptions.get(&*loan.group));
         let subscription = subscription.filter(|_| self.free_for_loans() > 0);
         let copy = subscription.and_then(|it| Some((loan.delivery(it), self.lent_message(body)?)));
+        let zero = self.broker.shards.shard(ShardId::ZERO);
+        if copy.is_none() && zero.is_some_and(Shard::has_failed_tables) {
+            // A refusal would let later jobs with the same key pass the unreadable one.
+            return Err(End::closed(CloseCause::NodeDown));
+        }
         let is_accepted = self
             .borrower()
             .is_some_and(|it| it.accepts(loan, copy.is_some()));

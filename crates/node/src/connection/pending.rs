@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
+use crate::delivery::routes::Routes;
 use crate::delivery::shared::ShareResult;
 use crate::metrics::causes::LossCause;
 use crate::metrics::{count, sums};
@@ -22,6 +23,18 @@ use crate::trace;
 /// Bytes of in-flight PUBLISHes at which a connection stops reading. This bounds how far one
 /// publisher can push a slow subscriber beyond its high-water mark.
 const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
+
+/// What each matching filter after the first counts toward that bound. A shard matches a message
+/// against all of them in one command, which delays every other client. With 10,000 overlapping
+/// filters, a publisher has two messages in flight instead of a hundred.
+const OVERLAPPING_FILTER_BYTES: usize = 64;
+
+/// Returns what a message that goes to `routes` counts toward the bound on in-flight PUBLISHes.
+pub(super) fn in_flight_bytes(message: &Message, routes: &Routes) -> usize {
+    let overlapping = routes.filters.saturating_sub(1);
+    let matching_bytes = overlapping.saturating_mul(OVERLAPPING_FILTER_BYTES);
+    message.memory_bytes().saturating_add(matching_bytes)
+}
 
 /// PUBLISHes and PUBRELs of one connection that are not acknowledged yet.
 #[derive(Debug)]
@@ -45,7 +58,7 @@ pub(super) struct PendingPublish {
     pub(super) packet_id: PacketId,
     /// QoS of the PUBLISH, 1 or 2.
     pub(super) qos: Qos,
-    /// Size of the message, or 0 if it is not forwarded.
+    /// The result of [`in_flight_bytes`], or 0 if the message is not forwarded.
     pub(super) bytes: usize,
     /// Number of shards, nodes, groups and slow subscribers still being waited for.
     pub(super) awaited: u32,
@@ -120,7 +133,7 @@ impl ParkedPublishes {
     pub(super) fn begin(&mut self, publish: ParkedPublish) {
         let qos = publish.message.qos;
         self.newest = Some(NewestRetained { qos, tag: 0 });
-        self.bytes = self.bytes.saturating_add(publish.message.size());
+        self.bytes = self.bytes.saturating_add(publish.message.memory_bytes());
         self.publishes.push_back(publish);
     }
 
@@ -147,7 +160,7 @@ impl ParkedPublishes {
     pub(super) fn pop_completed(&mut self) -> Option<(ParkedPublish, Option<u64>)> {
         let version = self.publishes.front()?.stored?;
         let publish = self.publishes.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(publish.message.size());
+        self.bytes = self.bytes.saturating_sub(publish.message.memory_bytes());
         self.rejected = self.rejected.saturating_sub(publish.rejected_after.len());
         Some((publish, version))
     }
@@ -396,5 +409,31 @@ impl Connection {
                 self.wire.send(&packet, self.client.version);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::{MessageProperties, TopicName};
+
+    use super::*;
+
+    #[test]
+    fn a_publisher_has_fewer_messages_in_flight_the_more_filters_they_match() {
+        let message = Message {
+            topic: TopicName::try_from("t").unwrap(),
+            payload: vec![0; 99].into(),
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            properties: MessageProperties::default(),
+        };
+        let in_flight_max = |filters| {
+            let routes = Routes {
+                filters,
+                ..Routes::default()
+            };
+            IN_FLIGHT_BYTES_MAX.div_ceil(in_flight_bytes(&message, &routes))
+        };
+        assert_eq!([1, 100, 10_000].map(in_flight_max), [10_486, 163, 2]);
     }
 }

@@ -11,7 +11,7 @@ use crate::cluster::overload::is_stored;
 use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::pending::PendingPublish;
+use crate::connection::pending::{PendingPublish, in_flight_bytes};
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::Destination;
 use crate::delivery::registry::{Delivered, LiveMessage, Source};
@@ -166,13 +166,13 @@ impl Connection {
         routes: Routes,
         retained_version: Option<u64>,
     ) {
-        let tag = self.tag();
+        let (tag, bytes) = (self.tag(), in_flight_bytes(message, &routes));
         self.propose_to_shards(tag, message, &routes.shards, retained_version);
         let (receipts, here) = self.send_live(message, &routes.nodes, Some(tag), retained_version);
         let groups = self.send_shared(message, routes.shared, Some(tag));
         let shard_count = u32::try_from(routes.shards.len()).unwrap_or(u32::MAX);
         self.publishes.begin(PendingPublish {
-            bytes: message.size(),
+            bytes,
             awaited: shard_count
                 .saturating_add(receipts)
                 .saturating_add(here.is_held.into())
@@ -264,7 +264,7 @@ impl Connection {
             let message = encoded
                 .get_or_insert_with(|| encode_message(message))
                 .clone();
-            let bytes = message.len();
+            let bytes = (message.len()).saturating_add(self.client.client_id.as_str().len());
             let publisher = (&self.client.client_id, self.client.epoch);
             let item = (self.local).live_publish(publisher, message, retained_version);
             let waiter = tag.map(|tag| {
@@ -326,14 +326,13 @@ impl Connection {
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.awaiting_pubrel.insert(packet_id);
         }
-        let tag = self.tag();
+        let (tag, bytes) = (self.tag(), in_flight_bytes(&message, &routes));
         let nodes = wills::incarnations(&self.local, &routes.nodes);
         let shared = wills::shared_targets(&self.local, routes.shared, Qos::ExactlyOnce);
         let matched = !routes.shards.is_empty() || !nodes.is_empty() || !shared.is_empty();
         for node in routes.nodes {
             self.wait_if_full(Destination::Subscribers(node));
         }
-        let bytes = message.size();
         let command = Command::ReceiveExactlyOnce(command::ReceiveExactlyOnce {
             client_id: self.client.client_id.clone(),
             epoch: self.client.epoch,

@@ -50,6 +50,9 @@ const ROUND_BYTES_MAX: u64 = 1024 * 1024;
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Pages read before yielding to other tasks.
 const PAGES_PER_PASS_MAX: usize = 8;
+/// The most wildcard filters of a SUBSCRIBE for which the node checks before its SUBACK whether they
+/// match anything. Each check may visit thousands of topics, and does not yield.
+const EARLY_SEARCHES_MAX: usize = 4;
 /// Number of recorded live versions at which those already in the local replicas are pruned.
 const LIVE_VERSIONS_MAX: usize = 1024;
 
@@ -204,7 +207,10 @@ impl Connection {
                 .all(|shard| shard.with_machine(|it| !it.may_retain(wanted.filter())))
         };
         let found = self.retained.reads.iter().find(|it| it.tag == read);
-        let is_empty = found.is_some_and(|it| it.filters.iter().all(is_empty));
+        let is_empty = found.is_some_and(|read| {
+            let searches = read.filters.iter().filter(|it| it.filter().has_wildcards());
+            searches.count() <= EARLY_SEARCHES_MAX && read.filters.iter().all(is_empty)
+        });
         self.inform_sender(Input::ReadStarted { read, newest });
         if is_empty {
             self.inform_sender(Input::ReadEnded {
@@ -294,7 +300,7 @@ impl Connection {
             .as_ref()
             .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
         let (page, continue_after) = self.read_page(&wanted, shard, &queue)?;
-        let bytes: usize = page.iter().map(|copy| copy.message.size()).sum();
+        let bytes: usize = page.iter().map(|copy| copy.message.memory_bytes()).sum();
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         if queue.queued() > 0 && bytes > queue.spare_bytes {
             return Ok(Some(ReadWait::Acknowledgements));

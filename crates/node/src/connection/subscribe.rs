@@ -42,16 +42,15 @@ struct SubscriptionQuota {
     left: usize,
     /// How many new subscriptions only replace those that Clean Start discarded.
     repeatable: usize,
-    /// The session's existing filters; looked up only if the quota may be insufficient.
-    existing: Option<BTreeSet<TopicFilter>>,
+    /// Whether the quota may be insufficient, so that existing subscriptions must be looked up.
+    is_scarce: bool,
 }
 
 impl SubscriptionQuota {
     /// Reserves quota for a filter, and returns whether there was any. Replacing an existing
     /// subscription needs none.
-    fn reserve(&mut self, filter: &TopicFilter) -> bool {
-        let replaces = |existing: &BTreeSet<TopicFilter>| existing.contains(filter);
-        if self.existing.as_ref().is_some_and(replaces) {
+    fn reserve(&mut self, exists: impl FnOnce() -> bool) -> bool {
+        if self.is_scarce && exists() {
             return true;
         }
         let fits = self.left > 0;
@@ -184,11 +183,10 @@ impl Connection {
         let left = usize::try_from(max)
             .unwrap_or(usize::MAX)
             .saturating_sub(known);
-        let registry = &self.local.registry;
         SubscriptionQuota {
             left,
             repeatable: self.subscriptions.discarded.saturating_sub(known),
-            existing: (requested > left).then(|| registry.filters(self.client.holder.connection)),
+            is_scarce: requested > left,
         }
     }
 
@@ -222,7 +220,8 @@ impl Connection {
         if !self.has_resources_for(filter, quota) {
             return self.reject_filter(filter, NO_RESOURCES);
         }
-        if !quota.reserve(filter) {
+        let (registry, connection) = (&self.local.registry, self.client.holder.connection);
+        if !quota.reserve(|| registry.subscription(connection, filter).is_some()) {
             return self.reject_filter(filter, TOO_MANY);
         }
         // Never refused for its QoS [MQTT-3.2.2-10].

@@ -29,7 +29,7 @@ const PROGRESS: usize = 1_000;
 pub(crate) struct LiveLimits {
     /// Maximum number of queued messages.
     pub(crate) messages_max: usize,
-    /// Maximum sum of their `Message::size`.
+    /// Maximum sum of their `Delivery::charged_bytes`.
     pub(crate) bytes_max: usize,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct LiveLimits {
 pub(crate) struct Backlog {
     /// Number of queued messages.
     pub(crate) messages: usize,
-    /// Sum of their `Message::size`.
+    /// Sum of their `Delivery::charged_bytes`.
     pub(crate) bytes: usize,
 }
 
@@ -64,9 +64,11 @@ impl Backlog {
         }
     }
 
-    /// Returns whether another message of `bytes` stays within the limits.
+    /// Returns whether another message of `bytes` stays within the limits. An empty backlog takes any
+    /// message, because the largest packet may need more memory than the limit allows.
     pub(crate) fn has_room(self, bytes: usize, limits: &LiveLimits) -> bool {
-        self.messages < limits.messages_max && self.bytes.saturating_add(bytes) <= limits.bytes_max
+        let is_within_bytes = self.bytes.saturating_add(bytes) <= limits.bytes_max;
+        self.messages == 0 || (self.messages < limits.messages_max && is_within_bytes)
     }
 
     /// Returns whether the backlog is at least 1/`part` of either limit.

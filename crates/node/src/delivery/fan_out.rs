@@ -117,13 +117,13 @@ impl FanOut {
 
     pub(super) fn push(&self, mut broadcast: Broadcast) {
         let mut queue = self.queue.lock();
-        let mut memory = (broadcast.stored.message.size()).saturating_add(OVERHEAD_BYTES);
+        let mut memory = (broadcast.stored.message.memory_bytes()).saturating_add(OVERHEAD_BYTES);
         let newest = queue.messages.iter().rev().take(SHARED_LISTS_MAX);
         let mut lists = newest.map(|(earlier, _)| &earlier.recipients);
         let own = &broadcast.recipients;
         match lists.find(|list| Arc::ptr_eq(list, own) || *list == own) {
             Some(list) => broadcast.recipients = Arc::clone(list),
-            None => memory = memory.saturating_add(size_of_val(&**own)),
+            None => memory = memory.saturating_add(own.iter().map(recipient_bytes).sum()),
         }
         add(&mut queue.topics, &broadcast.stored.message.topic);
         add(&mut queue.publishers, &broadcast.publisher);
@@ -220,7 +220,7 @@ impl Queue {
         let mut bytes = 0_usize;
         let oldest = self.messages.iter().take(pass_max);
         let together = oldest.take_while(|(broadcast, _)| {
-            bytes = bytes.saturating_add(broadcast.stored.message.size());
+            bytes = bytes.saturating_add(broadcast.stored.message.memory_bytes());
             bytes <= PASS_BYTES_MAX && Arc::ptr_eq(&broadcast.recipients, recipients)
         });
         together.count().max(1)
@@ -239,6 +239,10 @@ impl Queue {
         self.served = 0;
         freed
     }
+}
+
+fn recipient_bytes(recipient: &Match<ConnectionId>) -> usize {
+    size_of_val(recipient).saturating_add(size_of_val(recipient.identifiers.as_slice()))
 }
 
 fn add<K: Clone + Eq + Hash>(counts: &mut HashMap<K, usize>, key: &K) {

@@ -214,11 +214,35 @@ impl Mail {
         !self.is_about_own_packets() && !matches!(self, Self::Resumed { .. } | Self::QueueEmptied)
     }
 
+    /// Replaces the messages that a shard stores with references. No budget counts them, so mail
+    /// that waits for the client must not keep them in memory.
+    pub(crate) fn unload(&mut self) {
+        match self {
+            Self::Send { delivery, .. } => delivery.body.unload(),
+            Self::Loan(lent) => lent.1.unload(),
+            Self::Resumed { resend, .. } | Self::Resync { in_flight: resend } => {
+                resend.iter_mut().for_each(Resend::unload);
+            }
+            Self::Answer { .. }
+            | Self::Received { .. }
+            | Self::Held { .. }
+            | Self::Released { .. }
+            | Self::FannedOut { .. }
+            | Self::Visible { .. }
+            | Self::QueueEmptied
+            | Self::SendPubrel { .. }
+            | Self::Live { .. }
+            | Self::LiveShared(_)
+            | Self::Shared { .. }
+            | Self::Close(_) => {}
+        }
+    }
+
     /// Returns this mail's contribution to the backlog of live messages.
     pub(crate) fn backlog(&self) -> Backlog {
-        let body = match self {
-            Self::Live { delivery, .. } => &delivery.body,
-            Self::LiveShared(shared) => &shared.delivery.body,
+        let delivery = match self {
+            Self::Live { delivery, .. } => delivery,
+            Self::LiveShared(shared) => &shared.delivery,
             Self::Answer { .. }
             | Self::Received { .. }
             | Self::Held { .. }
@@ -234,7 +258,7 @@ impl Mail {
             | Self::Shared { .. }
             | Self::Close(_) => return Backlog::default(),
         };
-        Backlog::of_one(usize::try_from(body.size_bytes()).unwrap_or(usize::MAX))
+        Backlog::of_one(delivery.charged_bytes())
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each kind of mail has its own bound:
 //! - Responses: one per command or packet that the connection sent, bounded by Receive Maximum.
-//! - Effects of a hosted session: bounded by its window.
+//! - Effects of a hosted session: bounded by its window. Those that must wait give up their messages.
 //! - Live messages: bounded here by count and bytes, including those that the connection has taken
 //!   but not sent. Their senders never wait, and their publishers wait for a limited time
 //!   (`backlog.rs`).
@@ -85,7 +85,7 @@ pub(crate) struct Mailbox {
     urgent: Notify,
     limits: LiveLimits,
     pressure: Arc<Pressure>,
-    /// Bytes in the connection's socket buffers.
+    /// Bytes in the connection's socket buffers, and of the messages that are next to enter them.
     buffered: AtomicUsize,
     /// Byte counters of that socket.
     pub(crate) traffic: Traffic,
@@ -195,13 +195,12 @@ impl Mailbox {
         });
     }
 
-    /// Queues a live message of `bytes` if there is capacity. `since` is when it arrived, if a
+    /// Queues a live message if there is capacity. `since` is when it arrived, if a
     /// client of this node published it.
     pub(crate) fn push_live(
         self: &Arc<Self>,
         delivery: Delivery,
         granted: Qos,
-        bytes: usize,
         since: Option<Instant>,
     ) -> LiveOutcome {
         let qos = delivery.qos;
@@ -210,7 +209,7 @@ impl Mailbox {
             granted,
             since,
         };
-        let outcome = self.push_bounded(mail, qos, bytes);
+        let outcome = self.push_bounded(mail, qos);
         if matches!(outcome, LiveOutcome::Full(_)) && qos != Qos::AtMostOnce {
             self.push(Mail::Close(CloseReason::QueueFull));
         }
@@ -219,14 +218,10 @@ impl Mailbox {
 
     /// Queues a shared subscription message. A full mailbox does not close the connection, because
     /// another member may have capacity.
-    pub(crate) fn push_shared(
-        self: &Arc<Self>,
-        shared: SharedDelivery,
-        bytes: usize,
-    ) -> LiveOutcome {
+    pub(crate) fn push_shared(self: &Arc<Self>, shared: SharedDelivery) -> LiveOutcome {
         let qos = shared.delivery.qos;
         self.member.add_unsettled();
-        let outcome = self.push_bounded(Mail::LiveShared(Box::new(shared)), qos, bytes);
+        let outcome = self.push_bounded(Mail::LiveShared(Box::new(shared)), qos);
         if matches!(outcome, LiveOutcome::Full(_)) {
             self.member.remove_unsettled();
         }
@@ -239,7 +234,8 @@ impl Mailbox {
         self.interrupt();
     }
 
-    fn push_bounded(self: &Arc<Self>, mail: Mail, qos: Qos, bytes: usize) -> LiveOutcome {
+    fn push_bounded(self: &Arc<Self>, mail: Mail, qos: Qos) -> LiveOutcome {
+        let bytes = mail.backlog().bytes;
         let (was_empty, lags) = {
             let mut queue = self.lock();
             let waits = queue.waits();
@@ -364,7 +360,7 @@ impl Mailbox {
         release(released);
     }
 
-    /// Sets the number of bytes in the connection's socket buffers.
+    /// Sets the bytes in the connection's socket buffers, and of the messages that are next to enter them.
     pub(crate) fn set_buffered(&self, bytes: usize) {
         self.buffered.store(bytes, Ordering::Relaxed);
     }
@@ -486,7 +482,7 @@ mod tests {
     }
 
     fn push(mailbox: &Arc<Mailbox>, qos: Qos) -> LiveOutcome {
-        mailbox.push_live(delivery(qos), qos, SIZE, None)
+        mailbox.push_live(delivery(qos), qos, None)
     }
 
     /// Returns a subscriber at its high-water mark and a publisher with `held` delayed

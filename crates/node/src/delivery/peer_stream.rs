@@ -30,6 +30,9 @@ use crate::metrics::count;
 /// The multiple of [`Threshold::PeerQueueBytes`] at which the node stops reading from all publishers.
 /// The queue can get this large because each publisher may add one message before it is paused.
 const OVERFULL_FACTOR: usize = 4;
+/// The least that an item counts toward those limits. An item takes a few times as much memory even if
+/// its message is empty.
+const ITEM_BYTES_MIN: usize = 64;
 /// Maximum number of items passed to the transport but not yet written.
 const STREAM_ITEMS_MAX: usize = 256;
 /// Delay before a broken stream is reopened.
@@ -462,6 +465,7 @@ impl Link {
 }
 
 fn push(queue: &mut Queue, kind: ItemKind, bytes: usize, waiter: Option<LiveWaiter>) {
+    let bytes = bytes.max(ITEM_BYTES_MIN);
     queue.last_sequence = queue.last_sequence.saturating_add(1);
     queue.bytes = queue.bytes.saturating_add(bytes);
     let item = LiveItem {

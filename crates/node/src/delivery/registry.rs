@@ -88,10 +88,10 @@ pub(crate) struct LiveMessage<'a> {
 }
 
 impl LiveMessage<'_> {
-    /// Creates the single copy that all local connections share. A large one is charged to the
-    /// budget.
-    fn stored(&self, id: u64, budget: &Arc<BufferBudget>) -> StoredMessage {
-        let size = self.message.size();
+    /// Creates a copy for local connections. A large one is charged to the budget, together with
+    /// `extra_bytes` that last as long as the copy.
+    fn stored(&self, id: u64, extra_bytes: usize, budget: &Arc<BufferBudget>) -> StoredMessage {
+        let size = self.message.memory_bytes().saturating_add(extra_bytes);
         let message = if size < LARGE_BYTES {
             self.message.detached()
         } else {
@@ -178,7 +178,7 @@ impl Registry {
             .collect()
     }
 
-    /// Returns one subscription of a connection. O(subscriptions) unless it is shared.
+    /// Returns one subscription of a connection.
     pub(crate) fn subscription(
         &self,
         connection: ConnectionId,
@@ -187,12 +187,7 @@ impl Registry {
         let live = self.live.read();
         let found = match filter.is_shared() {
             true => live.shared.get(&connection, filter)?,
-            false => {
-                live.router
-                    .subscriptions(&connection)
-                    .find(|(it, _)| *it == filter)?
-                    .1
-            }
+            false => live.router.get(&connection, filter)?,
         };
         Some(Subscription {
             options: found.options,
@@ -289,10 +284,13 @@ impl Registry {
 
     /// Returns the number of a connection's unshared subscriptions that match a topic.
     pub(crate) fn subscriptions_to(&self, connection: ConnectionId, topic: &TopicName) -> usize {
+        self.live.read().router.count_matching(&connection, topic)
+    }
+
+    /// Returns whether a connection has a shared subscription.
+    pub(crate) fn is_member(&self, connection: ConnectionId) -> bool {
         let live = self.live.read();
-        let all = live.router.subscriptions(&connection);
-        all.filter(|(filter, _)| router::covers(filter.as_str(), topic.as_str()))
-            .count()
+        live.shared.groups_of(&connection).next().is_some()
     }
 
     /// Removes a subscription of a connection.

@@ -31,6 +31,8 @@ pub(crate) struct Routes {
     pub(crate) nodes: Vec<NodeId>,
     /// Shared subscription groups; one member of each receives the message.
     pub(crate) shared: Vec<SharedRoute>,
+    /// The number of distinct unshared filters that match the topic.
+    pub(crate) filters: usize,
 }
 
 /// The announcements received from one node.
@@ -126,7 +128,7 @@ impl RouteMap {
         let mut routes = Routes::default();
         {
             let tables = self.tables.read();
-            tables.routes.route(topic, &mut targets);
+            routes.filters = tables.routes.route_and_count(topic, &mut targets);
             routes.shared = tables.shared.route(topic, qos, affinity);
         }
         for target in targets.drain(..) {

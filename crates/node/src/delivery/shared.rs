@@ -132,7 +132,7 @@ impl SharedMessage {
 
     /// Returns the memory cost of holding the message.
     pub(crate) fn bytes(&self) -> usize {
-        self.message.size().saturating_add(OVERHEAD_BYTES)
+        self.message.memory_bytes().saturating_add(OVERHEAD_BYTES)
     }
 
     /// Records that a member has the message, which makes this node responsible for it. Returns the
@@ -289,7 +289,7 @@ impl LocalIncarnation {
         }
         let now = clock::timestamp();
         let left = |at: Timestamp| at.as_millis().saturating_sub(now.as_millis());
-        let bytes = shared.message.size();
+        let bytes = shared.message.memory_bytes();
         // Keep the lock while queuing the item, so that the held message records its target
         // incarnation before that incarnation can be declared ended.
         let mut table = self.held.lock();

@@ -21,6 +21,9 @@ pub(crate) enum RejectCause {
     BuffersFull,
     Certificate,
     ClientId,
+    /// The client ID exceeds `mqtt.max_client_id_length`. Shares the label and reason code of
+    /// `ClientId`.
+    ClientIdLength,
     ConnectRate,
     ConnectTimeout,
     Disk,
@@ -125,6 +128,10 @@ impl RejectCause {
                 ReasonCode::ClientIdentifierNotValid,
                 "invalid client ID",
             ),
+            Self::ClientIdLength => Row {
+                text: "the client ID is longer than mqtt.max_client_id_length",
+                ..Self::ClientId.row()
+            },
             Self::ConnectRate => row(
                 "connect_rate",
                 ReasonCode::ConnectionRateExceeded,

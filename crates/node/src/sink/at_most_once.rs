@@ -78,7 +78,7 @@ impl<'a> Buffer<'a> {
         if waiting.items.len() >= MESSAGES_MAX || waiting.bytes >= BYTES_MAX {
             return self.count_lost(1);
         }
-        waiting.bytes = waiting.bytes.saturating_add(item.message.size());
+        waiting.bytes = waiting.bytes.saturating_add(item.message.memory_bytes());
         // A copy, which does not keep the read buffer alive.
         let message = item.message.detached();
         let stamp = item.stamp.as_ref().map(Stamp::detached);
@@ -97,7 +97,7 @@ impl<'a> Buffer<'a> {
             && bytes < bytes_max
             && let Some(item) = waiting.items.pop_front()
         {
-            bytes = bytes.saturating_add(item.message.size());
+            bytes = bytes.saturating_add(item.message.memory_bytes());
             taken.push(item);
         }
         waiting.bytes = waiting.bytes.saturating_sub(bytes);

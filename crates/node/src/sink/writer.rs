@@ -266,7 +266,7 @@ impl<'a> Writer<'a> {
             }
             match queue.shard.message(delivery.body) {
                 Some(stored) if stored.expires_at.is_none_or(|at| at > now) => {
-                    bytes = bytes.saturating_add(stored.message.size());
+                    bytes = bytes.saturating_add(stored.message.memory_bytes());
                     page.items
                         .push(Item::new(Some(position), stored.message.clone()));
                 }

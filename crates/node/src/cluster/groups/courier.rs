@@ -137,7 +137,7 @@ fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
             .into_iter()
             .map_while(|loan| with_message(zero, &client_id, member, loan))
         {
-            bytes = bytes.saturating_add(sent.message.size());
+            bytes = bytes.saturating_add(sent.message.memory_bytes());
             batch.push(sent);
             if batch.len() >= BATCH_MAX || bytes >= BYTES_MAX {
                 return batch;

@@ -129,7 +129,7 @@ fn burials(broker: &Broker, local: &LocalIncarnation, replica: &Shard) -> Vec<Co
             nodes: wills::incarnations(local, &routes.nodes),
             shared: wills::shared_targets(local, routes.shared, message.qos),
         };
-        bytes = bytes.saturating_add(message.size());
+        bytes = bytes.saturating_add(message.memory_bytes());
         commands.push(
             GroupCommand::Bury {
                 group: dead.group,

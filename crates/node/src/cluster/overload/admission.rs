@@ -185,13 +185,7 @@ impl Broker {
         client_id: Option<&ClientId>,
         kind: SessionKind,
     ) -> Result<(), Refused> {
-        let is_hosted = |client_id: &ClientId| {
-            let shard = self.shard_of(client_id);
-            let count = self.query(shard, |machine| {
-                machine.hosted_subscription_count(client_id)
-            });
-            count.is_some()
-        };
+        let is_hosted = |client_id: &ClientId| self.is_hosted(client_id);
         if self.overload.is_memory_low() && !client_id.is_some_and(|id| self.knows(id)) {
             return Err(Resource::Memory.reject_connect(Request::Session));
         }
@@ -250,6 +244,13 @@ impl Broker {
             let hosted = machine.hosted_subscription_count(client_id);
             let count = hosted.unwrap_or(TRANSIENT_SUBSCRIPTIONS);
             machine.knows(client_id).then_some(count)
+        })
+    }
+
+    /// Returns whether a shard stores a session with this client ID.
+    pub(crate) fn is_hosted(&self, client_id: &ClientId) -> bool {
+        self.query(self.shard_of(client_id), |machine| {
+            machine.hosted_subscription_count(client_id).is_some()
         })
     }
 

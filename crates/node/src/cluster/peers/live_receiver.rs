@@ -8,6 +8,7 @@ use codec::{ClientId, Qos};
 use futures::FutureExt;
 use raft_store::{Epoch, Incarnation, NodeId, decode_message};
 use tokio::sync::mpsc;
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
@@ -26,6 +27,7 @@ use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::delivery::received::ReceivedItems;
 use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::shared::{SharedOrigin, SharedTaken};
+use crate::delivery::turn::Turn;
 
 /// Maximum number of items received before an acknowledgement is sent, even if more are waiting.
 const ITEMS_PER_ACK_MAX: u64 = 64;
@@ -86,7 +88,7 @@ impl LiveReceiver {
             upto = batch.last().map_or(upto, |item| item.sequence);
             self.wait_for_replicas(&batch, &mut overdue).await;
             let was_long = self.local.registry.fan_out.is_long();
-            with_deferred_wakeups(|| batch.into_iter().try_for_each(|item| self.take(item)))?;
+            self.take_in_turns(batch).await?;
             unacknowledged = unacknowledged.saturating_add(taken);
             if unacknowledged >= ITEMS_PER_ACK_MAX || was_long {
                 let ack = self.ack(upto, &paused.borrow(), &mut reported);
@@ -142,6 +144,25 @@ impl LiveReceiver {
                 overdue.clone_from(needed);
             }
         }
+    }
+
+    /// Takes the items of a batch in order, and lets other tasks run whenever a turn has ended.
+    async fn take_in_turns(&self, batch: Vec<LiveItem>) -> Result<(), Status> {
+        let mut items = batch.into_iter();
+        let mut take_turn = || -> Result<bool, Status> {
+            let turn = Turn::start();
+            for item in items.by_ref() {
+                self.take(item)?;
+                if turn.has_ended() {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        while with_deferred_wakeups(&mut take_turn)? {
+            yield_now().await;
+        }
+        Ok(())
     }
 
     fn take(&self, item: LiveItem) -> Result<(), Status> {

@@ -37,14 +37,12 @@ impl Connection {
         if !filters.iter().any(TopicFilter::is_shared) {
             return;
         }
-        let existing = self
-            .local
-            .registry
-            .subscriptions(self.client.holder.connection);
+        let (registry, connection) = (&self.local.registry, self.client.holder.connection);
         let mut others = Vec::new();
         for filter in filters.iter_mut().filter(|filter| filter.is_shared()) {
             if let Some(mut other) = suspended::suspend(filter) {
-                if existing.contains_key(&other) && !self.subscriptions.is_ending(&other) {
+                let exists = registry.subscription(connection, &other).is_some();
+                if exists && !self.subscriptions.is_ending(&other) {
                     mem::swap(filter, &mut other);
                 }
                 others.push(other);

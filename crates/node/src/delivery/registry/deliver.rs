@@ -10,6 +10,7 @@ use session::{Body, Delivery, StoredMessage, effective_qos};
 
 use super::{LiveConnection, LiveMessage, LiveTable, Registry};
 use crate::base::thresholds::Threshold;
+use crate::delivery::budget::LARGE_BYTES;
 use crate::delivery::delayed_acks::{Hold, Receipts};
 use crate::delivery::fan_out::{Broadcast, PASS_BYTES_MAX, Progress, Recipients};
 use crate::delivery::mailbox::{KEEPS_UP_MESSAGES, LiveOutcome, Mailbox, with_deferred_wakeups};
@@ -115,19 +116,25 @@ impl LiveTable {
             return false;
         };
         let mailbox = &connection.mailbox;
-        let body = progress.body.get_or_insert_with(|| {
-            let budget = &mailbox.pressure().budget;
-            Body::Here(Arc::new(live_message.stored(0, budget)))
-        });
-        let bytes = usize::try_from(body.size_bytes()).unwrap_or(usize::MAX);
+        let new_body = |extra_bytes| {
+            let stored = live_message.stored(0, extra_bytes, &mailbox.pressure().budget);
+            Body::Here(Arc::new(stored))
+        };
+        let identifier_bytes = size_of_val(matched.identifiers.as_slice());
+        let body = if identifier_bytes < LARGE_BYTES {
+            progress.body.get_or_insert_with(|| new_body(0)).clone()
+        } else {
+            // The budget counts large content through its body, so this recipient needs its own.
+            new_body(identifier_bytes)
+        };
         let delivery = Delivery {
-            body: body.clone(),
+            body,
             qos,
             retain: matched.retain_as_published && message.retain,
             identifiers: matched.identifiers.clone(),
             share: None,
         };
-        match mailbox.push_live(delivery, matched.qos, bytes, live_message.since) {
+        match mailbox.push_live(delivery, matched.qos, live_message.since) {
             LiveOutcome::Full(reason) => connection.record_loss(live_message, reason),
             // QoS 0 messages may be dropped, so a slow subscriber never delays their publisher.
             LiveOutcome::Lagging if qos != Qos::AtMostOnce => progress.record_lagging(mailbox),
@@ -168,7 +175,7 @@ impl Registry {
         }
         if progress.lagging.is_some() {
             delivered.is_held = true;
-            progress.finish(self.hold(publisher, source, 1, message.size()));
+            progress.finish(self.hold(publisher, source, 1, message.memory_bytes()));
         }
         delivered
     }
@@ -194,7 +201,7 @@ impl Registry {
         recipients: Recipients,
     ) -> Delivered {
         count::reached(Threshold::BroadcastRecipients);
-        let bytes = live_message.message.size();
+        let bytes = live_message.message.memory_bytes();
         self.fan_out.push(Broadcast {
             publisher: publisher.clone(),
             stored: StoredMessage {

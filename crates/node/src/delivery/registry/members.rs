@@ -81,9 +81,11 @@ impl Registry {
         {
             let body = body.get_or_insert_with(|| {
                 let budget = &connection.mailbox.pressure().budget;
-                Body::Here(Arc::new(
-                    live_message.stored(rotation.saturating_add(1), budget),
-                ))
+                Body::Here(Arc::new(live_message.stored(
+                    rotation.saturating_add(1),
+                    0,
+                    budget,
+                )))
             });
             let delivery = Delivery {
                 body: body.clone(),
@@ -92,17 +94,14 @@ impl Registry {
                 identifiers: subscription.identifier.into_iter().collect(),
                 share: Some(Arc::clone(filter)),
             };
-            let bytes = message.size();
             let pushed = match origin {
                 Some(origin) => {
                     let shared = SharedDelivery { delivery, origin };
-                    connection.mailbox.push_shared(shared, bytes)
+                    connection.mailbox.push_shared(shared)
                 }
-                None => {
-                    connection
-                        .mailbox
-                        .push_live(delivery, subscription.options.qos, bytes, None)
-                }
+                None => connection
+                    .mailbox
+                    .push_live(delivery, subscription.options.qos, None),
             };
             match pushed {
                 LiveOutcome::Taken | LiveOutcome::Lagging => return SharedTaken::Placed,
