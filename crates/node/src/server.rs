@@ -369,7 +369,7 @@ impl Server {
                 return StartError::Usage(reason.clone());
             }
             if let Some(failure) = self.broker.shards.storage_health().failure {
-                return StartError::failed("storage failure", failure);
+                return store::failure(&failure);
             }
         }
     }

@@ -13,7 +13,7 @@
 //! | `notifications.rs` | Change notifications for other tasks |
 //! | `saving.rs` | Saving changes to the state tables |
 //! | `snapshot.rs` | Building, reading and receiving snapshots |
-//! | `start.rs` | Loading the state at startup, and checking it against the log |
+//! | `start.rs` | Loading the state at startup |
 //! | `state_machine.rs` | The implementation of openraft's state machine interface |
 //! | `tables.rs` | The tables as the state machine reads them |
 //!
@@ -46,6 +46,7 @@ use crate::storage::db::StateDb;
 use crate::storage::entry::{AppliedState, Slot};
 use crate::storage::error::StoreError;
 use crate::storage::history::Lineage;
+use crate::storage::inspection::check_log;
 use crate::storage::log_store::LogStore;
 use crate::storage::retention::Sending;
 use crate::storage::type_config::{LogId, StoredMembership};
@@ -71,8 +72,8 @@ pub use notifications::Overview;
 use notifications::{Counters, Watches};
 use saving::{PendingChanges, Unsaved};
 use snapshot::space::Shortfall;
+pub(crate) use start::load_machine;
 use start::{Replay, log_load, replay_of, verify};
-pub(crate) use start::{check_log, load_machine};
 pub(crate) use tables::SlotTables;
 
 /// Called for each applied entry, in log order, with the shard, the entry's index and the results
@@ -138,7 +139,7 @@ impl Replica {
         let began = Instant::now();
         let saved = db.applied(shard)?;
         let slot = saved.as_ref().map(|saved| saved.slot).unwrap_or_default();
-        check_log(&db, shard, saved.as_ref(), log.ends())?;
+        check_log(db.path(), shard, saved.as_ref(), log.ends())?;
         let emptied = !db.is_clear(shard, slot.other())?;
         if emptied {
             tracing::info!(shard = shard.0, "deleting leftover snapshot data");

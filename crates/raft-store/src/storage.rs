@@ -8,6 +8,7 @@
 //! | `entry.rs` | Encoding of log entries, votes and memberships |
 //! | `error.rs` | Storage and write errors |
 //! | `history.rs` | Cluster IDs, and detection of diverged logs |
+//! | `inspection.rs` | The read-only check of log and state at startup |
 //! | `log_store.rs` | The Raft log of one shard, as openraft's storage interface |
 //! | `log_writer.rs` | The thread that writes and fsyncs the logs of all shards |
 //! | `retention.rs` | When and how far a log is compacted |
@@ -21,6 +22,7 @@ pub mod entry;
 pub mod error;
 pub(crate) mod garbage;
 pub mod history;
+pub(crate) mod inspection;
 pub mod log_store;
 pub mod log_writer;
 pub(crate) mod retention;

@@ -64,7 +64,7 @@ pub(crate) enum DataDirError {
         process_id: Option<String>,
     },
     /// The directory contains files, but no identity.
-    #[error("data directory {}: not empty and not created by holdfast (contains {entry:?}); set node.data_dir to an empty or new directory", path.display())]
+    #[error("data directory {}: not empty and not created by holdfast (contains {entry:?}); set node.data_dir to an empty or new directory, or, if a node has lost {IDENTITY_FILE}, see docs/operations/replace-a-disk.md#damaged-files", path.display())]
     NotOurs {
         path: PathBuf,
         /// The name of one of the files.

@@ -30,6 +30,14 @@ pub(super) async fn open_store(
     })
 }
 
+/// Returns the error with which a running node exits after its storage has failed.
+pub(super) fn failure(reason: &str) -> StartError {
+    let advice = "Do not delete the data directory. Check free space and the disk (kernel log, SMART) \
+        before you restart the node; for a corrupt or missing file, see \
+        docs/operations/replace-a-disk.md#damaged-files";
+    StartError::failed("storage failure", format!("{reason}. {advice}"))
+}
+
 /// Returns the storage configuration for commands that work on a stopped node.
 pub(crate) fn configured_store(config: &Config) -> StoreConfig {
     store_config(config, members_of(config), PeerSecurity::Open)

@@ -9,15 +9,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::model::ids::ShardId;
-use crate::replica::{SlotTables, check_log, load_machine};
-use crate::storage::db::{self, Live, LogDb, Owner, StateDb, StorageSizes};
+use crate::replica::{SlotTables, load_machine};
+use crate::storage::db::{Live, LogDb, Owner, StateDb, StorageSizes};
 use crate::storage::error::StoreError;
+use crate::storage::inspection::{LostLog, check_log, open_if_complete};
 use crate::storage::log_store::Ends;
 
 /// Block cache size; each block is read only once.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
-/// Bytes of log entries per read.
-const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
 /// A shard that was read without errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +42,8 @@ pub struct VerifiedShard {
 /// # Errors
 /// The first [`StoreError`] found.
 pub fn verify(data_dir: &Path, owner: &Owner) -> Result<Vec<VerifiedShard>, StoreError> {
-    let (log, state) = db::open(data_dir, StorageSizes::new(CACHE_BYTES), owner)?;
+    let budget = StorageSizes::new(CACHE_BYTES);
+    let (log, state) = open_if_complete(data_dir, budget, owner, LostLog::Reject)?;
     let state = Arc::new(state);
     let shards = (0..owner.shards).map(ShardId);
     let verified = shards
@@ -62,7 +62,7 @@ fn verify_shard(
     let saved = state.applied(shard)?;
     let applied = saved.as_ref().map(|saved| saved.applied);
     let ends = Ends::read(log, shard, applied)?;
-    check_log(state, shard, saved.as_ref(), ends)?;
+    check_log(state.path(), shard, saved.as_ref(), ends)?;
     let slot = saved.map(|saved| saved.slot);
     let tables = SlotTables::new(state, shard, slot.unwrap_or_default());
     let machine = load_machine(shard, &tables)?;
@@ -79,7 +79,7 @@ fn verify_shard(
         sessions: machine.session_count(),
         rows,
         row_bytes,
-        log: read_log(log, shard, ends)?,
+        log: ends.read_entries(log, shard, 0)?,
     })
 }
 
@@ -95,29 +95,4 @@ fn read_rows(state: &StateDb, shard: ShardId) -> Result<(u64, u64), StoreError> 
         ControlFlow::Continue(())
     })?;
     Ok((rows, bytes))
-}
-
-/// Reads every entry that the log must contain. The last index is known, so any gap is detected.
-fn read_log(log: &LogDb, shard: ShardId, ends: Ends) -> Result<Option<(u64, u64)>, StoreError> {
-    let first = ends.first();
-    let Some(last) = ends
-        .last
-        .map(|last| last.index)
-        .filter(|last| *last >= first)
-    else {
-        return Ok(None);
-    };
-    let mut next = first;
-    while next <= last {
-        let chunk = log.entries(shard, next, last.saturating_add(1), CHUNK_BYTES)?;
-        let Some(read) = chunk.last() else {
-            return Err(StoreError::LostEntry {
-                path: log.path().to_owned(),
-                shard,
-                index: next,
-            });
-        };
-        next = read.log_id.index.saturating_add(1);
-    }
-    Ok(Some((first, last)))
 }

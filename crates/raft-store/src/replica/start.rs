@@ -8,9 +8,8 @@ use super::tables::SlotTables;
 use crate::machine::Machine;
 use crate::model::ids::ShardId;
 use crate::storage::db::StateDb;
-use crate::storage::entry::AppliedState;
 use crate::storage::error::StoreError;
-use crate::storage::log_store::{Ends, LogStore};
+use crate::storage::log_store::LogStore;
 use crate::storage::type_config::LogId;
 
 /// The log entries that were not in the tables at startup.
@@ -38,36 +37,6 @@ pub(super) fn verify(
     tracing::warn!(shard = shard.0, "verifying the state after a failed read");
     db.visit_live(shard, |_| ControlFlow::Continue(()))?;
     machine.verify().map_err(|error| tables.store_error(error))
-}
-
-/// Checks that the log continues where the tables end, and does not end before them; see the
-/// invariants of [`crate::replica`].
-pub(crate) fn check_log(
-    db: &StateDb,
-    shard: ShardId,
-    saved: Option<&AppliedState>,
-    log: Ends,
-) -> Result<(), StoreError> {
-    let path = db.path().to_owned();
-    let applied = saved.map(|saved| saved.applied);
-    let index = |log_id: Option<LogId>| log_id.map(|log_id| log_id.index);
-    if let Some(purged) = log.purged
-        && index(applied) < Some(purged.index)
-    {
-        let purged = purged.index;
-        return Err(StoreError::LostState {
-            path,
-            shard,
-            purged,
-        });
-    }
-    // A snapshot is installed before the log is aligned with it.
-    let just_installed = saved.is_some_and(|saved| saved.installed == applied);
-    if index(applied) > index(log.last) && !just_installed {
-        let index = log.last.map_or(0, |last| last.index.saturating_add(1));
-        return Err(StoreError::LostEntry { path, shard, index });
-    }
-    Ok(())
 }
 
 pub(super) fn replay_of(applied: Option<LogId>, log: &LogStore) -> Option<Replay> {

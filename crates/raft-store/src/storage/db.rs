@@ -35,10 +35,11 @@ use rocksdb::{
 
 use crate::model::ids::NodeId;
 use crate::storage::directory_sync;
-use crate::storage::error::StoreError;
+use crate::storage::error::{StoreError, is_damage};
 
 mod damage;
 mod log;
+mod read_only;
 mod packed;
 mod state;
 
@@ -49,6 +50,11 @@ pub(crate) use state::{Live, StateView};
 
 /// The maximum number of shards; the rest of the key space is reserved for the node.
 pub const SHARDS_MAX: u16 = 1024;
+
+/// The subdirectory of the data directory that holds the log database.
+pub(crate) const LOG_DIRECTORY: &str = "log";
+/// The subdirectory of the data directory that holds the state database.
+pub(crate) const STATE_DIRECTORY: &str = "state";
 
 /// A key and its value.
 type Item = (Box<[u8]>, Box<[u8]>);
@@ -144,22 +150,33 @@ pub fn open(
     budget: StorageSizes,
     owner: &Owner,
 ) -> Result<(LogDb, StateDb), StoreError> {
+    open_after(data_dir, budget, owner, |_, _| Ok(()))
+}
+
+/// Opens the databases that exist in read-only mode and passes them to `check`, and only then opens
+/// both for writing, at which RocksDB replaces and deletes files.
+pub(crate) fn open_after(
+    data_dir: &Path,
+    budget: StorageSizes,
+    owner: &Owner,
+    check: impl FnOnce(Option<&LogDb>, Option<&StateDb>) -> Result<(), StoreError>,
+) -> Result<(LogDb, StateDb), StoreError> {
     let cache =
         Cache::new_lru_cache(usize::try_from(budget.block_cache_bytes).unwrap_or(usize::MAX));
     let mut env = Env::new().map_err(|source| open_error(data_dir, source))?;
     env.set_high_priority_background_threads(FLUSH_THREADS);
     env.set_low_priority_background_threads(COMPACTION_THREADS);
     let log_options = options(budget, &env, &blocks(&cache));
-    let log = LogDb::open(data_dir.join("log"), &log_options, budget, owner)?;
     let state_options = options(budget, &env, &filtered_blocks(&cache));
+    let (log_path, state_path) = (data_dir.join(LOG_DIRECTORY), data_dir.join(STATE_DIRECTORY));
+    check(
+        LogDb::open_read_only(&log_path, &log_options, budget, owner)?.as_ref(),
+        StateDb::open_read_only(&state_path, &state_options)?.as_ref(),
+    )?;
+    let log = LogDb::open(log_path, &log_options, budget, owner)?;
     let cache_bytes = budget.state_cache_bytes / u64::from(owner.shards.max(1));
     let level_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
-    let state = StateDb::open(
-        data_dir.join("state"),
-        &state_options,
-        cache_bytes,
-        level_bytes,
-    )?;
+    let state = StateDb::open(state_path, &state_options, cache_bytes, level_bytes)?;
     Ok((log, state))
 }
 
@@ -219,6 +236,9 @@ fn open_error(path: &Path, source: rocksdb::Error) -> StoreError {
     let path = path.to_owned();
     if in_use {
         StoreError::InUse { path }
+    } else if is_damage(&source) {
+        let reason = source.into_string();
+        StoreError::Damaged { path, reason }
     } else {
         StoreError::Open { path, source }
     }

@@ -4,9 +4,30 @@
 use std::io;
 use std::path::PathBuf;
 
+use rocksdb::ErrorKind;
+
 use crate::model::ids::{NodeId, ShardId};
 use crate::storage::config_error::ConfigError;
 use crate::storage::entry::EntryError;
+
+/// What to do about a data directory that has lost data.
+const REPAIR: &str = "Do not modify or delete any file; if files were moved or deleted, put the \
+    current ones back. Otherwise, check the disk (kernel log, SMART). If the node has peers, move \
+    its data directory aside and start it with an empty one to resync from them. A single node has \
+    the only copy: keep the directory, and restore a backup into an empty one. See \
+    docs/operations/replace-a-disk.md#damaged-files";
+
+/// Returns whether RocksDB reports a corrupt or missing file, as opposed to a failed system call.
+pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
+    // A missing file has no error code of its own in RocksDB's C interface.
+    let is_missing = error.as_ref().starts_with("IO error: No such file");
+    // An altered footer of a table can look like a feature of a later version.
+    is_missing
+        || matches!(
+            error.kind(),
+            ErrorKind::Corruption | ErrorKind::NotSupported
+        )
+}
 
 /// The reason why the shards of this node failed to start, or stopped.
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +57,19 @@ pub enum StoreError {
         /// Directory of the database that is in use.
         path: PathBuf,
     },
-    /// RocksDB failed to open a database.
-    #[error("cannot open database {path}: {source}")]
+    /// A file of a database is corrupt or missing.
+    #[error("database {path} is damaged: {reason}. {REPAIR}")]
+    Damaged {
+        /// Directory of the damaged database.
+        path: PathBuf,
+        /// What is corrupt or missing.
+        reason: String,
+    },
+    /// RocksDB failed to open a database for a reason other than its content.
+    #[error(
+        "cannot open database {path}: {source}. Check free space and the disk (kernel log, SMART), \
+         and do not delete the data directory"
+    )]
     Open {
         /// Directory of the database that cannot be opened.
         path: PathBuf,
@@ -73,8 +105,7 @@ pub enum StoreError {
     /// The write-ahead log has lost writes that were synced, and possibly acknowledged.
     #[error(
         "the Raft log is corrupt {damage}: acknowledged entries may be lost, so node {node} must \
-         not vote with this log. Do not modify or delete {path}. If the node has peers, move its \
-         data directory aside and start it with an empty one to resync from them"
+         not vote with the log in {path}. {REPAIR}"
     )]
     CorruptLog {
         /// Directory of the database with the corrupt log.
@@ -85,11 +116,7 @@ pub enum StoreError {
         node: NodeId,
     },
     /// A stored record cannot be decoded.
-    #[error(
-        "{path}: cannot decode {what} of shard {shard}: {source}. Check the disk, and do not \
-         delete the data directory. If the node has peers, move the directory aside and start the \
-         node with an empty one to resync from them"
-    )]
+    #[error("{path}: cannot decode {what} of shard {shard}: {source}. {REPAIR}")]
     Record {
         /// Directory of the database that holds the record.
         path: PathBuf,
@@ -103,9 +130,7 @@ pub enum StoreError {
     /// The log has a gap, or ends before the last applied entry.
     #[error(
         "{path}: log entry {index} of shard {shard} was stored on this node but is missing, so the \
-         node must not vote with this log. If files were moved or deleted, put the complete, \
-         current data directory back. Otherwise, if the node has peers, move the directory aside \
-         and start the node with an empty one to resync from them"
+         node must not vote with this log. {REPAIR}"
     )]
     LostEntry {
         /// Directory of the database in which the inconsistency was found.
@@ -118,9 +143,7 @@ pub enum StoreError {
     /// The log was compacted, but the state that replaced the purged entries is missing.
     #[error(
         "{path}: the state of shard {shard} is missing or too old, and cannot be rebuilt because \
-         the log is compacted up to entry {purged}. If files were moved or deleted, put the \
-         complete, current data directory back. Otherwise, if the node has peers, move the \
-         directory aside and start the node with an empty one to resync from them"
+         the log is compacted up to entry {purged}. {REPAIR}"
     )]
     LostState {
         /// Directory of the database that lacks the state.
@@ -132,8 +155,8 @@ pub enum StoreError {
     },
     /// A RocksDB read failed; the shard stops on this node.
     #[error(
-        "cannot read {path}: {source}; shard {shard} is unavailable on this node. Check the disk \
-         (kernel log, SMART)"
+        "cannot read {path}: {source}; shard {shard} is unavailable on this node. {}",
+        if is_damage(.source) { REPAIR } else { "Check the disk (kernel log, SMART)" }
     )]
     Read {
         /// Directory of the database that could not be read.
@@ -144,7 +167,7 @@ pub enum StoreError {
         source: rocksdb::Error,
     },
     /// The state tables cannot be decoded, or are inconsistent.
-    #[error("{path}: invalid state in shard {shard}: {reason}")]
+    #[error("{path}: invalid state in shard {shard}: {reason}. {REPAIR}")]
     State {
         /// Directory of the state database.
         path: PathBuf,
@@ -183,18 +206,18 @@ impl StoreError {
         match self {
             Self::Foreign { .. }
             | Self::ShardCount { .. }
+            | Self::Damaged { .. }
             | Self::CorruptLog { .. }
             | Self::Record { .. }
             | Self::LostEntry { .. }
             | Self::LostState { .. }
             | Self::State { .. } => true,
-            Self::Open { source, .. } | Self::Read { source, .. } => {
-                source.kind() == rocksdb::ErrorKind::Corruption
-            }
+            Self::Read { source, .. } => is_damage(source),
             Self::Configuration(_)
             | Self::Task(_)
             | Self::Directory { .. }
             | Self::InUse { .. }
+            | Self::Open { .. }
             | Self::Write { .. }
             | Self::Raft { .. } => false,
         }

@@ -40,7 +40,7 @@ use crate::storage::error::LogDamage;
 
 const BLOCK_BYTES: usize = 32 * 1024;
 const HEADER_BYTES: usize = 11;
-const START_FILE: &str = "wal_start";
+pub(crate) const START_FILE: &str = "wal_start";
 const OPENING_FILE: &str = "wal_start.new";
 
 /// Record types of recyclable files. RocksDB has others for non-recyclable files, which Holdfast
@@ -118,11 +118,14 @@ pub(crate) fn record_opened(directory: &Path) -> io::Result<()> {
 }
 
 fn read_start(directory: &Path) -> io::Result<u64> {
-    match fs::read_to_string(directory.join(START_FILE)) {
-        Ok(text) => text
+    match fs::read(directory.join(START_FILE)) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes)
             .trim()
             .parse()
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
+            .map_err(|error| {
+                let problem = format!("the file {START_FILE} does not contain a number ({error})");
+                io::Error::new(io::ErrorKind::InvalidData, problem)
+            }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
         Err(error) => Err(error),
     }

@@ -250,3 +250,29 @@ fn a_file_beside_the_database_is_not_mistaken_for_a_log_file() {
     fs::write(crash.directory.path().join("2026.log"), "notes").unwrap();
     assert_eq!(crash.last_surviving_write().unwrap(), crash.last_write);
 }
+
+/// The open moves the last write into a table, which only the end of the manifest lists.
+#[test]
+fn a_manifest_that_loses_its_end_after_an_open_never_loses_a_write() {
+    let directory = tempfile::tempdir().unwrap();
+    write(&open(directory.path()).unwrap(), 7);
+    let log = open(directory.path()).unwrap();
+    let current = fs::read_to_string(log.path().join("CURRENT")).unwrap();
+    let manifest = fs::read(log.path().join(current.trim())).unwrap();
+    let mut rejections = 0;
+    // No record is shorter than its header of 7 bytes, so this loses each in turn.
+    for length in (0..manifest.len()).step_by(7) {
+        let copy = tempfile::tempdir().unwrap();
+        let path = copy.path().join("log");
+        log.copy_files(&path);
+        fs::write(path.join(current.trim()), &manifest[..length]).unwrap();
+        match open(copy.path()) {
+            Ok(opened) => assert!(opened.vote(SHARD).unwrap().is_some(), "{length} bytes"),
+            Err(error) => {
+                assert!(error.concerns_data_dir(), "{length} bytes: {error}");
+                rejections += 1;
+            }
+        }
+    }
+    assert!(rejections > 0);
+}

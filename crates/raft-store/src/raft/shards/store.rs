@@ -7,9 +7,10 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
-use crate::storage::db::{self, LogDb, Owner, StateDb, StorageSizes};
+use crate::storage::db::{LogDb, Owner, StateDb, StorageSizes};
 use crate::storage::error::StoreError;
 use crate::storage::history::{Activity, DirectoryId, History, HistoryReport, Origin, Provenance};
+use crate::storage::inspection::{LostLog, open_if_complete};
 use crate::transport::dialer::Dialer;
 use crate::transport::identify::{
     Confirmed, Identification, IdentifyClient, IdentifyError, Introduction,
@@ -52,7 +53,13 @@ impl Store {
             ..StorageSizes::new(config.block_cache_bytes)
                 .with_write_buffer(config.write_buffer_bytes)
         };
-        let (log, state) = db::open(&config.data_dir, budget, &owner)?;
+        let has_peers = config.peers.keys().any(|peer| *peer != config.node);
+        let lost_log = if has_peers {
+            LostLog::Resynchronize
+        } else {
+            LostLog::Reject
+        };
+        let (log, state) = open_if_complete(&config.data_dir, budget, &owner, lost_log)?;
         let (log, state) = (Arc::new(log), Arc::new(state));
         let provenance = match log.provenance()? {
             // Stored only when the shards start: the directory may belong to another history.
@@ -138,12 +145,7 @@ impl Store {
     /// # Errors
     /// The log cannot be read.
     pub fn has_voted(&self) -> Result<bool, StoreError> {
-        for shard in (0..self.config.shards).map(ShardId) {
-            if self.log.vote(shard)?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        self.log.has_vote(self.config.shards)
     }
 
     /// Records that this node may participate, because all of its peers are also new, and the

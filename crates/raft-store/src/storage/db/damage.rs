@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use crate::storage::directory_sync::sync_parent;
+use crate::storage::error::is_damage;
 
 const MARKER: &str = "VERIFY_AT_STARTUP";
 
@@ -25,11 +26,9 @@ impl Damage {
         }
     }
 
-    /// Records an error of RocksDB if it reports corruption.
+    /// Records an error of RocksDB if it reports a corrupt or missing file.
     pub(super) fn observe(&self, error: &rocksdb::Error) {
-        if error.kind() == rocksdb::ErrorKind::Corruption
-            && self.corruption.set(error.to_string()).is_ok()
-        {
+        if is_damage(error) && self.corruption.set(error.to_string()).is_ok() {
             self.suspect();
         }
     }

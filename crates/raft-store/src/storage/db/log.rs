@@ -4,15 +4,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message;
-use rocksdb::{
-    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, Range, ReadOptions,
-    WriteBatch, properties,
-};
+use rocksdb::{CompactOptions, DB, Direction, IteratorMode, Range, ReadOptions, WriteBatch};
 
-use super::{
-    Item, Owner, StorageSizes, WritePressure, create_directory, open_error, size_property,
-    write_pressure,
-};
+use super::{Item, WritePressure, size_property, write_pressure};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::storage::entry::{
@@ -20,29 +14,13 @@ use crate::storage::entry::{
 };
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{Entry, LogId, Vote};
-use crate::storage::wal;
 
 mod identity;
+mod opening;
 
 const VOTE: u8 = 1;
 const PURGED: u8 = 2;
 const ENTRY: u8 = 3;
-
-/// Numbers of level-0 files at which writes are slowed down and stopped. They are never reached,
-/// even while a log is retained for a follower.
-const FILES_MAX: (i32, i32) = (128, 192);
-/// Total size of flushed files below which size alone does not trigger a compaction.
-const UNMERGED_BYTES: u64 = 4 << 30;
-/// Maximum number of write buffers; they absorb bursts that outpace flushing.
-const WRITE_BUFFERS_MAX: i32 = 5;
-/// Rate limit for flushes, above the log's growth under any load observed. Without a limit, a flush
-/// saturates the disk and delays log fsyncs by 100 ms. RocksDB's auto-tuned limiter is unsuitable:
-/// it drops to its lowest rate after each pause, and writes then stall for seconds.
-const FLUSHED_BYTES_PER_S: i64 = 128 << 20;
-/// Refill period of the rate limiter.
-const FLUSH_REFILL_PERIOD_US: i64 = 5_000;
-/// RocksDB's default: compactions take priority over flushes once in this many requests.
-const FLUSH_FAIRNESS: i32 = 10;
 
 /// The key of a record in the log database.
 fn log_key(shard: ShardId, kind: u8, index: u64) -> [u8; 11] {
@@ -59,34 +37,6 @@ fn log_key(shard: ShardId, kind: u8, index: u64) -> [u8; 11] {
     key
 }
 
-/// Reads from the manifest what has been flushed, without changing a file or replaying the
-/// write-ahead log.
-fn flushed(path: &Path, options: &Options) -> Result<wal::Flushed, StoreError> {
-    if !path.join("CURRENT").exists() {
-        return Ok(wal::Flushed::default());
-    }
-    let mut options = options.clone();
-    options.create_if_missing(false);
-    // Without log files, the sequence number is that of the tables.
-    let empty = path.join("no-wal");
-    let directory_error = |source| StoreError::Directory {
-        path: empty.clone(),
-        source,
-    };
-    std::fs::create_dir_all(&empty).map_err(directory_error)?;
-    options.set_wal_dir(&empty);
-    let error_if_log_file_exists = true;
-    let read = DB::open_for_read_only(&options, path, error_if_log_file_exists).and_then(|db| {
-        let first_live_file = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP)?;
-        Ok(wal::Flushed {
-            last_sequence: db.latest_sequence_number(),
-            first_live_file: first_live_file.unwrap_or(0),
-        })
-    });
-    std::fs::remove_dir(&empty).map_err(directory_error)?;
-    read.map_err(|source| open_error(path, source))
-}
-
 /// The RocksDB database with the Raft logs and votes of all shards.
 pub struct LogDb {
     db: DB,
@@ -95,48 +45,6 @@ pub struct LogDb {
 }
 
 impl LogDb {
-    pub(super) fn open(
-        path: PathBuf,
-        options: &Options,
-        budget: StorageSizes,
-        owner: &Owner,
-    ) -> Result<Self, StoreError> {
-        create_directory(&path)?;
-        let directory_error = |source| StoreError::Directory {
-            path: path.clone(),
-            source,
-        };
-        let flushed = flushed(&path, options)?;
-        if let Some(damage) = wal::find_corruption(&path, flushed).map_err(directory_error)? {
-            return Err(StoreError::CorruptLog {
-                path,
-                damage,
-                node: owner.node,
-            });
-        }
-        wal::record_opening(&path).map_err(directory_error)?;
-        let mut options = options.clone();
-        // Syncing a recycled file is three times as fast as syncing one that grows.
-        options.set_recycle_log_file_num(4);
-        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        options.set_level_zero_file_num_compaction_trigger(budget.log_files_before_merge);
-        options.set_level_zero_slowdown_writes_trigger(FILES_MAX.0);
-        options.set_level_zero_stop_writes_trigger(FILES_MAX.1);
-        options.set_max_bytes_for_level_base(UNMERGED_BYTES);
-        options.set_ratelimiter(FLUSHED_BYTES_PER_S, FLUSH_REFILL_PERIOD_US, FLUSH_FAIRNESS);
-        options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
-        let db = DB::open(&options, &path).map_err(|source| open_error(&path, source))?;
-        wal::record_opened(&path).map_err(directory_error)?;
-        let tail_bytes_max = budget.log_tail_bytes / usize::from(owner.shards.max(1));
-        let db = Self {
-            db,
-            path,
-            tail_bytes_max,
-        };
-        db.check_owner(owner)?;
-        Ok(db)
-    }
-
     /// Writes and syncs a batch directly, before the log writer has anything to write.
     pub(crate) fn write_at_start(&self, batch: LogBatch) -> Result<(), StoreError> {
         let written = self.write_synced(batch);
@@ -171,6 +79,16 @@ impl LogDb {
         let vote = vote.and_then(|vote| vote_from_wire(Some(vote)));
         vote.map(Some)
             .map_err(|source| self.record_error("vote", shard, source))
+    }
+
+    /// Returns whether any of the first `shards` shards has a vote.
+    pub(crate) fn has_vote(&self, shards: u16) -> Result<bool, StoreError> {
+        for shard in (0..shards).map(ShardId) {
+            if self.vote(shard)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(crate) fn purged(&self, shard: ShardId) -> Result<Option<LogId>, StoreError> {
@@ -399,6 +317,7 @@ mod tests {
     use super::*;
     use crate::model::batch::{Batch, ProposerId};
     use crate::model::ids::NodeId;
+    use crate::storage::db::{Owner, StorageSizes};
     use crate::storage::entry::{EncodedBatch, Proposal, encode_entry};
     use crate::storage::type_config::LeaderId;
 

@@ -10,7 +10,9 @@ use rocksdb::{
 
 use super::damage::Damage;
 use super::packed;
-use super::{WritePressure, create_directory, open_error, size_property, write_pressure};
+use super::{
+    WritePressure, create_directory, open_error, read_only, size_property, write_pressure,
+};
 use crate::model::encoding::{Changes, KeyRange};
 use crate::model::ids::ShardId;
 use crate::storage::entry::{AppliedState, Slot, decode_applied, encode_applied};
@@ -42,6 +44,23 @@ pub struct StateDb {
 }
 
 impl StateDb {
+    /// Opens the state without changing a file; `None` if there is none.
+    pub(super) fn open_read_only(
+        path: &Path,
+        options: &Options,
+    ) -> Result<Option<Self>, StoreError> {
+        if !read_only::exists(path)? {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            db: read_only::open(path, options)?,
+            damage: Damage::of(path),
+            path: path.to_owned(),
+            cache_bytes_per_shard: 0,
+            compaction_bytes: 0,
+        }))
+    }
+
     pub(super) fn open(
         path: PathBuf,
         options: &Options,

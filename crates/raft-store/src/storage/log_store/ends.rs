@@ -11,6 +11,9 @@ use crate::storage::db::LogDb;
 use crate::storage::error::StoreError;
 use crate::storage::type_config::LogId;
 
+/// Bytes of log entries per read.
+const CHUNK_BYTES: usize = 4 << 20;
+
 /// The bounds of a shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ends {
@@ -61,6 +64,34 @@ impl Ends {
     pub(crate) fn first(&self) -> u64 {
         self.purged
             .map_or(0, |purged| purged.index.saturating_add(1))
+    }
+
+    /// Reads every entry from `start` on that the log must contain, and returns the first and last
+    /// index, unless there is no such entry. The last index is known, so any gap is detected.
+    pub(crate) fn read_entries(
+        &self,
+        db: &LogDb,
+        shard: ShardId,
+        start: u64,
+    ) -> Result<Option<(u64, u64)>, StoreError> {
+        let first = self.first().max(start);
+        let last = self.last.map(|last| last.index);
+        let Some(last) = last.filter(|last| *last >= first) else {
+            return Ok(None);
+        };
+        let mut next = first;
+        while next <= last {
+            let chunk = db.entries(shard, next, last.saturating_add(1), CHUNK_BYTES)?;
+            let Some(read) = chunk.last() else {
+                return Err(StoreError::LostEntry {
+                    path: db.path().to_owned(),
+                    shard,
+                    index: next,
+                });
+            };
+            next = read.log_id.index.saturating_add(1);
+        }
+        Ok(Some((first, last)))
     }
 }
 

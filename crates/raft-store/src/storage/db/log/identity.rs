@@ -33,14 +33,27 @@ impl LogDb {
         Ok(Some(identity))
     }
 
-    pub(super) fn check_owner(&self, owner: &Owner) -> Result<(), StoreError> {
-        let Some(identity) = self.identity()? else {
+    /// Records the owner of a new log. Otherwise writes the record again as it is, so that the new
+    /// write-ahead file has a sequence number, which exposes a manifest that later loses its end.
+    pub(super) fn write_owner(&self, owner: &Owner) -> Result<(), StoreError> {
+        let node_space = ShardId(NODE_SPACE);
+        let Some(record) = self.get(node_space, IDENTITY)? else {
             return self.write_identity(wire::Identity {
                 cluster: owner.cluster.clone(),
                 node: u64::from(owner.node.0),
                 shards: u32::from(owner.shards),
                 ..wire::Identity::default()
             });
+        };
+        let mut batch = LogBatch::default();
+        batch.0.put(log_key(node_space, IDENTITY, 0), record);
+        self.write_at_start(batch)
+    }
+
+    /// Rejects a log that records another owner.
+    pub(super) fn check_owner(&self, owner: &Owner) -> Result<(), StoreError> {
+        let Some(identity) = self.identity()? else {
+            return Ok(());
         };
         if identity.cluster != owner.cluster || identity.node != u64::from(owner.node.0) {
             return Err(StoreError::Foreign {
